@@ -87,7 +87,6 @@ class RespConnection(FlowControl):
         "_get_route",
         "_held_commands",
         "_held_error",
-        "_is_eof_received",
         "_is_going_on",
         "_key_bytes_max",
         "_level_polls",
@@ -116,7 +115,6 @@ class RespConnection(FlowControl):
         self._block_seconds: float | None = None
         # To be called when the commands before the present one are answered.
         self._turn: Callable[[], None] | None = None
-        self._is_eof_received = False  # the client has closed its half of the connection
 
     @property
     def retained_bytes(self) -> int:
@@ -215,12 +213,12 @@ class RespConnection(FlowControl):
 
     def eof_received(self) -> bool:
         """Keep a half-closed connection until its requests are answered."""
+        self._is_eof_received = True
         if self.blocked is not None:
             # At once, as `connection_lost` comes later: what is taken until then would be lost.
             self._give_up_waiting()
             return False
         if (self.is_held or self._held_data) and not self._is_closing:
-            self._is_eof_received = True
             return True
         self._is_closing = True
         self._closes_when_answered = True

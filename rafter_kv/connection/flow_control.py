@@ -35,6 +35,7 @@ class FlowControl(ClientConnection):
         "_commands_max",
         "_held_data",
         "_is_closing",
+        "_is_eof_received",
         "_is_flush_scheduled",
         "_is_half_closed",
         "_is_push_scheduled",
@@ -60,6 +61,7 @@ class FlowControl(ClientConnection):
         self._is_closing = False  # no further request is taken; replies still go out
         self._closes_when_answered = False  # the connection is closed when all replies are sent
         self._is_half_closed = False  # all replies are sent; the client has to close
+        self._is_eof_received = False  # the client has closed its half of the connection
         self._is_flush_scheduled = False
         self._is_push_scheduled = False
         self._pushes: PushQueue | None = None  # made with the first subscription
@@ -262,8 +264,11 @@ class FlowControl(ClientConnection):
         if not transport.can_write_eof():
             transport.close()
             return
-        transport.write_eof()
-        self._resume_transport()
+        if self._is_eof_received:
+            transport.close()  # no input is left, and the client's end is not reported again
+        else:
+            transport.write_eof()
+            self._resume_transport()
         self._is_half_closed = True
         watch.watch_for_end()
 

@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
 
 T = TypeVar("T")
+TURNS_TO_CLOSE = 5
 
 NODES = 3
 SHARDS = 2
@@ -397,8 +398,11 @@ class FakeServer:
     def close(self) -> None:
         async def stop() -> None:
             self._server.close()
-            for connection in list(self.front_end.clients.connections.values()):
-                connection.close_after_replies()
+            # A loop cannot be closed with connections; those just accepted begin in its next turns.
+            for _ in range(TURNS_TO_CLOSE):
+                for connection in list(self.front_end.clients.connections.values()):
+                    connection._transport.abort()
+                await asyncio.sleep(0)
 
         asyncio.run_coroutine_threadsafe(stop(), self.loop).result()
         self.loop.call_soon_threadsafe(self.loop.stop)

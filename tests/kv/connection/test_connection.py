@@ -19,8 +19,8 @@ from tests.kv.raw_client import RawClient, request
 from tests.kv.tls_kit import client_tls, server_tls
 from tests.transport.tls_support import Authority
 
-NO_LONG_LINGER = ClientLimits(linger_seconds=0.1)
-"""For clients that are done sending: the server cannot see them close, and lingers in vain."""
+LONG_LINGER = ClientLimits(linger_seconds=3600)
+"""For connections that have to end without a timeout."""
 
 
 def debugging_loop() -> asyncio.AbstractEventLoop:
@@ -180,8 +180,8 @@ def test_a_closed_connection_ends_even_if_the_client_never_closes_it() -> None:
         until(lambda: client_count(server) == 0)
 
 
-def test_a_half_closed_client_still_gets_its_replies(server: FakeServer) -> None:
-    server.front_end.limits = NO_LONG_LINGER
+def test_a_half_closed_client_gets_its_replies_and_is_forgotten_at_once(server: FakeServer) -> None:
+    server.front_end.limits = LONG_LINGER
     server.call(server.front_end.hold)
     with RawClient(server.port) as client:
         client.send(request(b"INCR", b"n") * 3 + b"*1\r\n$4\r\nPI")
@@ -479,7 +479,7 @@ def test_a_half_closed_tls_client_still_gets_its_replies(
     tls_server: FakeServer, authority: Authority, is_announced: bool, count: int
 ) -> None:
     """The end of TLS comes along with the last requests, which may wait for their turn."""
-    tls_server.front_end.limits = NO_LONG_LINGER
+    tls_server.front_end.limits = LONG_LINGER
     tls_server.call(tls_server.front_end.hold)
     with RawClient(tls_server.port) as client:
         session = TlsSession(client_tls(authority), is_server=False)
