@@ -164,6 +164,17 @@ class History:
             split.setdefault(operation.key, []).append(operation)
         return split
 
+    def add_reads(self, reads: History, client: int, invoked: int, completed: int) -> None:
+        """Add what a copy of the data has answered that is of a moment between two times."""
+        for read in reads.operations:
+            if read.outcome is Outcome.OK:
+                self.append(
+                    Operation(
+                        client, read.key, read.kind, read.arguments, read.result,
+                        invoked, completed, Outcome.OK, -1,
+                    )
+                )  # fmt: skip
+
     def save(self, path: Path | str) -> None:
         """Write the history to a file, replacing what was there."""
         header = {

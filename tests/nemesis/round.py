@@ -20,6 +20,7 @@ from tests.nemesis.cluster import Ground, running_ground
 from tests.nemesis.faults import FaultRecord, Nemesis
 from tests.nemesis.judge import Check
 from tests.nemesis.plan import GROWTH_FAULTS, Plan
+from tests.nemesis.restoring import Backup
 from tests.nemesis.status import LeaderWatch, Led
 from tests.nemesis.workload import TEAM_CLIENTS, Team
 
@@ -133,12 +134,14 @@ async def _run_clients(
         ).run,
         watch.run,
     ]
+    backup = Backup(ground.directory, ground.addresses)
     is_over = asyncio.Event()
     result.begun = recorder.now()
     nemesis.start()
     async with asyncio.TaskGroup() as group:
         for work in workers:
             group.create_task(work(is_over))
+        group.create_task(backup.take(generator.uniform(0.0, plan.seconds)))
         await asyncio.sleep(plan.seconds)
         await asyncio.to_thread(nemesis.finish)
         is_over.set()
@@ -152,6 +155,7 @@ async def _run_clients(
     result.checks.append(check)
     check, result.applied = await judge.check_replicas(addresses)
     result.checks.append(check)
+    result.checks.append(await backup.restore(plan.shape.groups + 1, objects, recorder.history))
     result.checks.append(Check("replies", "their forms", recorder.strange))
     result.outcomes = Counter(each.outcome for each in recorder.history.operations)
     result.history, result.errors = recorder.history, recorder.errors

@@ -8,6 +8,7 @@ from tests.linear.history import History, Outcome
 from tests.nemesis import replicas
 from tests.nemesis.main import keep
 from tests.nemesis.plan import Event, Plan, Shape
+from tests.nemesis.restoring import READER
 from tests.nemesis.round import Round, run_round
 
 PLAN = Plan(
@@ -38,6 +39,7 @@ def test_a_kill_lost_nodes_and_a_partition_violate_nothing(done: tuple[Round, Pa
     assert [str(check) for check in result.checks if not check.is_passed] == []
     names = {check.name for check in result.checks}
     assert names >= {"liveness", "read back", "places", "replicas", "states", "linearizability"}
+    assert any(operation.client == READER for operation in result.history.operations), "restored"
     assert (result.lost, result.violations, result.undecided) == (0, 0, 0)
 
 

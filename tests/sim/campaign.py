@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from tests.sim.backups import RESTORED
 from tests.sim.checks import ASLEEP
 from tests.sim.faults import KINDS
 from tests.sim.growth import JOINED, REMOVED
@@ -19,6 +20,8 @@ from tests.sim.simulation import ALONE, Simulation
 from tests.sim.steps import STEPS
 
 RAREST_SHOWN = 5
+SEEDS_PER_PROCESS = 20
+"""Compiled, a run leaves megabytes behind that only the end of its process frees."""
 PAIRS = frozenset(" + ".join(pair) for pair in itertools.combinations(sorted(KINDS), 2))
 STRUCK = frozenset(f"{kind} while {step}" for kind in KINDS for step in STEPS)
 """Each kind of fault during each step of a cluster that changes."""
@@ -63,7 +66,9 @@ def run_seeds(
         yield from map(run, seeds)
         return
     # Forked: what was patched for a mutant is patched there too.
-    with multiprocessing.get_context("fork").Pool(processes) as pool:
+    with multiprocessing.get_context("fork").Pool(
+        processes, maxtasksperchild=SEEDS_PER_PROCESS
+    ) as pool:
         yield from pool.imap(run, seeds)
 
 
@@ -111,6 +116,7 @@ class Summary:
             f"groups came to another place {self.tally[MOVED]} times; "
             f"nodes went on alone {self.tally[ALONE]}"
         )
+        yield f"backups were restored {self.tally[RESTORED]} times"
         rare = sorted(name for name in self.tally if name.startswith("buggify"))
         if rare:
             yield "rare ways: " + ", ".join(f"{name[8:]} {self.tally[name]}" for name in rare)

@@ -21,6 +21,7 @@ from rafter_storage.errors import CorruptionError
 from rafterd.engine.replica import Replica
 from rafterd.placement import node_of
 from rafterd.testing.world import World
+from tests.sim.backups import Images
 
 _OF_LEADERS = frozenset(
     (
@@ -64,6 +65,7 @@ class Checks:
         self._applied: dict[tuple[int, int], int] = {}
         self._digests: dict[tuple[int, int], tuple[int, int]] = {}
         self.applied_total = 0
+        self.images: Images = {}
         self.lives: Tally[int] = Tally()
         """How often each node has lost its disk."""
         self._forgotten_terms: dict[tuple[int, int], int] = {}

@@ -78,6 +78,11 @@ class Plan:
         return self.has_moves and self.nodes > 1 and self.operations % 2 == 0
 
     @property
+    def ends_restored(self) -> bool:
+        """Whether a backup is taken, and restored into another cluster in the end."""
+        return self.has_moves and not self.ends_alone
+
+    @property
     def has_leases(self) -> bool:
         """Whether leaders answer reads by leases."""
         return self.settings.get("raft.read_mode") == "lease"

@@ -25,6 +25,7 @@ from rafterd.testing.disks import ProcessFiles
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import World
 from rafterd.words import Counter, ShardState
+from tests.sim.backups import SimImages
 from tests.sim.checks import Checks
 from tests.sim.message_faults import MessageFaults
 
@@ -190,6 +191,8 @@ class SimShard:
         self.services = ShardServices(
             self.boot, self.loop, self._fatal, self._environment, make_host
         )
+        images: Any = SimImages(self.loop, self.services.host.snapshots, self._checks.images)
+        self.services._data_groups._images = images
         starting = self.loop.create_task(self.services.start())
         starting.add_done_callback(self._started)
         self._next_tick_seconds = self.loop.time()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import traceback
 from collections import Counter as Tally
@@ -22,10 +23,12 @@ from tests.linear.checker import check
 from tests.linear.history import History
 from tests.linear.member_models import MemberSet, Pool, Queue
 from tests.linear.models import AppendList, Batch, Counter, Model, Register
+from tests.sim.backups import RESTORED, Backup
 from tests.sim.checks import Checks
 from tests.sim.clients import SimClient
 from tests.sim.faults import KINDS, Faults
 from tests.sim.growth import Growth
+from tests.sim.intents import Intent
 from tests.sim.mover import Mover
 from tests.sim.nodes import SimNode
 from tests.sim.operator import Operator
@@ -146,6 +149,7 @@ class Cluster:
         takers = self._make_takers()
         world.run_until(LEAD_SECONDS * world.draw.random())
         self.faults.start()
+        backup = self._begin_backup() if plan.ends_restored else None
         world.run_until(world.now + plan.fault_seconds)
         world.note("calm")
         self.faults.calm()
@@ -156,6 +160,8 @@ class Cluster:
         self._upgrade()
         if self._mover is not None:
             self._mover.finish()
+        if backup is not None:
+            self._await_backup(backup)
         self._finish_clients()
         self._finish_takers(takers)
         self._read_back()
@@ -164,6 +170,8 @@ class Cluster:
             self._lose_all_but_one()
             self._read_back()
             self._compare_replicas()
+        if backup is not None and backup.is_whole:
+            self._restore(backup)
         self._check_history()
 
     def _make_node(self, node: int, invitation: Invitation | None = None) -> SimNode:
@@ -384,6 +392,11 @@ class Cluster:
             if self.workload.group_of(intent) in live
             and (self._is_level_raised or intent.key.startswith(OLD_KINDS))
         ]
+        self._ask_all(reader, database, intents)
+
+    def _ask_all(self, reader: SimClient, database: int, intents: list[Intent]) -> None:
+        """Send commands that may be repeated, until each is answered."""
+        reader.answered.clear()
 
         def is_done() -> bool:
             if not reader.is_idle:
@@ -465,6 +478,38 @@ class Cluster:
         self._mover.finish()
         for node in self.nodes.values():
             node.is_lost = False
+
+    def _begin_backup(self) -> Backup:
+        backup = Backup(self.world, self._make_idle_client(), self.plan.groups, self.checks.images)
+        self.world.after(self.world.draw.uniform(0.0, self.plan.fault_seconds), backup.begin)
+        return backup
+
+    def _await_backup(self, backup: Backup) -> None:
+        if len(self._live_groups()) == self.plan.groups and self._is_level_raised:
+            self.world.wait(2 * DRAIN_SECONDS, lambda: backup.is_whole)
+            if not backup.is_whole:
+                self.world.violated("no backup can be taken, long after the last fault")
+
+    def _restore(self, backup: Backup) -> None:
+        """Restore into a cluster of another shape. What it has counts as read during the backup."""
+        self.world.tally[RESTORED] += 1
+        for node in self.nodes.values():
+            node.retire()
+        nodes, groups = self.world.draw.randint(1, 3), self.world.draw.randint(1, 3)
+        plan = dataclasses.replace(
+            self.plan, nodes=nodes, replication=nodes, groups=groups, shards=1, has_moves=False
+        )
+        other = Cluster(self.world, plan)
+        for node in other.nodes.values():
+            node.start()
+        self.world.wait(DRAIN_SECONDS, lambda: other._is_level_raised)
+        client = other._make_idle_client()
+        for database in range(plan.databases):
+            other._ask_all(client, database, [*backup.commands(database)])
+            # The last read of a pool stands for what is left of it in the end.
+            reads = [each for each in self.workload.readback(database) if each.kind != "read_part"]
+            other._ask_all(client, database, reads)
+        self.clients[-1].history.add_reads(client.history, -1, backup.invoked, backup.completed)
 
     def _check_history(self) -> None:
         history = self._history()
