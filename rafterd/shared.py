@@ -131,9 +131,9 @@ class SharedState:
         """Whether this node has left the cluster for good, and heard of it."""
         return bool(self._words[self._removed_at])
 
-    def set_removed(self) -> None:
-        """Store that this node has left the cluster for good. Only shard 0 may call this."""
-        self._words[self._removed_at] = 1
+    def set_removed(self, *, is_removed: bool = True) -> None:
+        """Store whether this node has left the cluster. Only shard 0 may call this."""
+        self._words[self._removed_at] = int(is_removed)
 
     def settings_words(self) -> memoryview:
         """Return the words for settings of the node that clients have changed."""

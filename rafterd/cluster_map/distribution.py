@@ -11,6 +11,9 @@ new incarnation, it could never learn of the replacement from the system group.
 Nodes that are not in the system group yet, because they join or are being replaced, get each newer
 map from its leader. Without it they would refuse each other, and a node that others refuse takes no
 part: the replacement for which the system group waits would never end.
+
+So does a node whose replica of the system group is damaged: it may lead data groups, which have to
+move. It asks for that by sending an empty map, which older versions ignore.
 """
 
 import asyncio
@@ -60,6 +63,9 @@ class MapDistribution:
         self._unsent: set[tuple[int, int]] = set()
         # The version of the map that each was last sent over its present link.
         self._sent_versions: dict[tuple[int, int], int] = {}
+        # Whether this node asks for each newer map, and the nodes that do.
+        self._is_subscribed = False
+        self._subscribers: set[int] = set()
         self._has_map = asyncio.Event()
 
     async def wait_for_map(self) -> None:
@@ -78,12 +84,20 @@ class MapDistribution:
             self._queue_for_local_shards()
         self._send()
 
+    def subscribe(self) -> None:
+        """Ask the other nodes for each newer map: the system group brings none here any more."""
+        self._is_subscribed = True
+        self._unsent |= self._connected
+        self._send()
+
     def inform(self, nodes: Iterable[int]) -> None:
-        """Send the map to those of these other nodes that are connected and have an older one."""
+        """Send the map to these other nodes, and to subscribers, if they have an older one."""
         version = self.publication.version
         behind = {
             peer
-            for peer in self._connected.intersection((node, 0) for node in nodes)
+            for peer in self._connected.intersection(
+                (node, 0) for node in (*nodes, *self._subscribers)
+            )
             if self._sent_versions.get(peer, 0) < version
         }
         if behind:
@@ -100,7 +114,12 @@ class MapDistribution:
             raise PayloadError("only shard 0 sends maps, to its sisters and to shard 0 of others")
         if node == self._node:
             self._use(publication)
-        elif publication.version > self.publication.version:
+            return
+        if not publication.version:
+            self._subscribers.add(node)
+            return
+        self._subscribers.discard(node)
+        if publication.version > self.publication.version:
             self._use(publication)
             self._queue_for_local_shards()
             self._send()
@@ -149,9 +168,12 @@ class MapDistribution:
     def _send(self) -> None:
         if not self._has_map.is_set():
             return
-        item = self.publication.to_wire()
+        newest = self.publication.to_wire()
         for node, shard in sorted(self._unsent):
-            if node != self._node and not self._is_committed:
+            item = newest
+            if node != self._node and self._is_subscribed:
+                item = Publication(0, []).to_wire()
+            elif node != self._node and not self._is_committed:
                 continue
             if self._exchanger.post(node, shard, Channel.CLUSTER_MAP, item):
                 self._unsent.discard((node, shard))

@@ -137,7 +137,7 @@ class MapRequests:
 
     def send_to_leader(self, message: Message) -> None:
         """Send a message to the leader of the system group. Without a leader, it is lost."""
-        leader, _ = self._shared.route(SYSTEM_GROUP)
+        leader, _ = self._shared.newest_route(SYSTEM_GROUP)
         if (leader, 0) == (self._node, self._shard):
             self.receive(self._node, self._shard, message)
         elif leader:

@@ -133,11 +133,13 @@ class ShardMap:
     def stop_system_group(self) -> None:
         """In shard 0, continue without the system group, because its log is damaged.
 
-        The registries keep the last map. If there was none yet, they use the configuration.
+        The map comes from other nodes from now on. If there was none yet, the registries use the
+        configuration until then.
         """
         if self._system is None:
             self._distribution.publish(MapState(), is_committed=False)
         self._system = self.requests.system = None
+        self._distribution.subscribe()
 
     # Events -----------------------------------------------------------------------------------
 
@@ -188,15 +190,24 @@ class ShardMap:
                 )
             )
         self.is_shut_out = is_shut_out
-        if self._boot.shard == 0 and not self._boot.shared.is_removed:
+        if self._boot.shard == 0:
             self._look_whether_removed()
 
     def _look_whether_removed(self) -> None:
-        """Tell the operator when the others have forgotten this node, which hears of it last."""
-        node = self._own_identity[0]
-        plans = {plan.node: plan.stage for plan in self.layout.plans}
-        if plans.get(node) is Stage.REMOVING and self._exchanger.nodes_forgetting_us():
-            self._boot.shared.set_removed()
+        """Tell the operator when the others have forgotten this node, which hears of it last.
+
+        A node that joins may not know this one either. So it counts only while no node that stays
+        is connected.
+        """
+        leaving = {plan.node for plan in self.layout.plans if plan.stage is Stage.REMOVING}
+        shared = self._boot.shared
+        if (
+            self._own_identity[0] not in leaving
+            or self._exchanger.present_hellos().keys() - leaving
+        ):
+            shared.set_removed(is_removed=False)
+        elif not shared.is_removed and self._exchanger.nodes_forgetting_us():
+            shared.set_removed()
             logger.warning(
                 LogEvent("node was removed", advice="stop it; its data are not needed any more")
             )
