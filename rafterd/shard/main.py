@@ -26,12 +26,12 @@ from rafterd.words import Counter, ShardState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-GC_THRESHOLDS = (10_000, 2, 100_000)
-"""Short garbage collections, and rarely one of everything.
+GC_THRESHOLDS = (10_000, 2, 2**31 - 1)
+"""Short garbage collections, and none of everything: with millions of members it takes seconds.
 
-The state is bytes in dicts, which have no reference cycles. The second kind of collection looks at
-30,000 objects: a long reply may consist of millions, which would take a tenth of a second. Work in
-slices has one in each turn, which counts here.
+The state has no reference cycles, and what lives long and ends, such as a connection, must leave
+none. The second kind of collection looks at 30,000 objects: a long reply may consist of millions,
+which would take a tenth of a second.
 """
 
 SWITCH_SECONDS = 0.0005

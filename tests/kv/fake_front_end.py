@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import uvloop
 
@@ -401,7 +401,7 @@ class FakeServer:
             # A loop cannot be closed with connections; those just accepted begin in its next turns.
             for _ in range(TURNS_TO_CLOSE):
                 for connection in list(self.front_end.clients.connections.values()):
-                    connection._transport.abort()
+                    cast("Any", connection)._transport.abort()
                 await asyncio.sleep(0)
 
         asyncio.run_coroutine_threadsafe(stop(), self.loop).result()

@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import struct
+import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -620,3 +621,13 @@ def test_what_waits_for_a_level_is_not_executed_when_the_server_stops(
         front_end.feature_level = FEATURE_LEVEL
     until(lambda: not client_count(low_server))
     assert front_end.submitted == []
+
+
+def test_a_connection_that_has_ended_is_freed_without_the_collector(server: FakeServer) -> None:
+    with RawClient(server.port) as client:
+        for command in (b"MULTI",), (b"INCR", b"n"), (b"EXEC",), (b"SUBSCRIBE", b"news"):
+            client.command(*command)
+        (connection,) = server.front_end.clients.connections.values()
+    until(lambda: client_count(server) == 0)
+    references = sys.getrefcount(connection)
+    assert references == 2, "the variable and the argument"
