@@ -2,9 +2,9 @@
 
 One node with one shard and two groups. One client sends a command on values of a million members,
 or of 16 MiB, while another one sends GETs of small keys of the other group without a pause. *Held*
-is the most CPU time that the thread of the event loop has spent while a GET waited; of several
-rounds the least, since the machine has other things to do. *Waited* is the longest time that a GET
-took in that round, which counts those other things too.
+is the longest pause of the node's event loop, as `bench.pauses` takes it; of several rounds the
+least, since the machine has other things to do. *Waited* is the longest time that a GET took in
+that round: that is several turns of the loop, and counts those other things too.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from bench import probed_node
 from bench.children import Child, Stream
 from bench.figures import Figure, show
 from bench.pauses import PAUSE_TARGET_MS
@@ -50,6 +51,8 @@ CONFIG = {"client": "request_timeout_seconds = 120"}
 
 ALONE = "PING"
 """Stands for the time without heavy commands."""
+SNAPSHOT = "RAFTER.SNAPSHOTPART 1 1 999999999 0"
+"""Has a snapshot taken of the large values, and answers with an error that says so."""
 COMMANDS = f"""
 {ALONE}
 SINTER s1 s2|SUNION s1 s2|SDIFF s1 s2|SINTERCARD 2 s1 s2
@@ -126,9 +129,24 @@ RENAME s1 s9|RENAME s9 s1
 SADD to new < COPY s1 to
 ZADD to 1 new < COPY z1 to
 HSET to new x < COPY h1 to
+1000 times HSET to # x < COPY h1 to
+1000 times SREM to # < COPY s1 to
+1000 times ZADD to # # < COPY z1 to
+1000 times ZPOPMIN to < COPY z1 to
+1000 times LSET to # x < COPY l1 to
+ZRANGE to 0 9999; ZADD to 1 new < COPY z1 to
+SRANDMEMBER s1 4000|SRANDMEMBER s1 200|ZRANGE z1 0 2000 WITHSCORES|ZRANGESTORE to z1 0 4000
+SPOP to 4000 < COPY s1 to; SPOP to 5000
+ZPOPMIN to 4000 < COPY z1 to; ZPOPMIN to 5000
+BLMPOP 0 1 to LEFT COUNT 900000 < COPY l1 to
+MULTI; LRANGE to 0 -1; DEL to; EXEC < COPY l1 to
+LMOVE l1 {{a}}to LEFT LEFT|COPY h1 {{a}}to REPLACE|SUNIONSTORE {{a}}to s1 s2|SUNION {{a}}none s1
 KEYS k*|KEYS none*|SCAN 0 COUNT 1000000|DBSIZE|RANDOMKEY
 EVAL calls:SISMEMBER 1 s1
+{SNAPSHOT}; 1000 times HSET h1 # x; 1000 times ZADD z1 # #; RPUSH l1 x; BLPOP to 15
 """
+"""Behind `<` stands what prepares a command. In one that is repeated, `#` is another number each
+time."""
 
 
 def main() -> None:
@@ -145,6 +163,10 @@ def main() -> None:
         tempfile.TemporaryDirectory() as directory,
         running_cluster(Path(directory), 1, groups=2, extra=CONFIG) as cluster,
     ):
+        cluster[1].terminate()
+        cluster[1].module = probed_node.__name__
+        cluster[1].start({"PYTHONPATH": str(Path(__file__).parents[1])})
+        cluster[1].wait_ready()
         figures = list(_measure(cluster[1], arguments))
     show(figures, as_json=arguments.json)
 
@@ -159,9 +181,7 @@ class _Seen(NamedTuple):
 
 
 def _measure(node: Node, arguments: argparse.Namespace) -> Iterator[Figure]:
-    (pid,) = node.shard_pids()
-    port = node.client_port
-    client = RawClient(port, seconds=600)
+    client = RawClient(node.client_port, seconds=600)
     wanted = [
         line.partition(" < ")[::2]
         for lines in COMMANDS.strip().splitlines()
@@ -174,9 +194,9 @@ def _measure(node: Node, arguments: argparse.Namespace) -> Iterator[Figure]:
         for _ in range(arguments.rounds):
             for command in ("DEL to", *filter(None, first.split("; "))):
                 _check(command, client.command(*values.words(command)))
-            words = values.words(line)
+            data = b"".join(request(*values.words(each)) for each in _commands(line))
             time.sleep(0.3)
-            seen.append(_watch(port, pid, words))
+            seen.append(_watch(node, data))
         held, waited, whole, error = min(seen)
         yield Figure(line, held * 1e3, "ms held", f"<= {PAUSE_TARGET_MS:.0f}")
         print(
@@ -186,49 +206,47 @@ def _measure(node: Node, arguments: argparse.Namespace) -> Iterator[Figure]:
         )
 
 
+def _commands(line: str) -> Iterator[str]:
+    """Yield the commands that a line of COMMANDS sends at once."""
+    for text in line.split("; "):
+        count, _, command = text.rpartition(" times ")
+        for number in range(int(count or 1)):
+            yield command.replace("#", str(number * 997))
+
+
 def _check(command: str, reply: bytes) -> None:
     if reply.startswith(b"-"):
         raise RuntimeError(f"{command}: {reply[:200].decode(errors='replace')}")
 
 
-def _watch(port: int, pid: int, command: list[bytes]) -> _Seen:
-    """Send a command, and see how long GETs wait until its reply is there, and a little longer."""
+def _watch(node: Node, commands: bytes) -> _Seen:
+    """Send commands, and watch the node until their replies are there, and a little longer."""
+    port = node.client_port
 
     def run(stream: Stream) -> None:
         begun = time.perf_counter()
         with socket.create_connection(("127.0.0.1", port)) as other:
-            other.sendall(request(*command) + request(b"ECHO", b"that is all"))
+            other.sendall(commands + request(b"ECHO", b"that is all"))
             head = end = b""
             while not end.endswith(b"that is all\r\n"):
                 data = other.recv(1 << 20)
                 head, end = head or data[:100], (end + data)[-20:]
         stream.send((time.perf_counter() - begun, head.decode(errors="replace")))
 
-    # The clock of all threads of another process: see clock_getcpuclockid(3).
-    clock = ~pid << 3 | 2
     with (
         RawClient(port, seconds=300) as prober,
+        probed_node.probing(node.directory) as pauses,
         Child(run) as child,
-        open(f"/proc/{pid}/schedstat", "rb", buffering=0) as loop_thread,
     ):
-
-        def now() -> tuple[float, float, float]:
-            loop_thread.seek(0)
-            loop_seconds = int(loop_thread.read().split()[0]) / 1e9
-            return time.perf_counter(), time.clock_gettime(clock), loop_seconds
-
-        held = waited = 0.0
-        end = float("inf")
-        times = now()
-        while times[0] < end:
+        waited, end, now = 0.0, float("inf"), time.perf_counter()
+        while now < end:
             prober.command(b"GET", b"{a}small")
-            before, times = times, now()
-            spent = [after - earlier for after, earlier in zip(times, before, strict=True)]
-            waited = max(waited, spent[0])
-            held = max(held, min(spent))
+            before, now = now, time.perf_counter()
+            waited = max(waited, now - before)
             if end == float("inf") and select.select([child.stream.socket], [], [], 0)[0]:
-                end = times[0] + FREEING_SECONDS
+                end = now + FREEING_SECONDS
         whole, head = child.stream.receive()
+    held = pauses[0].held_max_ms / 1e3
     return _Seen(held, waited, whole, head.partition("\r\n")[0] if head.startswith("-") else "")
 
 

@@ -68,6 +68,8 @@ class Node:
         self.data_directory = directory / f"n{node}"
         self.log_path = directory / f"n{node}.log"
         self.config_path.write_text(config)
+        self.module = "rafterd"
+        """What Python runs."""
         self.process: subprocess.Popen[bytes] | warm.WarmProcess | None = None
 
     def move(self) -> None:
@@ -104,14 +106,14 @@ class Node:
         if packages is not None:
             everything["PYTHONPATH"] = str(packages)
         with self.log_path.open("ab") as log:
-            if IS_WARM and packages is None:
+            if IS_WARM and packages is None and self.module == "rafterd":
                 self.process = warm.start(
                     "rafterd.main", "--config", str(self.config_path),
                     stdout=log, stderr=log, environment=everything, directory=self.directory,
                 )  # fmt: skip
             else:
                 self.process = subprocess.Popen(
-                    [sys.executable, "-m", "rafterd", "--config", str(self.config_path)],
+                    [sys.executable, "-m", self.module, "--config", str(self.config_path)],
                     stdin=subprocess.DEVNULL,
                     stdout=log,
                     stderr=subprocess.STDOUT,
