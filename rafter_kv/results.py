@@ -34,8 +34,11 @@ The same values travel between shards and nodes by msgpack and lie in the sessio
 
 from __future__ import annotations
 
+import io
 from collections.abc import Generator, Iterator, Sequence
 from typing import Any, Final, TypeAlias, TypeVar
+
+from rafter_core.slices import STEPS_PER_SLICE
 
 Result: TypeAlias = (
     "bytes | int | float | bool | str | list[Result] | dict[Result, Result] | Portions | None"
@@ -60,6 +63,7 @@ PORTION: Final = "&"
 
 If the only one of the values is such a piece itself, it belongs to a long array within this one."""
 
+_JOINED_BYTES_PER_STEP: Final = 256
 ITEM_BYTES: Final = 8
 """What a value of a list weighs besides its bytes: see `kept_bytes`."""
 
@@ -118,6 +122,10 @@ class Portions:
         for values in self.lists:
             yield position, values
             position += len(values)
+
+    def kept(self) -> Generator[int, None, Result]:
+        """Make it in slices; return a result that stays as it is, whatever changes later."""
+        return (yield from keep_in_slices(self.mark, self.lists))
 
     def whole(self) -> Result:
         """Return it as the list that shorter arrays are."""
@@ -192,6 +200,14 @@ class NestedList(LongList):
             for begin, values in value.pieces_to_send():
                 yield position, [[PORTION, value.mark, begin, values]] if values else []
 
+    def kept(self) -> Generator[int, None, Result]:
+        """See `Portions`."""
+        values: list[Any] = []
+        for value in self._values:
+            kept = (yield from value.kept()) if isinstance(value, Portions) else value
+            values.append(kept)
+        return NestedList(self.mark, values)
+
     def in_slices(self) -> Generator[int, None, Result]:
         """See `Portions`."""
         result: list[Result] = [self.mark] if self.mark else []
@@ -229,6 +245,18 @@ class LongCommand(Portions):
         return (yield from result.in_slices()) if isinstance(result, Portions) else result
 
 
+def keep_in_slices(mark: str, parts: Iterator[list[Any]]) -> Generator[int, None, LongList]:
+    """Return all values of short lists, each of which takes a slice, as the result of a write."""
+    kept: list[list[Any]] = []
+    size_bytes = ITEM_BYTES if mark else 0
+    for values in parts:
+        if values:
+            kept.append(values)
+            size_bytes += kept_bytes(values)
+        yield STEPS_PER_SLICE
+    return LongList(mark, kept, size_bytes)
+
+
 def kept_bytes(results: Sequence[Any]) -> int:
     """Sum up what the values of a list weigh: their bytes and their number. The rest is small."""
     size_bytes = ITEM_BYTES * len(results)
@@ -240,6 +268,16 @@ def kept_bytes(results: Sequence[Any]) -> int:
         elif isinstance(result, LongList):
             size_bytes += result.kept_bytes
     return size_bytes
+
+
+def joining(pieces: list[bytes]) -> Generator[int, None, bytes]:
+    """Join pieces in slices, and take them out of the list."""
+    # It writes into bytes that nobody else has, and hands them out without a copy.
+    whole = io.BytesIO(bytes(sum(map(len, pieces))))
+    pieces.reverse()
+    while pieces:
+        yield 1 + whole.write(pieces.pop()) // _JOINED_BYTES_PER_STEP
+    return whole.getvalue()
 
 
 def finish(work: Generator[int, None, Value]) -> Value:

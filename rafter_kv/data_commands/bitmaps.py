@@ -15,6 +15,7 @@ from rafter_kv.results import (
     LongCommand,
     Result,
     finish,
+    joining,
 )
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Text
 
@@ -167,7 +168,7 @@ def _combine_in_slices(
         pieces = [part_of(value, begin, begin + _STEP_BYTES) for value in values]
         parts.append(_combined(operation, pieces))
         yield _PART_STEPS * len(values)
-    keyspace.put(destination, b"".join(parts))
+    keyspace.put(destination, (yield from joining(parts)))
     return length
 
 

@@ -7,7 +7,7 @@ from typing import Final
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Division, Joining, Routing
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, behind, keep_in_slices
+from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, behind
 from rafter_kv.data_commands.long_replies import is_long, long_reply
 from rafter_kv.data_commands.rows import (
     GROW,
@@ -37,6 +37,7 @@ from rafter_kv.results import (
     LongCommand,
     LongList,
     Result,
+    keep_in_slices,
     wrong_arity,
 )
 from rafter_kv.state.keyspace import KeySpace, Value

@@ -9,9 +9,8 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import chain, islice
 from typing import Any, Final, TypeVar
 
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, freeing
 from rafter_kv.results import (
-    ITEM_BYTES,
     LongCommand,
     LongList,
     NestedList,
@@ -19,13 +18,14 @@ from rafter_kv.results import (
     kept_bytes,
 )
 from rafter_kv.values.collection import Collection
-from rafter_kv.values.table import Picker, Table
+from rafter_kv.values.table import BUCKET_MEMBERS_MAX, Picker, Table
 
-MEMBERS_AT_ONCE_MAX: Final = 4096
+MEMBERS_AT_ONCE_MAX: Final = 1024
 COPIES_AT_ONCE_MAX: Final = 16
 """Buckets that forks share and a change copies."""
-_PICKS_PER_SLICE: Final = STEPS_PER_SLICE // 4
-"""Members that are chosen by chance: each takes some microseconds."""
+_PICK_STEPS: Final = 4
+_FIRST_PICK_STEPS: Final = 32
+"""To choose a member by chance, and the first of a bucket, whose members are listed for it."""
 
 Item = TypeVar("Item")
 
@@ -74,18 +74,6 @@ def count_in_slices(parts: Iterator[list[Any]], limit: int) -> Generator[int, No
     return count
 
 
-def keep_in_slices(mark: str, parts: Iterator[list[Any]]) -> Generator[int, None, LongList]:
-    """Return all values of short lists, each of which takes a slice, as the result of a write."""
-    kept: list[list[Any]] = []
-    size_bytes = ITEM_BYTES if mark else 0
-    for values in parts:
-        if values:
-            kept.append(values)
-            size_bytes += kept_bytes(values)
-        yield STEPS_PER_SLICE
-    return LongList(mark, kept, size_bytes)
-
-
 class Gathering:
     """The values of a result that may become long, one after the other."""
 
@@ -123,16 +111,20 @@ def removes_long(table: Table, count: int) -> bool:
 
 def samples_long(members: Collection, count: int) -> bool:
     """Tell whether it takes long to choose `count` members, with repetitions if negative."""
-    return -count > MEMBERS_AT_ONCE_MAX or min(count, len(members)) > MEMBERS_AT_ONCE_MAX
+    count = -count if count < 0 else min(count, len(members))
+    buckets = min(count, len(members) // BUCKET_MEMBERS_MAX)
+    return _PICK_STEPS * count + _FIRST_PICK_STEPS * buckets > MEMBERS_AT_ONCE_MAX
 
 
 def sample_in_parts(table: Table, count: int, below: Callable[[int], int]) -> Iterator[list[bytes]]:
     """Yield what `Table.sample` returns, in lists that are short or empty."""
     picker = Picker(table, below)
+    pieces: list[Any] = []
     if count < 0:
-        for done in range(0, -count, _PICKS_PER_SLICE):
-            size = min(_PICKS_PER_SLICE, -count - done)
-            yield [picker.pick() for _ in range(size)]
+        while count:
+            members = _picks(picker, -count)
+            count += len(members)
+            yield members
     elif count >= len(table):
         yield from slices_of(table.members())
     elif 3 * count > len(table):
@@ -140,12 +132,18 @@ def sample_in_parts(table: Table, count: int, below: Callable[[int], int]) -> It
     else:
         chosen = Table()
         while len(chosen) < count:
-            members: list[bytes] = []
-            for _ in range(min(_PICKS_PER_SLICE, count - len(chosen))):
-                member = picker.pick()
-                if chosen.put(member, True):
-                    members.append(member)
-            yield members
+            yield [each for each in _picks(picker, count - len(chosen)) if chosen.put(each, True)]
+        pieces += chosen.pieces()
+        chosen = Table()
+    pieces += picker.release()
+    for _ in freeing(pieces):
+        yield []
+
+
+def _picks(picker: Picker, count_max: int) -> list[bytes]:
+    """Return as many members by chance as one slice may pick."""
+    steps = _PICK_STEPS if picker.has_listed_all else _FIRST_PICK_STEPS
+    return [picker.pick() for _ in range(min(count_max, STEPS_PER_SLICE // steps))]
 
 
 def pairs_with(table: Table, members: list[bytes]) -> list[Any]:

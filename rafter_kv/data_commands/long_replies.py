@@ -8,7 +8,7 @@ from typing import Any, Final
 from rafter_kv.results import Portions, Result
 from rafter_kv.values.collection import Collection
 
-VALUES_MAX: Final = 4096
+VALUES_MAX: Final = 2048
 """Values of a reply that is made at once."""
 BYTES_MAX: Final = 1 << 20
 """What these may take, by the size of the collection."""

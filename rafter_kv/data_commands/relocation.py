@@ -1,11 +1,9 @@
 """Commands that take values to other keys and databases: RENAME, COPY, MOVE, SWAPDB."""
 
-from collections.abc import Generator
 from typing import Final
 
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
 from rafter_kv.data_commands.rows import (
     DANGEROUS_TO_KEYS,
     GROW,
@@ -23,13 +21,11 @@ from rafter_kv.results import (
     SYNTAX_ERROR,
     Arguments,
     CommandError,
-    LongCommand,
     Result,
 )
 from rafter_kv.state.databases import DATABASES
 from rafter_kv.state.keyspace import KeySpace, Value
 from rafter_kv.values.collection import Collection
-from rafter_kv.values.sorted_set import SortedSet
 
 _SAME: Final = "-ERR source and destination objects are the same"
 _OUT_OF_RANGE: Final = "-ERR DB index is out of range"
@@ -85,35 +81,13 @@ def copy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     value = keyspace.take(source, now_ms)
     if value is None or (not replaces and target.take(destination, now_ms) is not None):
         return 0
-    if isinstance(value, SortedSet) and len(value) > MEMBERS_AT_ONCE_MAX:
-        return LongCommand(_copy_in_slices(keyspace, source, value, target, destination))
-    copied = value
-    if isinstance(value, Collection):
-        value.readers += 1  # so that it keeps what another fork can do with, too
-        copied = value.fork()
-        value.readers -= 1
-    return _keep_both(keyspace, source, value, target, destination, copied)
-
-
-def _copy_in_slices(
-    keyspace: KeySpace, source: bytes, value: SortedSet, target: KeySpace, destination: bytes
-) -> Generator[int, None, Result]:
-    copied = yield from value.fork_in_slices()
-    return _keep_both(keyspace, source, value, target, destination, copied)
-
-
-def _keep_both(
-    keyspace: KeySpace,
-    source: bytes,
-    value: Value,
-    target: KeySpace,
-    destination: bytes,
-    copied: Value,
-) -> int:
-    deadline_ms = keyspace.deadline_ms(source)
+    copied, deadline_ms = value, keyspace.deadline_ms(source)
     if isinstance(value, Collection):
         # Both go on with what they share, and copy what they change.
+        value.readers += 1  # so that no fork takes anything for itself alone
+        copied = value.fork()
         keyspace.renew(source, value.fork())
+        value.readers -= 1
     target.put(destination, copied)
     if deadline_ms is not None:
         target.set_deadline(destination, deadline_ms)

@@ -9,7 +9,6 @@ from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.long_commands import (
     MEMBERS_AT_ONCE_MAX,
     count_in_slices,
-    keep_in_slices,
     removes_long,
     sample_in_parts,
     samples_long,
@@ -45,6 +44,7 @@ from rafter_kv.results import (
     CommandError,
     LongCommand,
     Result,
+    keep_in_slices,
 )
 from rafter_kv.state.keyspace import KeySpace, Value
 from rafter_kv.values.set_value import SetValue
@@ -133,7 +133,7 @@ def spop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return NOT_POSITIVE
     key = arguments[1]
     members = _take(keyspace, key, now_ms)
-    if members is not None and removes_long(members.table, count):
+    if members is not None and (samples_long(members, count) or removes_long(members.table, count)):
         return LongCommand(_pop_in_slices(keyspace, key, members, count))
     chosen: list[bytes] = []
     if members is not None and count:
@@ -161,7 +161,7 @@ def _pop_in_slices(
     for part in popped.pieces():
         for member in part:
             members.remove(member)
-        yield STEPS_PER_SLICE
+        yield PUT_STEPS * len(part)
     keyspace.changed(key, members)
     return popped
 

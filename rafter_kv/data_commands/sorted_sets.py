@@ -10,7 +10,6 @@ from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.doubles import parse_double
 from rafter_kv.data_commands.long_commands import (
     COPIES_AT_ONCE_MAX,
-    keep_in_slices,
     pairs_in_parts,
     removes_long,
     sample_in_parts,
@@ -55,6 +54,7 @@ from rafter_kv.results import (
     LongList,
     NestedList,
     Result,
+    keep_in_slices,
     wrong_arity,
 )
 from rafter_kv.state.keyspace import KeySpace

@@ -39,7 +39,7 @@ from rafter_kv.values.id_table import CHUNK_IDS_MAX, ID_MAX, SEQUENCE_BITS, SEQU
 from rafter_kv.values.stream import Stream
 
 _LIMIT_DEFAULT: Final = 100 * CHUNK_IDS_MAX
-_PARTS_AT_ONCE: Final = 20
+_PARTS_AT_ONCE: Final = 10
 """Parts of a stream that are freed in one step."""
 
 _CONFLICT: Final = "-ERR syntax error, MAXLEN and MINID options at the same time are not compatible"

@@ -54,6 +54,7 @@ from rafter_kv.data_commands.rows import (
     WRITE_FAST,
     Row,
 )
+from rafter_kv.data_commands.shared_members import MEMBER_POSITIONS, copying_first
 
 _PER_KEY_HELD: Final = "O(N) where N is the number of keys in the key space."
 
@@ -207,3 +208,4 @@ READ_OPERATIONS: Final[dict[bytes, Operation]] = {
 """The same for commands that change nothing."""
 
 OPERATIONS.update(dict.fromkeys(scripts.LOW_MEMORY, scripts.run))
+OPERATIONS.update({name: copying_first(OPERATIONS[name]) for name in MEMBER_POSITIONS})

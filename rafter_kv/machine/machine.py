@@ -620,14 +620,13 @@ class KeyValueMachine(ServedMachine):
         while self._long_command is not None:
             long_command, self._long_command = self._long_command, None
             commands, self._left = self._left, ()
-            repeats_reads = self._databases.first.repeats_reads
-            result = yield from (
-                long_command.executed()
-                if isinstance(long_command, LongCommand) and not repeats_reads
-                else long_command.in_slices()
-            )
+            result: Result = long_command
+            if isinstance(long_command, LongCommand):
+                result = yield from long_command.executed()
             if isinstance(result, Portions):
                 self.has_long_results = True
+                if self._databases.first.repeats_reads:
+                    result = yield from result.kept()
             results.append(result)
             if self._databases.first.changes is not None:
                 assert self._watch is not None, "changes are noted for it"

@@ -16,7 +16,7 @@ from rafter_kv.rdb.types import ValueType
 from rafter_kv.rdb.value_reader import read_value
 from rafter_kv.rdb.value_writer import write_value
 from rafter_kv.rdb.values import StreamData, Value, is_empty
-from rafter_kv.results import finish
+from rafter_kv.results import finish, joining
 
 VERSION: Final = 11
 """That of Redis 7.2: the newest form that is read."""
@@ -63,7 +63,8 @@ def dump_in_slices(count: int, parts: Iterable[Value]) -> Generator[int, None, b
         checksum = crc64(pieces[-1], checksum)
         yield STEPS_PER_SLICE
     version = _VERSIONS.get(ValueType(kind), _VERSION_OLDEST).to_bytes(2, "little")
-    return b"".join([*pieces, version, crc64(version, checksum).to_bytes(8, "little")])
+    pieces += (version, crc64(version, checksum).to_bytes(8, "little"))
+    return (yield from joining(pieces))
 
 
 def dump_stream_in_slices(parts: Iterator[StreamData]) -> Generator[int, None, bytes]:
@@ -76,7 +77,7 @@ def dump_stream_in_slices(parts: Iterator[StreamData]) -> Generator[int, None, b
         checksum = crc64(b"".join(pieces[begin : begin + _PIECES_PER_SLICE]), checksum)
         yield STEPS_PER_SLICE
     pieces.append(checksum.to_bytes(8, "little"))
-    return b"".join(pieces)
+    return (yield from joining(pieces))
 
 
 def load(payload: bytes) -> Value:

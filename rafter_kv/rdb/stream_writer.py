@@ -88,13 +88,16 @@ def _raw_id(entry_id: StreamId) -> bytes:
 
 def _write_consumers(group: ConsumerGroup, pieces: list[bytes]) -> Generator[int, None, None]:
     pieces.append(write_length(len(group.pending)))
-    owned = {consumer.name: bytearray() for consumer in group.consumers}
+    owned = {consumer.name: [bytearray()] for consumer in group.consumers}
     pending = iter(group.pending)
     while part := [*islice(pending, _PENDING_PER_SLICE)]:
         piece = bytearray()
         for entry in part:
             raw_id = _raw_id(entry.id)
-            owned[entry.consumer] += raw_id
+            raw_ids = owned[entry.consumer]
+            if len(raw_ids[-1]) >= _PIECE_BYTES:
+                raw_ids.append(bytearray())
+            raw_ids[-1] += raw_id
             piece += raw_id + struct.pack("<q", entry.delivered_ms)
             piece += write_length(entry.deliveries)
         pieces.append(bytes(piece))
@@ -103,9 +106,10 @@ def _write_consumers(group: ConsumerGroup, pieces: list[bytes]) -> Generator[int
     for consumer in group.consumers:
         raw_ids = owned[consumer.name]
         pieces += (write_length(len(consumer.name)), consumer.name)
-        pieces += (struct.pack("<q", consumer.seen_ms), write_length(len(raw_ids) // 16))
-        for begin in range(0, len(raw_ids), _PIECE_BYTES):
-            pieces.append(bytes(memoryview(raw_ids)[begin : begin + _PIECE_BYTES]))
+        pieces += (struct.pack("<q", consumer.seen_ms), write_length(sum(map(len, raw_ids)) // 16))
+        for piece in raw_ids:
+            pieces.append(bytes(piece))
+            piece.clear()
             yield STEPS_PER_SLICE
 
 

@@ -84,8 +84,8 @@ class BlockedCommand(KeyWaiter):
 
     @property
     def reads_values(self) -> bool:
-        """Whether it looks into what a try brings: it may have to put that back."""
-        return self._blocking.resume is None
+        """Whether it looks into what a try brings: it puts that back if the client has gone."""
+        return self._is_ended
 
     def _part_for(self, keys: list[bytes]) -> list[bytes]:
         """Return the command for these of its keys, if it can be divided, otherwise the whole."""

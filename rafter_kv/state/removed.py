@@ -5,10 +5,11 @@ To free a million objects takes a tenth of a second, in which no thread of the p
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable, Sized
 from typing import Any
 
-from rafter_core.slices import freeing
+from rafter_core.slices import STEPS_PER_TURN, freeing
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.packed_collection import PackedCollection
 
@@ -34,8 +35,17 @@ def free(parts: list[Any]) -> None:
 
     For other threads than the loop's, which has `Slices.let_go`.
     """
-    for _ in freeing(parts):
-        pass
+    steps = 0
+    for more in freeing(parts):
+        steps += more
+        if steps > STEPS_PER_TURN:
+            steps = 0
+            give_way()
+
+
+def give_way() -> None:
+    """Let the event loop have the interpreter: compiled code keeps it, however long others wait."""
+    time.sleep(0)
 
 
 def dropped(values: Iterable[object]) -> list[Sized]:

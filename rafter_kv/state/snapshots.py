@@ -37,7 +37,7 @@ from xxhash import xxh3_64, xxh3_64_intdigest
 from rafter_kv.results import LongList
 from rafter_kv.state.databases import DATABASES, Databases
 from rafter_kv.state.keyspace import BUCKET_COUNT, Value
-from rafter_kv.state.removed import dropped, free
+from rafter_kv.state.removed import dropped, free, give_way
 from rafter_kv.state.scripts import ScriptStore, script_name
 from rafter_kv.state.sessions import Session, Sessions
 from rafter_kv.state.transactions import Transactions
@@ -271,6 +271,7 @@ class ImageReader:
             self._take_collection(*fields)
         elif kind == FrameKind.MORE:
             self._take_part(*fields)
+            give_way()
         elif kind == FrameKind.DATABASE:
             self._take_database(*fields)
         elif kind == FrameKind.FORGOTTEN:
@@ -403,6 +404,7 @@ def _collection_bodies(key: bytes, value: Collection, deadline_ms: int | None) -
         if following is None:
             return
         head, part = [FrameKind.MORE], following
+        give_way()
 
 
 def _pieces(value: bytes) -> Body:

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Sized
 from typing import Any, Final
 
 PART_BYTES: Final = 256 << 10
-"""A part of an image ends behind the member that makes it as large as this."""
+PART_ITEMS: Final = 4096
+"""A part of an image ends behind the member that makes it as large as one of these."""
 
 
 class Collection:

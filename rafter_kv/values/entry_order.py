@@ -5,6 +5,7 @@ An entry is a tuple (score, member); they compare as Redis orders them, and no t
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sized
 from typing import Any
 
@@ -14,10 +15,12 @@ from sortedcontainers import SortedList
 class EntryOrder:
     """Entries at the positions 0 to len - 1."""
 
-    __slots__ = ("_entries",)
+    __slots__ = ("_entries", "_shared")
 
     def __init__(self, entries: Iterable[Any] = ()) -> None:
         self._entries: Any = SortedList(entries)
+        # The ids of lists that forks share. An id that is used again costs a needless copy.
+        self._shared: set[int] = set()
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -27,10 +30,12 @@ class EntryOrder:
 
     def add(self, entry: Any) -> None:  # noqa: ANN401 - to mypyc a tuple with types is no object
         """Put in an entry that is not there."""
+        self.unshare(entry)
         self._entries.add(entry)
 
     def remove(self, entry: Any) -> None:  # noqa: ANN401 - as above
         """Take out an entry that is there."""
+        self.unshare(entry)
         self._entries.remove(entry)
 
     def position(self, entry: Any) -> int:  # noqa: ANN401 - as above
@@ -75,17 +80,36 @@ class EntryOrder:
         entries._len = sum(map(len, parts))
         return order
 
-    def copy(self) -> EntryOrder:
-        """Return another one with the same entries. Takes 30 ms for a million.
-
-        The entries are not compared again, as `SortedList.copy` does.
-        """
+    def fork(self) -> EntryOrder:
+        """Return an order with the same entries, to be changed instead of this one."""
         other = EntryOrder()
         entries = other._entries
-        entries._lists = [part.copy() for part in self._entries._lists]
+        entries._lists = self._entries._lists.copy()
         entries._maxes = self._entries._maxes.copy()
         entries._len = len(self._entries)
+        other._shared = set(map(id, entries._lists))
         return other
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether forks may share some of its lists."""
+        return bool(self._shared)
+
+    def unshare(self, entry: Any) -> bool:  # noqa: ANN401 - as above
+        """Copy the shared lists that change when an entry comes or goes; tell if there were any.
+
+        These are its own list and the one before, which takes in a list that has become short.
+        """
+        shared = self._shared
+        if not shared:
+            return False
+        lists, count = self._entries._lists, len(shared)
+        last = min(bisect_left(self._entries._maxes, entry), len(lists) - 1)
+        for at in range(max(last - 1, 0), last + 1):
+            if id(lists[at]) in shared:
+                shared.remove(id(lists[at]))
+                lists[at] = lists[at].copy()
+        return len(shared) < count
 
     def pieces(self) -> list[Sized]:
         """Return the lists that it is made of, so that they can be freed one by one."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sized
 from typing import Any, Final
 
-from rafter_kv.values.collection import PART_BYTES, Collection
+from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
 from rafter_kv.values.table import Table
 
 EMPTY_BYTES: Final = 500
@@ -69,7 +69,7 @@ class HashValue(Collection):
         for field, value in self.table.items():
             part += (field, value)
             size_bytes += len(field) + len(value)
-            if size_bytes > PART_BYTES:
+            if size_bytes > PART_BYTES or len(part) > PART_ITEMS:
                 yield part
                 part, size_bytes = [], 0
         if part:

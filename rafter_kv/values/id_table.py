@@ -35,6 +35,13 @@ class Chunk:
         self.removed = removed
         self.size_bytes = size_bytes
 
+    def __len__(self) -> int:
+        return len(self.ids)
+
+    def pieces(self) -> list[Sized]:
+        """Return what takes time to be freed."""
+        return [self.ids, self.values]
+
 
 class IdTable:
     """IDs, each with a value that is never None. Values are immutable.
@@ -148,21 +155,20 @@ class IdTable:
         """Remove the IDs under `below`, lowest first, and leave at least `keep`.
 
         If it is not exact, only whole chunks go, and up to `limit` IDs unless that is 0. Returns
-        what large parts the removed chunks had, so that they can be freed one by one.
+        the removed chunks, so that they can be freed one by one.
         """
         chunks = self._chunks
         left, removed, whole = self._count, 0, 0
-        for chunk in chunks:
+        for number in range(self._find(below)):
+            chunk = chunks[number]
             size = len(chunk.ids)
-            if left - size < keep or chunk.ids[-1] >= below or (limit and removed + size > limit):
+            if left - size < keep or (limit and removed + size > limit):
                 break
             whole += 1
             removed += size
             left -= size
             self.size_bytes -= chunk.size_bytes
-        parts: list[Sized] = []
-        for chunk in chunks[:whole]:
-            parts += (chunk.ids, chunk.values)
+        parts: list[Sized] = [*chunks[:whole]]
         del chunks[:whole]
         self._count = left
         if is_exact and left > keep and chunks[0].ids[0] < below:
@@ -242,11 +248,9 @@ class IdTable:
             raise ValueError(f"the ID {entry_id} is out of order")
         self._add(chunk, entry_id, value)
 
-    def pieces(self) -> Iterator[Sized]:
-        """Yield its large parts, so that they can be freed one by one."""
-        for chunk in self._chunks:
-            yield chunk.ids
-            yield chunk.values
+    def pieces(self) -> list[Sized]:
+        """Return the chunks, so that they can be freed one by one."""
+        return [*self._chunks]
 
     def _find(self, entry_id: int) -> int:
         """Return the number of the first chunk that ends at an ID or above it, or one behind."""

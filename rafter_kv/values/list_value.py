@@ -13,7 +13,7 @@ from collections.abc import Generator, Iterable, Iterator, Sized
 from typing import Any, Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.values.collection import PART_BYTES, Collection
+from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
 
 Chunk: TypeAlias = list[bytes] | tuple[bytes, ...]
 
@@ -250,7 +250,7 @@ class ListValue(Collection):
             for element in chunk:
                 part.append(element)
                 size_bytes += ELEMENT_BYTES + len(element)
-                if size_bytes > PART_BYTES:
+                if size_bytes > PART_BYTES or len(part) > PART_ITEMS:
                     yield part
                     part, size_bytes = [], 0
         if part:

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any, Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.values.collection import PART_BYTES, Collection
+from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
 from rafter_kv.values.entry_order import EntryOrder
 from rafter_kv.values.long_sort import sort_in_slices
 from rafter_kv.values.table import Table
@@ -163,31 +163,28 @@ class SortedSet(Collection):
         return entries
 
     def fork(self) -> SortedSet:
-        """See `Collection`. The first fork takes the order over, another one makes its own.
-
-        With `readers` the order is copied: 30 ms for a million members.
-        """
+        """See `Collection`. The fork takes the order over; with `readers` it shares it."""
         other = SortedSet()
         other.table = self.table.fork()
         other._bytes = self._bytes
         if self.readers:
-            other._order = None if self._order is None else self._order.copy()
+            other._order = None if self._order is None else self._order.fork()
         else:
             other._order, self._order = self._order, None
         return other
 
-    def fork_in_slices(self) -> Generator[int, None, SortedSet]:
-        """Do as `fork`, but leave the order here and copy it."""
-        parts: list[list[Any]] = []
-        for part in self.order().pieces():
-            assert isinstance(part, list), "an order consists of lists"
-            parts.append(part.copy())
-            yield 1 + len(part) // 4  # only pointers are copied
-        other = SortedSet()
-        other.table = self.table.fork()
-        other._bytes = self._bytes
-        other._order = EntryOrder.of_sorted(parts)
-        return other
+    @property
+    def is_shared(self) -> bool:
+        """Whether a change may have to copy what forks share."""
+        return self.table.copies(1) > 0 or (self._order is not None and self._order.is_shared)
+
+    def unshare(self, member: bytes, score: float | None) -> bool:
+        """Copy what forks share and a new score of a member changes; tell if there was any."""
+        has_copied = self.table.unshare(member)
+        for each in (self.score(member), score):
+            if each is not None and self._order is not None:
+                has_copied |= self._order.unshare((each, member))
+        return has_copied
 
     def image_parts(self) -> Iterator[list[Any]]:
         """Yield `[buckets, member, score, …]`, and then `[member, score, …]`."""
@@ -196,7 +193,7 @@ class SortedSet(Collection):
         for member, score in self.table.items():
             part += (member, score)
             size_bytes += len(member) + _SCORE_BYTES
-            if size_bytes > PART_BYTES:
+            if size_bytes > PART_BYTES or len(part) > PART_ITEMS:
                 yield part
                 part, size_bytes = [], 0
         if part:

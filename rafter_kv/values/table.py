@@ -233,6 +233,12 @@ class Table:
         """
         return 0 if self._owned is None else min(changes, len(self._buckets) - len(self._owned))
 
+    def unshare(self, member: bytes) -> bool:
+        """Copy the bucket of a member if forks share it; tell whether they did."""
+        number = self._number(member)
+        bucket = self._buckets[number]
+        return self._own(number) is not bucket
+
     def copy_in_slices(self) -> Generator[int, None, None]:
         """Copy all that forks share, so that the changes that follow need not."""
         for number in range(len(self._buckets)):
@@ -309,6 +315,16 @@ class Picker:
             assert isinstance(bucket, dict), "a bucket has values by members"
             self._members[number] = members = [*bucket]
         return members[place]
+
+    @property
+    def has_listed_all(self) -> bool:
+        """Whether each further pick is a fast one."""
+        return len(self._members) == len(self._buckets)
+
+    def release(self) -> list[Sized]:
+        """Hand over the lists that it has made, so that they can be freed one by one."""
+        lists, self._members = self._members, {}
+        return [*lists.values()]
 
 
 def _power_below(count: int) -> int:

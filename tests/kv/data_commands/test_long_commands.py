@@ -15,12 +15,13 @@ from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
 from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.results import LongList, Portions, Result
+from rafter_kv.results import LongList, Portions, Result, finish, kept_bytes
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.sessions import BatchStatus
+from rafter_kv.values.table import BUCKET_MEMBERS_MAX
 
-MEMBERS = 3 * MEMBERS_AT_ONCE_MAX
+MEMBERS = 12 * MEMBERS_AT_ONCE_MAX
 NUMBERS = [b"%d" % number for number in range(MEMBERS)]
 SHUFFLED = [b"%d" % (number * 7919 % MEMBERS) for number in range(MEMBERS)]
 LATER = [b"%d" % (number + MEMBERS // 2) for number in range(MEMBERS)]
@@ -40,7 +41,7 @@ VALUES = {
     b"few": (b"SADD", b"1", b"nothing", b"7000"),
     b"z1": (b"ZADD", *pairs(SHUFFLED, NUMBERS)),
     b"z2": (b"ZADD", *pairs(NUMBERS, LATER)),
-    b"large": (b"SADD", *(b"%d" % number for number in range(4 * MEMBERS_AT_ONCE_MAX))),
+    b"large": (b"SADD", *(b"%d" % number for number in range(16 * MEMBERS_AT_ONCE_MAX))),
     b"h1": (b"HSET", *pairs(NUMBERS, SHUFFLED)),
     b"g1": (b"GEOADD", *(word for at in range(MEMBERS) for word in _place(at))),
     b"t1": (b"SET", b"\xff\0\0" * 500_000),
@@ -64,7 +65,7 @@ SORT l1 STORE to|SORT l1 DESC LIMIT 5000 7000 STORE to|SORT l1 ALPHA DESC STORE 
 SORT s1 BY nothing STORE to|SORT s1 BY nothing LIMIT 5000 5 STORE to|SORT z1 BY none DESC STORE z1
 SORT l1 BY weight:* GET # GET weight:* STORE to
 GEOSEARCHSTORE to g1 FROMLONLAT 0 0 BYRADIUS 9000 km STOREDIST
-BITOP XOR to t1 none t2|BITOP NOT t1 t1|COPY z1 to|COPY z1 to REPLACE
+BITOP XOR to t1 none t2|BITOP NOT t1 t1
 LREM l2 0 7|LREM l2 -9000 3|LREM l2 5 nothing|LINSERT l2 AFTER last new|LINSERT l2 BEFORE none new
 ZPOPMIN z1 9000|ZPOPMAX z1 9000|ZPOPMAX z1 1000000|ZMPOP 2 none z1 MAX COUNT 9000
 XREADGROUP GROUP g c STREAMS x1 >|XREADGROUP GROUP g c COUNT 5000 NOACK STREAMS x1 x2 > >
@@ -163,7 +164,7 @@ def test_a_write_takes_many_slices_none_of_which_is_long(line: str) -> None:
     leader, follower = Replica(line), Replica(line)
     command = tuple(line.encode().split())
     result = leader.run(command)
-    assert len(leader.slices) > MEMBERS_AT_ONCE_MAX // STEPS_PER_TURN
+    assert len(leader.slices) > 4 * MEMBERS_AT_ONCE_MAX // STEPS_PER_TURN
     assert max(leader.slices) <= STEPS_PER_TURN
     assert follower.run(command, is_leader=False) == result
     assert follower.machine.hash() == leader.machine.hash()
@@ -284,3 +285,45 @@ def test_a_consumer_is_removed_in_slices() -> None:
     assert replica.run((b"XPENDING", b"x2", b"g")) == [
         [499, b"11789-0", b"12287-0", [[b"e", b"499"]]]
     ]
+
+
+@pytest.mark.parametrize(
+    "line",
+    split("""
+HSET h1 # x|HDEL h1 #|HINCRBY h1 # 1|SADD s1 new#|SREM s1 #|SPOP s1|SMOVE s1 other #|ZREM z1 #
+ZADD z1 CH # #|ZINCRBY z1 5000 #|ZPOPMIN z1|ZREMRANGEBYRANK z1 9 9|GEOADD g1 1 2 #
+"""),
+)
+def test_a_batch_copies_what_it_shares_in_slices_and_changes_no_copy(line: str) -> None:
+    key = line.split()[1].encode()
+    commands = [tuple(line.replace("#", str(at * 97)).encode().split()) for at in range(100)]
+    shared, plain = Replica(line), Replica(line)
+    _, before = shared.run((b"COPY", key, b"to"), (b"DUMP", key))
+    plain.run((b"EXISTS", key))
+    assert shared.run(*commands) == plain.run(*commands)
+    assert len(shared.slices) > 8
+    assert not plain.slices
+    dumps = shared.run((b"DUMP", key), (b"DUMP", b"to"))
+    assert dumps == [*plain.run((b"DUMP", key)), before]
+
+
+def test_a_command_of_many_members_has_a_slice_for_each_bucket_that_an_image_shares() -> None:
+    replica, restored = Replica("s1"), KeyValueMachine()
+    digest, prepared = replica.machine.hash(), replica.machine.prepare_snapshot()
+    assert replica.run((b"SREM", b"s1", *NUMBERS[:500])) == [500]
+    assert len(replica.slices) >= MEMBERS // BUCKET_MEMBERS_MAX
+    assert replica.run((b"SREM", b"s1", *NUMBERS[500:999])) == [499]
+    assert not replica.slices
+    restored.recover_from_snapshot(replica.machine.save_snapshot(prepared))
+    assert restored.hash() == digest
+
+
+@pytest.mark.parametrize("line", ["LRANGE l1 0 -1", "XREAD STREAMS x1 0", "ZUNION 2 z1 z2"])
+def test_a_long_array_of_a_transaction_stays_in_pieces_and_as_it_was_read(line: str) -> None:
+    replica, command = Replica(line), tuple(line.encode().split())
+    (expected,) = replica.run(command)
+    update = replica.entry((TOGETHER,), command, (b"FLUSHALL",))
+    (outcome,) = finish(replica.machine.update_in_slices(update))
+    assert isinstance(outcome.results[1], LongList)
+    assert outcome.results[1].whole() == expected
+    assert kept_bytes(outcome.results[1:2]) == kept_bytes([expected])

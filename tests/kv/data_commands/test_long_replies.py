@@ -8,7 +8,7 @@ import pytest
 
 from rafter_kv.data_commands.long_replies import BYTES_MAX, PORTION_BYTES, PORTION_VALUES
 from rafter_kv.data_commands.table import OPERATIONS
-from rafter_kv.results import MAP, PAIRS, SET, Portions, Result
+from rafter_kv.results import MAP, PAIRS, SET, LongCommand, Portions, Result, finish
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection
@@ -58,7 +58,8 @@ READS: list[tuple[bytes, str, list[Any]]] = [
 
 
 def _run(keyspace: KeySpace, command: list[bytes]) -> Result:
-    return OPERATIONS[command[0]](keyspace, command, 1)
+    result = OPERATIONS[command[0]](keyspace, command, 1)
+    return finish(result.executed()) if isinstance(result, LongCommand) else result
 
 
 def _filled(key: bytes) -> KeySpace:

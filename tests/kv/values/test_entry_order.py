@@ -23,11 +23,12 @@ def entries(count: int) -> Entries:
         max_size=12,
     ),
 )
-def test_it_does_what_a_sorted_list_does(
+def test_it_does_what_a_sorted_list_does_and_leaves_alone_what_it_is_a_fork_of(
     begin_with: int, steps: list[tuple[str, int, int]]
 ) -> None:
     order, present = EntryOrder(entries(begin_with)), set(entries(begin_with))
     for step, first, count in steps:
+        origin, before, order = order, sorted(present), order.fork()
         if step == "cut":
             removed = sorted(present)[first : first + count]
             assert order.cut(first, first + count) == removed
@@ -40,6 +41,7 @@ def test_it_does_what_a_sorted_list_does(
                 order.remove(entry)
                 present.remove(entry)
         model = sorted(present)
+        assert list(origin) == before
         assert list(order) == model
         assert len(order) == len(model)
         assert order.between(first, first + count) == model[first : first + count]
@@ -55,12 +57,3 @@ def test_entries_that_are_not_there_have_positions_too() -> None:
     assert order.position((-1.0, b"")) == 0
     assert order.position((99.0, b"")) == 3000
     assert order.position((1.0, b"")) == sum(score < 1 for score, _ in entries(3000))
-
-
-def test_a_copy_does_not_change_with_the_first() -> None:
-    order = EntryOrder(entries(3000))
-    copy = order.copy()
-    order.cut(0, 2000)
-    order.add((0.5, b"new"))
-    assert list(copy) == sorted(entries(3000))
-    assert len(copy) == 3000

@@ -85,7 +85,7 @@ def test_trimming_leaves_the_highest_ids(keep: int, below: int, by_count: bool) 
     about = table.fork(1)
     parts = about.trim(keep, below, 0, is_exact=False)
     assert len(about) == 400 - len(exact) // CHUNK_IDS_MAX * CHUNK_IDS_MAX
-    assert sum(map(len, parts)) == 2 * (400 - len(about))
+    assert sum(map(len, parts)) == 400 - len(about)
     table.trim(keep, below, 0, is_exact=True)
     assert list(content(table)) == list(content(original))[len(exact) :]
     assert table.size_bytes == sum(map(len, content(table).values()))

@@ -1,0 +1,87 @@
+"""Writes to a large hash, set or sorted set that shares its members with an image or a copy.
+
+The first change of each bucket copies it, which takes as long as some hundred changes, and one
+batch may come to all buckets. So these copies are made in slices, before the command is executed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from typing import Final
+
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.command_spec import Operation
+from rafter_kv.data_commands.doubles import parse_double
+from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
+from rafter_kv.results import Arguments, LongCommand, Result
+from rafter_kv.state.keyspace import KeySpace, bucket_of
+from rafter_kv.values.collection import Collection
+from rafter_kv.values.hash_value import HashValue
+from rafter_kv.values.set_value import SetValue
+from rafter_kv.values.sorted_set import SortedSet
+
+_UNNAMED: Final = slice(0)
+MEMBER_POSITIONS: Final[dict[bytes, slice]] = {
+    name: positions
+    for names, positions in (
+        (b"HDEL SADD SREM ZREM", slice(2, None)),
+        (b"HSET HMSET HSETNX HINCRBY HINCRBYFLOAT", slice(2, None, 2)),
+        (b"ZADD ZINCRBY", slice(None, 2, -2)),
+        (b"GEOADD", slice(None, 2, -3)),
+        (b"SMOVE", slice(3, None)),
+        (b"SPOP ZPOPMIN ZPOPMAX ZREMRANGEBYRANK ZREMRANGEBYSCORE ZREMRANGEBYLEX", _UNNAMED),
+    )
+    for name in names.split()
+}
+"""Where commands name the members that they change. An option that is taken for one is harmless."""
+
+
+def copying_first(operation: Operation) -> Operation:
+    """Return an operation that does the same, for a command of MEMBER_POSITIONS."""
+
+    def execute(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+        key = arguments[1]
+        value = keyspace.buckets[bucket_of(key)].get(key)
+        if isinstance(value, Collection) and len(value) > MEMBERS_AT_ONCE_MAX:
+            copies = _copies(keyspace, arguments, now_ms)
+            if next(copies, 0):
+                return LongCommand(_after(copies, operation, keyspace, arguments, now_ms))
+        return operation(keyspace, arguments, now_ms)
+
+    return execute
+
+
+def _copies(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Iterator[int]:
+    """Make the copies that a command needs, and yield the steps of each. Changes no state."""
+    if not isinstance(keyspace.look_at(arguments[1], now_ms), (HashValue, SetValue, SortedSet)):
+        return
+    value = keyspace.take(arguments[1], now_ms)
+    assert isinstance(value, (HashValue, SetValue, SortedSet)), "a fork is of the same type"
+    table, positions = value.table, MEMBER_POSITIONS[arguments[0]]
+    if positions is _UNNAMED:
+        # The command makes its own copies. One more brings the end of these pauses nearer.
+        if table.copies(1):
+            yield next(table.copy_in_slices())
+    elif isinstance(value, SortedSet):
+        for at in range(len(arguments))[positions] if value.is_shared else ():
+            if value.unshare(arguments[at], parse_double(arguments[at - 1])):
+                yield STEPS_PER_SLICE
+    elif table.copies(1):
+        for member in arguments[positions]:
+            if table.unshare(member):
+                yield STEPS_PER_SLICE
+
+
+def _after(
+    copies: Iterator[int],
+    operation: Operation,
+    keyspace: KeySpace,
+    arguments: Arguments,
+    now_ms: int,
+) -> Generator[int, None, Result]:
+    yield STEPS_PER_SLICE  # for the first copy
+    yield from copies
+    result = operation(keyspace, arguments, now_ms)
+    if isinstance(result, LongCommand):
+        return (yield from result.executed())
+    return result
