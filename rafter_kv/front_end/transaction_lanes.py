@@ -37,7 +37,11 @@ class TransactionLanes:
     is under way has a lane of its own, where its steps keep their order and delay no others.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, bytes_max: int = 32 << 20) -> None:
+        self.bytes_max = bytes_max
+        """Of the values that one transaction brings from its groups, and of those it sends back."""
+        self.executing_bytes = 0
+        """Of the values that were brought and are being worked on."""
         self.sought_ms: dict[int, int] = {}
         """By group, when it last refused to hold keys at once."""
 
@@ -50,7 +54,7 @@ class TransactionLanes:
         raise NotImplementedError
 
     def new_number(self) -> int:
-        """Return a number that no transaction has had."""
+        """Return an odd number of 63 bits that no transaction has had."""
         raise NotImplementedError
 
     def now_ms(self) -> int:

@@ -66,6 +66,10 @@ class LongArray:
         """Return the whole as a reply in version 2 or 3. The pieces are let go as it is sent."""
         return LongReply(self._chunks(protocol), self._size_bytes())
 
+    def result(self, protocol: int, is_read: bool) -> Result:
+        """Return it as `whole` does if its values are read, otherwise as `reply` does."""
+        return self.whole() if is_read else self.reply(protocol)
+
     def _size_bytes(self) -> int:
         """Estimate what it keeps in memory."""
         plain = [piece for piece in self._pieces if not isinstance(piece, LongArray)]

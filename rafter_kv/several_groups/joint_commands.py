@@ -6,15 +6,27 @@ in the state machine, and what has changed goes back to the groups with the end 
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Container, Generator, Mapping, Sequence, Sized
+from typing import TYPE_CHECKING, Final, TypeAlias
 
+from rafter_core.slices import STEPS_PER_SLICE, freeing
+from rafter_kv.data_commands.dumping import dump_, restore
 from rafter_kv.data_commands.scripts import SOURCE
-from rafter_kv.data_commands.table import OPERATIONS
+from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS
 from rafter_kv.front_end.reply_slot import Replies, deliver
-from rafter_kv.results import CommandError, Portions, Result
+from rafter_kv.resp.long_array import LongArray
+from rafter_kv.results import (
+    WRONG_TYPE,
+    CommandError,
+    LongCommand,
+    Portions,
+    Result,
+    finish,
+    is_error,
+)
 from rafter_kv.scripting.engine import ScriptEngine
 from rafter_kv.scripting.script_reach import learn
+from rafter_kv.several_groups.joint_moves import Move, move_of, restoring
 from rafter_kv.several_groups.joint_names import (
     JOINT_KEYLESS,
     NAMES,
@@ -27,18 +39,24 @@ from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import DATABASES, Databases, with_mark, without_mark
 from rafter_kv.state.key_changes import FLUSHED
 from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.removed import dropped
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import Operation
     from rafter_kv.results import Arguments
 
+Changes: TypeAlias = dict[int, list[list[bytes]]]
+"""By group, the commands that make of its keys what the joint commands have."""
+
 READS_PER_KEY: Final = 2
+BYTES_PER_SECOND: Final = 512 << 10
+"""Of values that are brought, worked on and sent back: what a busy shard manages."""
+_BYTES_PER_STEP: Final = 8
 KEYS_MAX: Final = 50_000
 """Keys of one group that the commands of a transaction may need."""
 _SCRIPTS: Final = DATABASES
 """Stands for a database whose keys are the names of scripts; see `RAFTER.SCRIPT`."""
 _STEPS_MAX: Final = 10_000_000
-"""What a script may take here, where it is not divided into slices."""
+"""What a script may take here, where it is divided into slices only beside large values."""
 _KNOWN_MAX: Final = 256
 _KNOWN_BYTES_MAX: Final = 128 << 10
 _BY_NAME: Final = {b"EVALSHA": True, b"EVALSHA_RO": True, b"FCALL": False, b"FCALL_RO": False}
@@ -80,6 +98,7 @@ class JointCommands:
     __slots__ = (
         "_commands",
         "_group_by_slot",
+        "_move",
         "_positions",
         "_results",
         "_slots",
@@ -93,7 +112,8 @@ class JointCommands:
         self._commands: list[list[bytes]] = []
         self._slots: list[Replies] = []
         self._positions: list[int] = []
-        self._results: list[Result] = []
+        self._move: Move | None = None
+        self._results: list[Result | LongArray] = []
         self._sources: dict[bytes, bytes] = {}
         self.keys: dict[int, dict[Place, None]] = {}
         """By group."""
@@ -106,6 +126,7 @@ class JointCommands:
         self._slots.append(slot)
         self._positions.append(position)
         _, plain = without_mark(command)
+        self._move = move_of(plain) if len(self._commands) == 1 else None
         if plain[0] in _BY_NAME:
             self._add_script(plain[1].lower() if _BY_NAME[plain[0]] else b"")
 
@@ -147,6 +168,8 @@ class JointCommands:
                 commands += [is_there if key in self._sources else [SOURCE, key], is_there]
             elif database >= NAMES:
                 commands += names_reads((database, key))
+            elif self._move is not None:
+                commands += [with_mark(database, read) for read in self._move.reads(key)]
             else:
                 commands += [with_mark(database, [name, key]) for name in (b"DUMP", b"PEXPIRETIME")]
         held = [
@@ -166,51 +189,87 @@ class JointCommands:
         return [place for place in self.keys.get(group, ()) if place not in brought]
 
     def execute(
-        self, brought: Mapping[Place, Brought], now_ms: int, chance: int
-    ) -> dict[int, list[list[bytes]]] | None:
-        """Execute the commands; return by group those that leave its keys as they are then.
+        self,
+        brought: Mapping[Place, Brought],
+        now_ms: int,
+        chance: int,
+        let_go: Callable[[list[Sized]], None],
+    ) -> Generator[int, None, Changes | None]:
+        """Execute the commands in slices, and return their changes. `let_go` frees large values.
 
         None if further keys are needed, which are in `keys` from now on. Equal `chance` gives equal
         results of commands that choose.
         """
+        if self._move is not None:
+            return self._execute_move(self._move, brought)
         databases = Databases()
-        databases.script_host = scripts = _engine
-        scripts.owns_slot = _has_any_slot
-        scripts.is_heard = True
-        self.messages = messages = []
-        scripts.publish = lambda channel, message: messages.append((channel, message))
-        scripts.find_source = lambda name: self._find_script(brought, name)
-        all_keys = AllKeys(databases, brought, self._group_by_slot)
-        scripts.execute_for_all = all_keys.execute
-        databases.first.brought = set()
-        for (database, key), (payload, deadline_ms) in brought.items():
-            if database >= DATABASES:
-                continue
-            keyspace = databases.open(database)
-            assert keyspace.brought is not None, "see above"
-            keyspace.brought.add(key)
-            if isinstance(payload, bytes):
-                time = b"%d" % max(0, deadline_ms) if isinstance(deadline_ms, int) else b"0"
-                _run(keyspace, (b"RESTORE", key, time, payload, b"ABSTTL"), now_ms)
+        databases.free_with(let_go)
+        databases.script_host = _engine
+        yield from _restore(databases, brought, now_ms)
         for keyspace in databases.used():
             keyspace.begin_entry(chance)
             keyspace.changes = []
+        all_keys = AllKeys(databases, brought, self._group_by_slot)
+        # A script in slices keeps a thread and an interpreter, so only few may be.
+        is_large = brought_bytes(brought) > BYTES_PER_SECOND
+        self.messages, self._results = [], []
+        changes = None
         try:
-            self._results = []
             for marked in self._commands:
                 database, command = without_mark(marked)
-                execute = all_keys.execute if command[0] in JOINT_KEYLESS else None
-                self._results.append(_run(databases.open(database), command, now_ms, execute))
+                result = self._begin(databases.open(database), command, now_ms, all_keys, brought)
+                work = _gathered(result)
+                is_at_once = DATA_COMMANDS[command[0]].group == "scripting" and not is_large
+                self._results.append(finish(work) if is_at_once else (yield from work))
+                yield len(command)
+            changes = yield from self._changes(databases, all_keys, now_ms)
         except _MissingScript as missing:
             self._add_script(*missing.args)
-            return None
+        for keyspace in databases.used():
+            for key in keyspace.brought or ():
+                keyspace.remove(key)
+                yield 1
+        return changes
+
+    def _execute_move(self, move: Move, brought: Mapping[Place, Brought]) -> Changes:
+        database, _ = without_mark(self._commands[0])
+        moved = move.execute(brought[database, move.source], brought[database, move.destination])
+        self._results = [moved.result]
+        changes: Changes = {}
+        for command in moved.commands:
+            self._add_change(changes, database, command)
+        return changes
+
+    def _add_change(self, changes: Changes, database: int, command: list[bytes]) -> None:
+        group = self._group_by_slot[slot_of(command[1])]
+        changes.setdefault(group, []).append(with_mark(database, command))
+
+    def _begin(
+        self,
+        keyspace: KeySpace,
+        command: Arguments,
+        now_ms: int,
+        all_keys: AllKeys,
+        brought: Mapping[Place, Brought],
+    ) -> Result:
+        """Return the result of a command, which may be long. Raises _MissingScript."""
+        scripts, messages = _engine, self.messages
+        scripts.owns_slot = _has_any_slot
+        scripts.is_heard = True
+        scripts.publish = lambda channel, message: messages.append((channel, message))
+        scripts.find_source = lambda name: self._find_script(brought, name)
+        scripts.execute_for_all = all_keys.execute
+        operation = all_keys.execute if command[0] in JOINT_KEYLESS else OPERATIONS[command[0]]
+        try:
+            return operation(keyspace, command, now_ms)
+        except CommandError as error:
+            return error.line
         finally:  # what they hold on to may be large
             scripts.find_source = scripts.publish = scripts.execute_for_all = None
-        return self._changes(databases, all_keys, now_ms)
 
     def _changes(
         self, databases: Databases, all_keys: AllKeys, now_ms: int
-    ) -> dict[int, list[list[bytes]]] | None:
+    ) -> Generator[int, None, Changes | None]:
         for group, places in all_keys.missing.items():
             self.keys.setdefault(group, {}).update(dict.fromkeys(places))
         is_complete = not all_keys.missing
@@ -228,12 +287,11 @@ class JointCommands:
                     is_complete = False
             for key in changed if is_complete else ():
                 command = [b"DEL", key]
-                payload = _run(keyspace, (b"DUMP", key), now_ms)
+                payload = yield from _gathered(dump_(keyspace, (b"DUMP", key), now_ms))
                 if isinstance(payload, bytes):
-                    time = b"%d" % (keyspace.deadline_ms(key) or 0)
-                    command = [b"RESTORE", key, time, payload, b"REPLACE", b"ABSTTL"]
-                group = self._group_by_slot[slot_of(key)]
-                commands.setdefault(group, []).append(with_mark(database, command))
+                    command = restoring(key, payload, keyspace.deadline_ms(key))
+                    yield len(payload) // _BYTES_PER_STEP
+                self._add_change(commands, database, command)
         for source in databases.scripts.sources() if self.keys else ():
             # Where the next EVALSHA looks for it.
             load = [b"SCRIPT|LOAD", b"LOAD", source]
@@ -255,18 +313,54 @@ class JointCommands:
 
     def deliver(self) -> None:
         """Put the results into their places, since the transaction was executed."""
-        deliver(self._slots, self._positions, self._results)
+        results = [
+            result.result(slot.protocol, slot.reads_values())
+            if isinstance(result, LongArray)
+            else result
+            for result, slot in zip(self._results, self._slots, strict=True)
+        ]
+        deliver(self._slots, self._positions, results)
+
+
+def brought_bytes(brought: Mapping[Place, Brought]) -> int:
+    """Return the length of all values that were brought."""
+    return sum(len(value) for value, _ in brought.values() if isinstance(value, bytes))
+
+
+def has_gaps(brought: Mapping[Place, Brought]) -> bool:
+    """Tell whether an error stands in the place of a value, which was too large for a link."""
+    return any(is_error(each) and each != WRONG_TYPE for pair in brought.values() for each in pair)
 
 
 def _has_any_slot(_slot: int) -> bool:
     return True
 
 
-def _run(
-    keyspace: KeySpace, command: Arguments, now_ms: int, operation: Operation | None = None
-) -> Result:
-    try:
-        result = (operation or OPERATIONS[command[0]])(keyspace, command, now_ms)
-    except CommandError as error:
-        return error.line
-    return result.whole() if isinstance(result, Portions) else result
+def _restore(
+    databases: Databases, brought: Mapping[Place, Brought], now_ms: int
+) -> Generator[int, None, None]:
+    """Put the values that were brought into empty databases, which know no other keys."""
+    databases.first.brought = set()
+    for (database, key), (payload, deadline_ms) in brought.items():
+        if database >= DATABASES:
+            continue
+        keyspace = databases.open(database)
+        assert keyspace.brought is not None, "see above"
+        keyspace.brought.add(key)
+        if isinstance(payload, bytes):
+            yield from _gathered(restore(keyspace, restoring(key, payload, deadline_ms), now_ms))
+            yield len(payload) // _BYTES_PER_STEP
+
+
+def _gathered(result: Result) -> Generator[int, None, Result | LongArray]:
+    """Execute a long command, and take the values of a long array."""
+    if isinstance(result, LongCommand):
+        result = yield from result.executed()
+    if not isinstance(result, Portions):
+        return result
+    array = LongArray(result.mark)
+    for position, values in result.pieces_to_send():
+        array.take(position, values)
+        yield max(STEPS_PER_SLICE, len(values))
+    yield from freeing(dropped(result.take_sources()))
+    return array

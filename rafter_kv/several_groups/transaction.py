@@ -25,11 +25,13 @@ from rafter_kv.machine.steps import (
 )
 from rafter_kv.machine.wall_times import unit_of_result
 from rafter_kv.results import OK, Result
+from rafter_kv.several_groups.joint_commands import BYTES_PER_SECOND, brought_bytes, has_gaps
 from rafter_kv.state.databases import without_mark
+from rafter_kv.state.transactions import hold_seconds, with_hold_seconds
 
 if TYPE_CHECKING:
+    from rafter_core.slices import Work
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.front_end.transaction_lanes import TransactionLanes
     from rafter_kv.several_groups.joint_commands import JointCommands
     from rafter_kv.several_groups.joint_names import Brought, Place
 
@@ -42,12 +44,19 @@ the results of all parts were delivered."""
 _LIFETIME_MAX: Final = 1 << 32
 """Seconds, or milliseconds, that certainly make a valid deadline."""
 _TRIES_MAX: Final = 16
+"""Of a transaction that needs its keys for a second; longer ones have fewer."""
 _SOUGHT_MILLISECONDS: Final = 1000
 """How long others begin at a group that has refused: to take what is behind it is in vain."""
 _KEYS_MAX: Final = 1000
 """Keys that joint commands may ask for one after the other, as a script does."""
 _MORE_KEYS: Final = "-ERR The keys that the command needs change too often; nothing was executed"
 _TOO_MANY_KEYS: Final = "-ERR The command needs too many keys of other groups; nothing was executed"
+_TOO_LARGE: Final = (
+    "-ERR The values are too large to travel between groups: give the keys the same {tag}, or "
+    "raise peer.frame_bytes_max; nothing was executed"
+)
+_LARGEST_MAX: Final = 4
+"""A shard works on as many bytes at a time as so many transactions may have."""
 _TOO_MANY: Final = "-BUSY Too many transactions over several groups; nothing was executed"
 _TOO_SLOW: Final = "-BUSY The transaction took too long to begin; nothing was executed"
 _NOT_HELD: Final = "-CLUSTERDOWN No answer from the leader of a key's group; nothing was executed"
@@ -130,7 +139,7 @@ def execute_across(
     """
     lane = groups.lanes.take()
     if lane:
-        _Across(groups.lanes, lane, dict(parts), source, end, joint).begin()
+        _Across(groups, lane, dict(parts), source, end, joint).begin()
     else:
         end(_TOO_MANY)
 
@@ -153,6 +162,7 @@ class _Across:
         "_extended",
         "_failure",
         "_freeing",
+        "_groups",
         "_holders",
         "_holding",
         "_home",
@@ -164,6 +174,7 @@ class _Across:
         "_others",
         "_parts",
         "_refused",
+        "_seconds",
         "_source",
         "_tries",
         "_waiting",
@@ -171,14 +182,15 @@ class _Across:
 
     def __init__(
         self,
-        lanes: TransactionLanes,
+        groups: Groups,
         lane: int,
         parts: dict[int, GroupPart],
         source: CommandSource,
         end: End,
         joint: JointCommands | None,
     ) -> None:
-        self._lanes = lanes
+        self._groups = groups
+        self._lanes = groups.lanes
         self._lane = lane
         self._parts = parts
         self._source = source
@@ -200,6 +212,7 @@ class _Across:
         self._refused: list[int] = []
         self._failure: Result = None
         self._tries = 0
+        self._seconds = 1  # for which it needs its keys
         self._keys_asked = 0
         # Steps that are not answered: those that have to be, and those that free keys.
         self._waiting = 0
@@ -207,7 +220,7 @@ class _Across:
 
     def begin(self) -> None:
         """Have the groups hold their keys."""
-        self._number = self._lanes.new_number()
+        self._number = with_hold_seconds(self._lanes.new_number(), self._seconds)
         self._chance = self._chance or self._number >> 24
         self._holding = []
         self._brought = {}
@@ -298,8 +311,25 @@ class _Across:
             self._hold(group, may_wait=False)
 
     def _execute(self, joint: JointCommands) -> None:
+        """Begin to execute the joint commands, if there is room and time for their values."""
+        lanes, size_bytes = self._lanes, brought_bytes(self._brought)
+        seconds = 1 + size_bytes // BYTES_PER_SECOND
+        if size_bytes > lanes.bytes_max or has_gaps(self._brought):
+            self._give_up(_TOO_LARGE)
+        elif lanes.executing_bytes + size_bytes > _LARGEST_MAX * lanes.bytes_max:
+            self._give_up(_TOO_MANY)
+        elif hold_seconds(with_hold_seconds(1, seconds)) > hold_seconds(self._number):
+            self._seconds = seconds
+            self._give_up(HELD)  # to begin anew, with keys that are held for longer
+        else:
+            lanes.executing_bytes += size_bytes
+            self._groups.slices.begin(self._execute_in_slices(joint, size_bytes))
+
+    def _execute_in_slices(self, joint: JointCommands, size_bytes: int) -> Work:
         """Execute the joint commands, and have home decide for what they have changed."""
-        changes = joint.execute(self._brought, self._lanes.now_ms(), self._chance)
+        lanes, let_go = self._lanes, self._groups.slices.let_go
+        changes = yield from joint.execute(self._brought, lanes.now_ms(), self._chance, let_go)
+        lanes.executing_bytes -= size_bytes
         if joint.is_too_large:
             self._give_up(_TOO_MANY_KEYS)
             return
@@ -310,7 +340,10 @@ class _Across:
         commands = self._results_and_changes(self._home)
         for group in self._others:
             commands += [[OTHER, b"%d" % group], *changes.get(group, ())]
-        self._decide(commands)
+        if sum([len(word) for command in commands for word in command]) > lanes.bytes_max:
+            self._give_up(_TOO_LARGE)
+        else:
+            self._decide(commands)
 
     def _results_and_changes(self, group: int) -> list[list[bytes]]:
         """Return what a group gets that has held its keys: places for results, and changes."""
@@ -369,7 +402,7 @@ class _Across:
         """Free the keys, since nothing was executed; try again if another was in the way."""
         for group in self._holding:
             self._free(group)
-        if outcome == HELD or (outcome == ABORTED and self._tries < _TRIES_MAX):
+        if outcome == HELD or (outcome == ABORTED and self._tries * self._seconds < _TRIES_MAX):
             self.begin()
         elif _is_unknown(outcome):  # of a HOLD: it may hold keys for a while, and no more
             self._leave(_NOT_HELD)

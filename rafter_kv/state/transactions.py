@@ -19,6 +19,20 @@ ABORTED_MILLISECONDS: Final = 600_000
 that a late batch is too late."""
 
 _HOLD, _OUTCOME, _ABORTED = range(3)
+HOLD_SECONDS_MAX: Final = 64
+
+
+def hold_seconds(number: int) -> int:
+    """Return for how long a transaction may hold keys before others end it.
+
+    That is the lowest bit that is set in its number, so every group and every leader knows it.
+    """
+    return min(number & -number, HOLD_SECONDS_MAX)
+
+
+def with_hold_seconds(odd_number: int, seconds: int) -> int:
+    """Return a number for a transaction that needs its keys for so long, or as long as any may."""
+    return odd_number << (min(seconds, HOLD_SECONDS_MAX) - 1).bit_length() & (1 << 63) - 1
 
 
 class Hold:

@@ -98,7 +98,10 @@ class GroupHost(EngineOwner):
         self.snapshots = self._make_snapshots(len(neighbours))
         self.router = self._make_router(members)
         self.lanes = RouterLanes(
-            self.router, self.clock, self._surroundings.environment.random_bits
+            self.router,
+            self.clock,
+            self._surroundings.environment.random_bits,
+            self._surroundings.config.peer.frame_bytes_max // 2,
         )
         self._unfinished = UnfinishedTransactions(self.lanes, self.services)
         self._reply_sender = ReplySender(self.exchanger, self.router, self.engine)

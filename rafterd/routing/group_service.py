@@ -37,7 +37,7 @@ from rafter_kv.machine.steps import TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times, with_times_of_day
 from rafter_kv.results import CHANGED, PORTION, LongCommand, Portions
 from rafter_kv.state.sessions import BatchStatus
-from rafter_kv.state.transactions import Outcome
+from rafter_kv.state.transactions import Outcome, hold_seconds
 from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.replica import Proposal, Replica, ReplicaListener
 from rafterd.routing.clock import Clock
@@ -346,11 +346,14 @@ class GroupService(ReplicaListener):
         """The number of batches that wait for held keys."""
         return self._held_keys.waiting_count
 
-    def old_holds(self, age_ms: int) -> list[tuple[int, int]]:
-        """Return number and home of the transactions that have held keys for longer than that."""
-        before_ms = self._now_ms() - age_ms
-        holds = self._machine.holds.items()
-        return [(number, hold.home) for number, hold in holds if hold.stamp_ms < before_ms]
+    def old_holds(self) -> list[tuple[int, int]]:
+        """Return number and home of the transactions that have held keys for too long."""
+        now_ms = self._now_ms()
+        return [
+            (number, hold.home)
+            for number, hold in self._machine.holds.items()
+            if hold.stamp_ms + 1000 * hold_seconds(number) < now_ms
+        ]
 
     def old_outcomes(self, age_ms: int) -> list[tuple[int, Outcome]]:
         """Return the transactions that were decided before that."""

@@ -26,8 +26,10 @@ NO_CLIENT: Final = CommandSource(False)
 class RouterLanes(TransactionLanes):
     """The lanes of one shard. On its loop."""
 
-    def __init__(self, router: Router, clock: Clock, random_bits: Callable[[int], int]) -> None:
-        super().__init__()
+    def __init__(
+        self, router: Router, clock: Clock, random_bits: Callable[[int], int], bytes_max: int
+    ) -> None:
+        super().__init__(bytes_max)
         self._router = router
         self._clock = clock
         self._random_bits = random_bits

@@ -97,8 +97,7 @@ class OutboundBatch:
         whole: list[Any] = []
         for result, slot in zip(self.results, self.slots, strict=False):
             if isinstance(result, LongArray):
-                is_read = slot.reads_values()
-                whole.append(result.whole() if is_read else result.reply(slot.protocol))
+                whole.append(result.result(slot.protocol, slot.reads_values()))
             else:
                 whole.append(result)
         return whole

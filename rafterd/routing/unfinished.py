@@ -17,10 +17,8 @@ from rafter_kv.state.transactions import Outcome
 from rafterd.routing.group_service import GroupService
 from rafterd.routing.lanes import NO_CLIENT
 
-HOLD_MILLISECONDS: Final = 1000
-"""The age from which on a hold is ended; looked at once a second."""
 OUTCOME_MILLISECONDS: Final = 5000
-"""The same for an outcome, which delays nobody."""
+"""The age from which on an outcome is ended, which delays nobody; looked at once a second."""
 
 
 class UnfinishedTransactions:
@@ -45,7 +43,7 @@ class UnfinishedTransactions:
             if service.has_transactions:
                 self.holding_count += service.holding_count
                 self.waiting_count += service.waiting_count
-                for number, home in service.old_holds(HOLD_MILLISECONDS):
+                for number, home in service.old_holds():
                     if self._may_begin(group, number):
                         ending = _Ending(self._lanes, group, number, self._ended)
                         is_first = (group, number) not in executed

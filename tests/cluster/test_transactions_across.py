@@ -30,6 +30,19 @@ def test_a_pipeline_of_redis_py_may_use_any_keys(cluster: Cluster) -> None:
         client.close()
 
 
+def test_large_values_travel_between_groups_and_long_replies_come_back(cluster: Cluster) -> None:
+    members = [b"%0100d" % number for number in range(10_000)]
+    client: Any = redis.Redis("127.0.0.1", cluster[1].client_port, db=10)
+    with client:
+        client.sadd("{a}", *members)
+        assert client.rename("{a}", "{b}")
+        assert client.sunion("{a}", "{b}") == {*members}
+        assert client.sort("{b}", alpha=True, store="{a}") == len(members)
+        assert client.blmpop(1, 1, "{a}", direction="LEFT", count=5000) == [b"{a}", members[:5000]]
+        both = client.pipeline().lrange("{a}", 0, -1).smembers("{b}").delete("{a}", "{b}")
+        assert both.execute() == [members[5000:], {*members}, 2]
+
+
 def accounts_of(client: Any) -> list[int]:
     """Read all accounts at one moment."""
     pipeline = client.pipeline()

@@ -82,6 +82,10 @@ class FakeScheduler(RoundScheduler):
         return asked > 0
 
 
+def reraise(error: BaseException) -> None:
+    raise error
+
+
 def lone_hub() -> LocalHub:
     """Return the subscriptions of a shard that has no others beside it."""
     return LocalHub(Slices(lambda _: None, lambda _: None))

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 from rafter_core import Config, Membership, MemoryStorage, Message, RawNode, Ready
 from rafter_core.message_wire import messages_from_wire, messages_to_wire
+from rafter_core.slices import Slices
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_transport.payload import Channel
@@ -42,7 +43,7 @@ from rafterd.routing.requests import (
 from rafterd.routing.router import Router
 from rafterd.routing.unfinished import UnfinishedTransactions
 from rafterd.shared import SharedState
-from tests.daemon.fakes import Fabric, FakeConnection, ShardAddress
+from tests.daemon.fakes import Fabric, FakeConnection, ShardAddress, reraise
 
 STEP_SECONDS = 0.01
 STEPS_PER_TICK = 2
@@ -116,7 +117,9 @@ class Shard(RoundScheduler):
             self.router,
             cluster.clocks[self.node],
             random.Random(cluster.generator.random()).getrandbits,
+            1 << 20,
         )
+        self.slices = Slices(lambda turn: self.call_later(0.0, turn), reraise)
         self.unfinished = UnfinishedTransactions(self.lanes, self.services)
         self.answers = ReplySender(self.endpoint, self.router, self)
         self.replies = Replies(cluster, self.answers)

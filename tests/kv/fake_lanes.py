@@ -33,7 +33,7 @@ class FakeLanes(TransactionLanes):
 
     def new_number(self) -> int:
         self._number += 1
-        return self._number << 32
+        return self._number << 32 | 1
 
     def now_ms(self) -> int:
         return time.time_ns() // 1_000_000

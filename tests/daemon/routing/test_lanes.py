@@ -30,7 +30,7 @@ class FakeRouter:
 def lanes_of(router: Any) -> RouterLanes:
     numbers = itertools.count(2, 2)
     take: Callable[[int], int] = lambda _bits: next(numbers)  # noqa: E731
-    return RouterLanes(router, Clock(lambda: 7.0, lambda: 5.0), take)
+    return RouterLanes(router, Clock(lambda: 7.0, lambda: 5.0), take, 1 << 20)
 
 
 def test_finished_transactions_are_told_of_together() -> None:

@@ -26,7 +26,7 @@ class Service:
     def holding_count(self) -> int:
         return len(self.holds)
 
-    def old_holds(self, _age_ms: int) -> list[tuple[int, int]]:
+    def old_holds(self) -> list[tuple[int, int]]:
         return self.holds
 
     def old_outcomes(self, _age_ms: int) -> list[tuple[int, Outcome]]:
@@ -40,7 +40,7 @@ class Shard:
         self.steps: list[tuple[int, list[list[bytes]], Replies]] = []
         router: Any = self
         clock: Any = None
-        self.lanes = RouterLanes(router, clock, lambda _: 0)
+        self.lanes = RouterLanes(router, clock, lambda _: 0, 1 << 20)
         self.service = Service()
         services: Any = {1: self.service}
         self.unfinished = UnfinishedTransactions(self.lanes, services)

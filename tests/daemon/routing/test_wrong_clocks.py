@@ -7,13 +7,14 @@ from typing import Any
 
 import pytest
 
+from rafter_core.slices import Slices
 from rafter_kv.front_end.reply_slot import Replies, deliver
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.results import Result
 from rafter_kv.several_groups.joint_commands import JointCommands
 from rafter_kv.several_groups.transaction import GroupPart, execute_across
 from rafter_kv.slots import group_by_slot, slot_of
-from tests.daemon.fakes import FakeConnection
+from tests.daemon.fakes import FakeConnection, reraise
 from tests.daemon.routing.test_group_service import Bench
 
 TABLE = group_by_slot(2)
@@ -81,7 +82,7 @@ def execute(lanes: Lanes, texts: list[str], *, is_joint: bool) -> list[Result]:
             joint.add_key((0, command[1]))
             joint.add(command, slot, position)
     front: Any = FakeConnection()
-    front.lanes = lanes
+    front.lanes, front.slices = lanes, Slices(lambda _: None, reraise)
     execute_across(front, parts, FakeConnection(), outcomes.append, joint)
     lanes.run()
     assert outcomes == ["+OK"]

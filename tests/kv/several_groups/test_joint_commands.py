@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sized
+
 from rafter_kv.data_commands.scripts import SOURCE
 from rafter_kv.data_commands.table import OPERATIONS
-from rafter_kv.results import Result
-from rafter_kv.several_groups.joint_commands import JointCommands
+from rafter_kv.rdb.payload import dump
+from rafter_kv.rdb.values import SetData
+from rafter_kv.resp.marked_values import LongReply
+from rafter_kv.results import Result, finish
+from rafter_kv.several_groups.joint_commands import Changes, JointCommands
 from rafter_kv.several_groups.joint_names import Brought, Place
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.scripts import script_name
@@ -35,11 +40,15 @@ def joint_of(*commands: list[bytes]) -> tuple[JointCommands, list[Result]]:
     return joint, slot.replies
 
 
+def execute(joint: JointCommands, brought: dict[Place, Brought]) -> Changes | None:
+    return finish(joint.execute(brought, NOW_MS, 7, lambda _: None))
+
+
 def run(joint: JointCommands, brought: dict[Place, Brought]) -> dict[bytes, list[bytes]] | None:
     """Execute the commands; return by key what its group gets."""
     for place in brought:
         joint.add_key(place)
-    changes = joint.execute(brought, NOW_MS, 7)
+    changes = execute(joint, brought)
     if changes is None:
         return None
     joint.deliver()
@@ -104,14 +113,14 @@ def test_scripts_and_functions_are_brought_by_name() -> None:
     first = next(iter(joint.keys))
     assert [b"RAFTER.SCRIPT", name] in joint.reads(first)
     sources: dict[Place, Brought] = {(16, name): (b"return #KEYS", None)}
-    assert joint.execute({**values, **sources}, NOW_MS, 7) is None
+    assert execute(joint, {**values, **sources}) is None
     assert [b"RAFTER.SCRIPT", b""] in joint.reads(first)
     group = Group()
     group.run(
         "FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f',function() return 7 end)"
     )
     sources[16, b""] = (group.run("RAFTER.SCRIPT", ""), None)
-    assert joint.execute({**values, **sources}, NOW_MS, 7) == {}
+    assert execute(joint, {**values, **sources}) == {}
     joint.deliver()
     assert replies == [2, 7]
 
@@ -127,11 +136,11 @@ def test_a_script_that_was_brought_once_only_has_to_be_there() -> None:
         assert asked == (is_there if answer == [1] else [SOURCE, name])
         brought: dict[Place, Brought] = {}
         joint.take_values(group, [answer, [1]], brought)
-        assert joint.execute(brought, NOW_MS, 7) == {}
+        assert execute(joint, brought) == {}
         joint.deliver()
         assert replies == [b"known"]
     joint, replies = joint_of([b"EVALSHA", name, b"0"])
-    assert joint.execute({(16, name): ([0], [0])}, NOW_MS, 7) == {}
+    assert execute(joint, {(16, name): ([0], [0])}) == {}
     joint.deliver()
     assert str(replies[0]).startswith("-NOSCRIPT"), "it was removed"
 
@@ -140,7 +149,7 @@ def test_further_keys_are_asked_for_beside_the_names_of_those_that_are_held() ->
     joint, _ = joint_of([b"EVAL", b"return redis.call('get', ARGV[1])", b"1", b"a", b"b"])
     joint.add_key((0, b"a"))
     brought: dict[Place, Brought] = {(0, b"a"): (None, -2)}
-    assert joint.execute(brought, NOW_MS, 7) is None
+    assert execute(joint, brought) is None
     (group,) = joint.groups_to_ask(brought)
     assert joint.reads(group, brought)[:2] == [[b"DUMP", b"b"], [b"PEXPIRETIME", b"b"]]
     joint.add_key((0, b"c"))  # where a is
@@ -151,6 +160,19 @@ def test_further_keys_are_asked_for_beside_the_names_of_those_that_are_held() ->
 def test_a_script_that_is_nowhere_is_said_to_be_unknown() -> None:
     joint, replies = joint_of([b"EVALSHA", b"x", b"1", b"a"])
     joint.add_key((0, b"a"))
-    assert joint.execute({(0, b"a"): (None, -2), (16, b"x"): (None, None)}, NOW_MS, 7) == {}
+    assert execute(joint, {(0, b"a"): (None, -2), (16, b"x"): (None, None)}) == {}
     joint.deliver()
     assert replies == ["-NOSCRIPT No matching script. Please use EVAL."]
+
+
+def test_large_values_are_worked_on_in_slices_and_long_replies_stay_in_pieces() -> None:
+    members = [b"%d" % number for number in range(20_000)]
+    brought: dict[Place, Brought] = {(0, b"a"): (dump(SetData(members)), -1), (0, b"b"): (None, -2)}
+    joint, replies = joint_of([b"SUNIONSTORE", b"b", b"a"], [b"SUNION", b"a", b"b"])
+    freed: list[Sized] = []
+    assert len([*joint.execute(brought, NOW_MS, 7, freed.extend)]) > 200
+    assert sum(map(len, freed)) == 2 * len(members)
+    joint.deliver()
+    assert replies[0] == len(members)
+    assert isinstance(replies[1], LongReply)
+    assert replies[1].take().startswith(b"*20000\r\n")

@@ -1,0 +1,121 @@
+"""Commands that move one member, or a value as it is, between the keys of two groups.
+
+Where such a command is the only joint one, no value is built where the transaction runs: each group
+answers two reads, and gets a plain command. So LMOVE takes no longer for long lists.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from rafter_kv.results import NO_ARRAY, NO_SUCH_KEY, OK, WRONG_TYPE, Result
+
+if TYPE_CHECKING:
+    from rafter_kv.results import Arguments
+    from rafter_kv.several_groups.joint_names import Brought
+
+_ENDS: Final = {b"LEFT", b"RIGHT"}
+
+
+class Moved(NamedTuple):
+    """The result of a move, and the commands that make it; each has its key at [1]."""
+
+    result: Result
+    commands: tuple[list[bytes], ...] = ()
+
+
+class Move:
+    """A command with a source and a destination, which differ."""
+
+    def __init__(self, command: Arguments) -> None:
+        self._command = command
+        self.source, self.destination = command[1:3]
+
+    def reads(self, key: bytes) -> list[list[bytes]]:
+        """Return the two reads for one of the keys."""
+        raise NotImplementedError
+
+    def execute(self, source: Brought, destination: Brought) -> Moved:
+        """Return what the command does, by the answers to `reads`."""
+        raise NotImplementedError
+
+
+class _ElementMove(Move):
+    """LMOVE and RPOPLPUSH, and a try of their forms that wait."""
+
+    def __init__(self, command: Arguments, from_end: bytes, to_end: bytes) -> None:
+        super().__init__(command)
+        self._from_left, self._to_left = from_end == b"LEFT", to_end == b"LEFT"
+
+    def reads(self, key: bytes) -> list[list[bytes]]:
+        length, end = [b"LLEN", key], [b"LINDEX", key, b"0" if self._from_left else b"-1"]
+        return [length, end if key == self.source else length]
+
+    def execute(self, source: Brought, destination: Brought) -> Moved:
+        _, element = source
+        if element is None:
+            return Moved([NO_ARRAY] if self._command[0].startswith(b"B") else None)
+        if not isinstance(element, bytes) or WRONG_TYPE in destination:
+            return Moved(WRONG_TYPE)
+        pop = [b"LPOP" if self._from_left else b"RPOP", self.source]
+        push = [b"LPUSH" if self._to_left else b"RPUSH", self.destination, element]
+        return Moved(element, (pop, push))
+
+
+class _MemberMove(Move):
+    """SMOVE."""
+
+    def reads(self, key: bytes) -> list[list[bytes]]:
+        return [[b"SCARD", key], [b"SISMEMBER", key, self._command[3]]]
+
+    def execute(self, source: Brought, destination: Brought) -> Moved:
+        count, is_member = source
+        if count and WRONG_TYPE in (*source, *destination):
+            return Moved(WRONG_TYPE)
+        if not is_member:
+            return Moved(0)
+        member = self._command[3]
+        return Moved(1, ([b"SREM", self.source, member], [b"SADD", self.destination, member]))
+
+
+class _ValueMove(Move):
+    """RENAME, RENAMENX, and COPY within a database."""
+
+    def reads(self, key: bytes) -> list[list[bytes]]:
+        return [[b"DUMP" if key == self.source else b"EXISTS", key], [b"PEXPIRETIME", key]]
+
+    def execute(self, source: Brought, destination: Brought) -> Moved:
+        name, (payload, deadline_ms) = self._command[0], source
+        if not isinstance(payload, bytes):
+            return Moved(0 if name == b"COPY" else NO_SUCH_KEY)
+        replaces = name == b"RENAME" or len(self._command) > 3
+        if destination[0] and not replaces:
+            return Moved(0)
+        restore = restoring(self.destination, payload, deadline_ms)
+        if name == b"COPY":
+            return Moved(1, (restore,))
+        return Moved(OK if name == b"RENAME" else 1, ([b"DEL", self.source], restore))
+
+
+def move_of(command: Arguments) -> Move | None:
+    """Return the move that a command without a mark is; None for all others."""
+    if len(command) < 3 or command[1] == command[2]:
+        return None
+    match command:
+        case (b"LMOVE" | b"BLMOVE", _, _, one, other, *_) if {one.upper(), other.upper()} <= _ENDS:
+            return _ElementMove(command, one.upper(), other.upper())
+        case (b"RPOPLPUSH" | b"BRPOPLPUSH", *_):
+            return _ElementMove(command, b"RIGHT", b"LEFT")
+        case (b"SMOVE", *_):
+            return _MemberMove(command)
+        case (b"RENAME" | b"RENAMENX" | b"COPY", _, _):
+            return _ValueMove(command)
+        case (b"COPY", _, _, option) if option.upper() == b"REPLACE":
+            return _ValueMove(command)
+    return None
+
+
+def restoring(key: bytes, payload: bytes, deadline_ms: Result) -> list[bytes]:
+    """Return the command that sets a key to what DUMP and PEXPIRETIME have answered."""
+    time = max(0, deadline_ms) if isinstance(deadline_ms, int) else 0
+    return [b"RESTORE", key, b"%d" % time, payload, b"REPLACE", b"ABSTTL"]
