@@ -67,6 +67,8 @@ class ClientKeyWaits(KeyWaits):
         self._groups: dict[int, dict[int, tuple[int, int] | None]] = {}
         # Those with keys in several groups, and when they are to hurry.
         self._patient: deque[tuple[float, int]] = deque()
+        # Shards that know this channel, even if this node has not learned the feature level yet.
+        self._heard: set[tuple[int, int]] = set()
 
     def __len__(self) -> int:
         return len(self._waiters)
@@ -92,11 +94,14 @@ class ClientKeyWaits(KeyWaits):
             return
         for group in waiter.places:
             waiting = self._groups.get(group, {})
-            told = waiting.pop(number, None)
+            if number not in waiting:
+                continue
+            # A waiter that is to be told again may be known to the leader all the same.
+            leader, _ = waiting.pop(number) or self._shared.newest_route(group)
             if not waiting:
                 self._groups.pop(group, None)
-            if told is not None:
-                self._post(told[0], group, [END, group, number])
+            if leader:
+                self._post(leader, group, [END, group, number])
 
     def tick(self) -> None:
         """Tell new leaders of those who wait. With each tick of raft."""
@@ -116,7 +121,8 @@ class ClientKeyWaits(KeyWaits):
         The two ends of a link learn of it at different times, and one perhaps not at all. So the
         shard is asked to forget ours, since an end may be lost, and to tell again of its own.
         """
-        if is_up and self._shared.feature_level and (node, shard) != (self._node, self._shard):
+        knows_channel = self._shared.feature_level or (node, shard) in self._heard
+        if is_up and knows_channel and (node, shard) != (self._node, self._shard):
             self._send(node, shard, [END, 0, 0])
             self._send(node, shard, [ANSWER, 0, 0, int(Answer.NOT_LEADER)])
         self._tell_again(node, shard)
@@ -147,6 +153,7 @@ class ClientKeyWaits(KeyWaits):
 
     def receive(self, node: int, shard: int, items: list[Any]) -> None:
         """Take items of the channel WAITING. Raises PayloadError."""
+        self._heard.add((node, shard))
         for item in items:
             _check(item)
             kind, group, number, *rest = item

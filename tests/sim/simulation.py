@@ -351,6 +351,8 @@ class Cluster:
         feeder = self._make_idle_client()
         self.clients.append(feeder)
         takers.finish(tags, feeder)
+        # A command begins to wait only when its node has learned that the cluster takes it.
+        self.world.wait(SETTLE_SECONDS, lambda: self._levels() == {FEATURE_LEVEL})
         tag = self.world.draw.choice(tags)
         group = self.workload.group_of_tag(tag)
         takers.judge_order(

@@ -103,12 +103,19 @@ class Takers:
         ]
 
     def _feed(self, feeder: SimClient, intents: list[Intent]) -> None:
-        """Have commands executed, each once at least."""
+        """Have commands executed, each once at least. A pool never gets the same value twice."""
+        left = intents
 
         def is_done() -> bool:
+            nonlocal left
             if not feeder.is_idle:
                 return False
-            left = [intent for intent in intents if intent.command not in feeder.answered]
+            is_again = left is not intents
+            left = [
+                self._workload.put(each.arguments[0], 0) if is_again and each.kind else each
+                for each in left
+                if each.command not in feeder.answered
+            ]
             feeder.ask(left)
             return not left
 

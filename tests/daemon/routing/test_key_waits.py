@@ -214,3 +214,29 @@ def test_a_leader_that_hears_late_of_a_link_is_told_again_who_waits() -> None:
     cluster.deliver()
     cluster.push(1, b"k", 1)
     assert waiter.told == ["queued", "queued", "called"]
+
+
+def test_a_leader_that_has_not_learned_the_feature_level_asks_for_the_waiters_it_forgets() -> None:
+    cluster, waiter = Cluster(), Waiter(b"k")
+    cluster.sides[1].shared.set_feature_level(0)
+    cluster.sides[3].waits.begin(waiter, 1)
+    cluster.deliver()
+    cluster.sides[1].waits.link_changed(3, 0, True)
+    cluster.deliver()
+    cluster.sides[3].waits.tick()
+    cluster.deliver()
+    cluster.push(1, b"k", 1)
+    assert waiter.told[-1] == "called"
+
+
+def test_a_waiter_that_ends_before_it_is_told_again_keeps_no_member_from_the_next() -> None:
+    cluster, gone, waiter = Cluster(), Waiter(b"k"), Waiter(b"k")
+    waits = cluster.sides[3].waits
+    cluster.sides[1].waits.link_changed(3, 0, True)
+    waits.begin(gone, 1)  # crosses the question for all waiters
+    cluster.deliver()
+    waits.end(gone)
+    waits.begin(waiter, 1)
+    cluster.deliver()
+    cluster.push(1, b"k", 1)
+    assert waiter.told[-1] == "called"
