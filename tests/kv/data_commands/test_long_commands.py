@@ -10,7 +10,14 @@ import pytest
 
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_core.state_machine import Update
-from rafter_kv.data_commands import bitmaps, dumping, lists, long_commands, stream_groups
+from rafter_kv.data_commands import (
+    bitmaps,
+    dumping,
+    lists,
+    long_commands,
+    shared_members,
+    stream_groups,
+)
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
 from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
@@ -19,7 +26,6 @@ from rafter_kv.results import LongList, Portions, Result, finish, kept_bytes
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.sessions import BatchStatus
-from rafter_kv.values.table import BUCKET_MEMBERS_MAX
 
 MEMBERS = 12 * MEMBERS_AT_ONCE_MAX
 NUMBERS = [b"%d" % number for number in range(MEMBERS)]
@@ -205,6 +211,7 @@ def test_what_a_copy_shares_is_copied_in_slices_before_members_are_taken_out(
     line: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     command = tuple(line.encode().split())
+    monkeypatch.setattr(shared_members, "MEMBERS_AT_ONCE_MAX", 1 << 30)  # only their own slices
     results = []
     for copies_max in (4, 1 << 30):
         monkeypatch.setattr(long_commands, "COPIES_AT_ONCE_MAX", copies_max)
@@ -285,37 +292,6 @@ def test_a_consumer_is_removed_in_slices() -> None:
     assert replica.run((b"XPENDING", b"x2", b"g")) == [
         [499, b"11789-0", b"12287-0", [[b"e", b"499"]]]
     ]
-
-
-@pytest.mark.parametrize(
-    "line",
-    split("""
-HSET h1 # x|HDEL h1 #|HINCRBY h1 # 1|SADD s1 new#|SREM s1 #|SPOP s1|SMOVE s1 other #|ZREM z1 #
-ZADD z1 CH # #|ZINCRBY z1 5000 #|ZPOPMIN z1|ZREMRANGEBYRANK z1 9 9|GEOADD g1 1 2 #
-"""),
-)
-def test_a_batch_copies_what_it_shares_in_slices_and_changes_no_copy(line: str) -> None:
-    key = line.split()[1].encode()
-    commands = [tuple(line.replace("#", str(at * 97)).encode().split()) for at in range(100)]
-    shared, plain = Replica(line), Replica(line)
-    _, before = shared.run((b"COPY", key, b"to"), (b"DUMP", key))
-    plain.run((b"EXISTS", key))
-    assert shared.run(*commands) == plain.run(*commands)
-    assert len(shared.slices) > 8
-    assert not plain.slices
-    dumps = shared.run((b"DUMP", key), (b"DUMP", b"to"))
-    assert dumps == [*plain.run((b"DUMP", key)), before]
-
-
-def test_a_command_of_many_members_has_a_slice_for_each_bucket_that_an_image_shares() -> None:
-    replica, restored = Replica("s1"), KeyValueMachine()
-    digest, prepared = replica.machine.hash(), replica.machine.prepare_snapshot()
-    assert replica.run((b"SREM", b"s1", *NUMBERS[:500])) == [500]
-    assert len(replica.slices) >= MEMBERS // BUCKET_MEMBERS_MAX
-    assert replica.run((b"SREM", b"s1", *NUMBERS[500:999])) == [499]
-    assert not replica.slices
-    restored.recover_from_snapshot(replica.machine.save_snapshot(prepared))
-    assert restored.hash() == digest
 
 
 @pytest.mark.parametrize("line", ["LRANGE l1 0 -1", "XREAD STREAMS x1 0", "ZUNION 2 z1 z2"])

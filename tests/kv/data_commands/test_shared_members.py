@@ -1,0 +1,38 @@
+"""Writes to large values whose members an image or a copy shares."""
+
+import pytest
+
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.values.table import BUCKET_MEMBERS_MAX
+from tests.kv.data_commands.test_long_commands import MEMBERS, NUMBERS, Replica, split
+
+
+@pytest.mark.parametrize(
+    "line",
+    split("""
+HSET h1 # x|HDEL h1 #|HINCRBY h1 # 1|SADD s1 new#|SREM s1 #|SPOP s1|SMOVE s1 other #|ZREM z1 #
+ZADD z1 CH # #|ZINCRBY z1 5000 #|ZPOPMIN z1|ZREMRANGEBYRANK z1 9 9|GEOADD g1 1 2 #
+"""),
+)
+def test_a_batch_copies_what_it_shares_in_slices_and_changes_no_copy(line: str) -> None:
+    key = line.split()[1].encode()
+    commands = [tuple(line.replace("#", str(at * 97)).encode().split()) for at in range(100)]
+    shared, plain = Replica(line), Replica(line)
+    _, before = shared.run((b"COPY", key, b"to"), (b"DUMP", key))
+    plain.run((b"EXISTS", key))
+    assert shared.run(*commands) == plain.run(*commands)
+    assert len(shared.slices) > 8
+    assert not plain.slices
+    dumps = shared.run((b"DUMP", key), (b"DUMP", b"to"))
+    assert dumps == [*plain.run((b"DUMP", key)), before]
+
+
+def test_a_command_of_many_members_has_a_slice_for_each_bucket_that_an_image_shares() -> None:
+    replica, restored = Replica("s1"), KeyValueMachine()
+    digest, prepared = replica.machine.hash(), replica.machine.prepare_snapshot()
+    assert replica.run((b"SREM", b"s1", *NUMBERS[:500])) == [500]
+    assert len(replica.slices) >= MEMBERS // BUCKET_MEMBERS_MAX
+    assert replica.run((b"SREM", b"s1", *NUMBERS[500:999])) == [499]
+    assert not replica.slices
+    restored.recover_from_snapshot(replica.machine.save_snapshot(prepared))
+    assert restored.hash() == digest
