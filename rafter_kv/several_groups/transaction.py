@@ -447,7 +447,9 @@ def _returns_ok(marked: list[bytes]) -> bool:
     if command[0] == b"SET" and len(command) == 5:
         seconds = parse_integer(command[4]) if command[3].upper() in (b"EX", b"PX") else None
         return seconds is not None and 0 < seconds <= _LIFETIME_MAX
-    return command[0] == b"MSET" or (command[0] == b"SET" and len(command) == 3)
+    if command[0] == b"MSET":
+        return len(command) % 2 == 1
+    return command[0] == b"SET" and len(command) == 3
 
 
 def _is_unknown(outcome: Result) -> bool:

@@ -222,6 +222,7 @@ def test_a_lost_reply_of_an_executed_transaction_is_told_in_its_place() -> None:
         ("SET k v", True),
         ("@3 SET k v", True),
         ("MSET k v l w", True),
+        ("MSET k v l", False),
         ("SET k v ex 10", True),
         ("SET k v PX 010", False),
         ("SET k v EX 0", False),
