@@ -120,7 +120,7 @@ def write_status(status: ClusterStatus, output: Output) -> None:
         output.table("Groups", GROUP_COLUMNS + REPLICA_COLUMNS, groups, STYLES)
         if level is not None:
             output.line(f"Feature level of the cluster: {cell_text(level)}")
-        for line in _troubles(status):
+        for line in (*_held_keys(status), *_troubles(status)):
             output.line(line)
         return
     for kind, rows in (("node", nodes), ("shard", shards), ("group", groups)):
@@ -128,6 +128,19 @@ def write_status(status: ClusterStatus, output: Output) -> None:
             output.line("\t".join((kind, *row)))
     if level is not None:
         output.line(f"cluster\t{cell_text(level)}")
+
+
+def _held_keys(status: ClusterStatus) -> Iterator[str]:
+    """Yield a line for each shard in whose groups transactions hold keys."""
+    for row in status.shards:
+        if row.get("transactions_holding"):
+            node, shard, holding, waiting = _cells(
+                row, ("node", "shard", "transactions_holding", "waiting_for_keys")
+            )
+            yield (
+                f"Node {node}, shard {shard}: transactions that hold keys: {holding}; "
+                f"batches that wait for them: {waiting}."
+            )
 
 
 def _troubles(status: ClusterStatus) -> Iterator[str]:

@@ -26,7 +26,7 @@ from rafterd.shared import TERM_BITS, TERM_MASK, SharedState
 from rafterd.words import Counter, GroupState, GroupWord, ShardState
 
 _SHARD_FIELDS = ("shard", "state", "clients", "commands", "cpu_microseconds", "memory_bytes")
-_NEWER_SHARD_FIELDS = ("disk_full", "map_damaged")
+_NEWER_SHARD_FIELDS = ("disk_full", "map_damaged", "transactions_holding", "waiting_for_keys")
 """Fields that nodes of earlier versions do not report.
 
 The reply lists only the groups of clients, so the state of the cluster's map is in the row of its
@@ -68,6 +68,8 @@ def local_report(shared: SharedState) -> list[Any]:
             shared.get(shard, Counter.MEMORY_BYTES),
             shared.get(shard, Counter.WAL_IS_DISK_FULL),
             int(is_map_damaged and shard == map_shard),
+            shared.get(shard, Counter.TRANSACTIONS_HOLDING),
+            shared.get(shard, Counter.WAITING_FOR_KEYS),
         ]
         for shard in range(shared.shards)
     ]

@@ -79,7 +79,7 @@ def test_a_node_reports_what_is_in_its_shared_words(config: Config, shared: Shar
     shared.set_group(1, GroupWord.STATE, GroupState.STARTING)
     version, shards, groups, _ = local_report(shared)
     assert isinstance(version, str)
-    assert shards == [[0, ShardState.DRAINING, 3, 0, 0, 0, 0, 0]]
+    assert shards == [[0, ShardState.DRAINING, 3, 0, 0, 0, 0, 0, 0, 0]]
     assert groups == [
         [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING],
         [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED],
@@ -90,6 +90,13 @@ def test_a_full_disk_is_shown_for_nodes_that_report_it(config: Config, shared: S
     shared.counter_words(0)[Counter.WAL_IS_DISK_FULL] = 1
     reply = reply_of(config, {1: local_report(shared), 2: led_by(1, 4)})
     assert [row.get(b"disk_full") for row in reply[b"shards"]] == [1, None]
+
+
+def test_held_keys_and_waits_are_shown(config: Config, shared: SharedState) -> None:
+    shared.counter_words(0)[Counter.TRANSACTIONS_HOLDING] = 3
+    shared.counter_words(0)[Counter.WAITING_FOR_KEYS] = 6
+    (row,) = reply_of(config, {1: local_report(shared)})[b"shards"]
+    assert (row[b"transactions_holding"], row[b"waiting_for_keys"]) == (3, 6)
 
 
 def test_a_damaged_log_of_the_cluster_map_is_shown(config: Config, shared: SharedState) -> None:

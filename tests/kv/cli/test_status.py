@@ -146,3 +146,13 @@ def test_an_empty_reply_is_an_empty_status() -> None:
 def test_what_is_no_status_is_an_error(reply: object) -> None:
     with pytest.raises(ServerError, match=r"unexpected reply to RAFTER\.STATUS"):
         parse_status(reply)
+
+
+def test_a_table_tells_where_keys_are_held(monkeypatch: pytest.MonkeyPatch) -> None:
+    shards = [
+        {"node": node, "shard": 0, "transactions_holding": holding, "waiting_for_keys": 2 * holding}
+        for node, holding in ((1, 3), (2, 0))
+    ]
+    assert printed(parse_status({"shards": shards}), "table", monkeypatch).splitlines()[-1] == (
+        "Node 1, shard 0: transactions that hold keys: 3; batches that wait for them: 6."
+    )
