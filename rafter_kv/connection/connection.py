@@ -153,7 +153,7 @@ class RespConnection(FlowControl):
         self._is_closing = True
         if self._watch is not None:
             self._watch.end()
-            self._watch = None  # a cycle that has grown old is never collected
+            self._watch = None  # a cycle that has grown old is hardly ever collected
         self._give_up_waiting()
         self._turn = None
         self._slots.clear()

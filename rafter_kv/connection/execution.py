@@ -330,6 +330,10 @@ class Execution(CommandSource):
             show_commands(connection, slot, now_seconds)
 
     def _deliver(self, reply: Result) -> None:
+        # The places of the results refer to this object: leave no cycle with them.
+        self._replies.connection = _Nobody(False)
+        self._recorded.clear()
+        self._joint = None
         deliver((self._slot,), (self._position,), (reply,))
 
 

@@ -9,6 +9,7 @@ limit is reached is decided there, and alike at all replicas.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.arguments import parse_integer
@@ -218,10 +219,15 @@ class ScriptEngine(ScriptHost):
         if not interpreter.library.is_ended:
             if interpreter.collect() and len(_idle) < _IDLE_MAX:
                 _idle.append(interpreter)
+            else:
+                interpreter.library.close()
             return result
 
         ended = interpreter.library
-        long_run = _long_run(ended, self.steps_max, context, program, keys, arguments)
+        ended.close()
+        long_run = LongRun(
+            partial(_run_long, ended, self.steps_max, context, program, keys, arguments)
+        )
         return LongCommand(long_run.in_slices())
 
     def _execute_script(self, store: ScriptStore, arguments: Arguments) -> Result:
@@ -251,24 +257,24 @@ def _take_interpreter() -> Interpreter:
     return _idle.pop() if _idle else Interpreter(SHORT_STEPS_MAX, SHORT_BYTES_MAX)
 
 
-def _long_run(
+def _run_long(
     ended: RedisLibrary,
     steps_max: int,
     context: ScriptContext,
     program: Program,
     keys: list[bytes],
     arguments: list[bytes],
-) -> LongRun:
-    """Return the run of a script that was ended, as it takes longer than a short one."""
-
-    def run(pause: Callable[[int], None]) -> Result:
-        interpreter = Interpreter(steps_max, BYTES_MAX)
-        interpreter.collect_always()
-        interpreter.library.replay(ended)
-        interpreter.library.pause = pause
+    pause: Callable[[int], None],
+) -> Result:
+    """Run a script again that was ended, as it takes longer than a short one."""
+    interpreter = Interpreter(steps_max, BYTES_MAX)
+    interpreter.collect_always()
+    interpreter.library.replay(ended)
+    interpreter.library.pause = pause
+    try:
         return _run_in(interpreter, context, program, keys, arguments)
-
-    return LongRun(run)
+    finally:
+        interpreter.library.close()
 
 
 def _run_in(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from importlib.resources import files
 from itertools import chain
 from typing import Final, NamedTuple
@@ -94,12 +95,12 @@ class Interpreter:
             b"acl_check_cmd": self._careful(library.acl_check_cmd),
             b"seed": self._careful(library.seed),
             b"tick": self._careful(library.tick),
-            b"take": self._careful(self._take),
+            b"take": self._careful(partial(_take, self._values)),
             b"pack_double": self._careful(pack_double),
             b"pack_short_double": self._careful(pack_short_double),
             b"unpack_double": self._careful(unpack_double),
             b"explain": library.explain,
-            b"memory_is_short": self._memory_is_short,
+            b"memory_is_short": partial(_memory_is_short, library),
             b"constants": self._lua.table_from(CONSTANTS),
         }
         texts = {name.encode(): _source(name) for name in _LIBRARIES}
@@ -217,7 +218,7 @@ class Interpreter:
         if returned[0] != _ERROR:
             shape, _, *values = returned
             result = composed(shape, chain(self._values, values), self.library.protocol)
-            self._values = []
+            self._values.clear()
             return result
         text = returned[1]
         error = f"-{line(text)}"
@@ -227,19 +228,25 @@ class Interpreter:
 
     def _careful(self, function: Callable[..., LuaValue]) -> Callable[..., LuaValue]:
         """Return what Lua may call also when it has no memory left."""
-        check_memory = self.library.check_memory
+        return partial(_call_carefully, self.library, function)
 
-        def call(*arguments: LuaValue) -> LuaValue:
-            check_memory(0)
-            return function(*arguments)
 
-        return call
+# Lua keeps these, so they must not keep the interpreter: see `RedisLibrary.close`.
 
-    def _memory_is_short(self) -> bytes:
-        return self.library.memory_is_short()[1:].encode()
 
-    def _take(self, *values: LuaValue) -> None:
-        self._values += values
+def _call_carefully(
+    library: RedisLibrary, function: Callable[..., LuaValue], *arguments: LuaValue
+) -> LuaValue:
+    library.check_memory(0)
+    return function(*arguments)
+
+
+def _memory_is_short(library: RedisLibrary) -> bytes:
+    return library.memory_is_short()[1:].encode()
+
+
+def _take(taken: list[LuaValue], *values: LuaValue) -> None:
+    taken += values
 
 
 def _source(name: str) -> bytes:

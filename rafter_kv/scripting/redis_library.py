@@ -231,6 +231,12 @@ class RedisLibrary:
         self._seed = other._seed
         self._lines_before = other._lines
 
+    def close(self) -> None:
+        """Run no further script. Lua keeps this object, so it is freed only if this lets go."""
+        self.tables = None
+        self._get_used_bytes = int
+        self._set_bytes_max = _set_nothing
+
     # What Lua calls ---------------------------------------------------------------------------
 
     def call(self, *arguments: LuaValue) -> LuaValue:
@@ -569,3 +575,7 @@ CONSTANTS: Final[dict[bytes, LuaValue]] = {
     b"REDIS_VERSION": REDIS_VERSION.encode(),
     b"REDIS_VERSION_NUM": int("".join(f"{int(part):02x}" for part in REDIS_VERSION.split(".")), 16),
 }
+
+
+def _set_nothing(_bytes_max: int) -> None:
+    """Do nothing: there is no interpreter any more."""

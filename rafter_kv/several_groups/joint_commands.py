@@ -229,6 +229,7 @@ class JointCommands:
             for key in keyspace.brought or ():
                 keyspace.remove(key)
                 yield 1
+        databases.close()
         return changes
 
     def _execute_move(self, move: Move, brought: Mapping[Place, Brought]) -> Changes:

@@ -79,6 +79,10 @@ class RecordedGroups(RelayedGroups):
         whole = _Recorded(SEVERAL, command, False, slot, position)
         self._wholes.append((begin, len(self._recorded), whole))
 
+    def clear(self) -> None:
+        """Forget all commands, and the places of their results."""
+        self.parts, self._recorded, self._wholes = {}, [], []
+
     def divide(self) -> JointCommands | None:
         """Complete `parts`, and return the commands that no group can execute alone.
 

@@ -147,6 +147,11 @@ class Databases(Siblings):
         for keyspace in self.used():
             keyspace.clear()
 
+    def close(self) -> None:
+        """End the reference cycle with the key spaces, which are not used any more."""
+        for keyspace in self.counted():
+            keyspace.databases = Siblings()
+
     def _set(self, number: int, keyspace: KeySpace) -> None:
         if number:
             self._others[number] = keyspace

@@ -26,12 +26,12 @@ from rafterd.words import Counter, ShardState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-GC_THRESHOLDS = (10_000, 2, 2**31 - 1)
-"""Short garbage collections, and none of everything: with millions of members it takes seconds.
+GC_THRESHOLDS = (10_000, 2, 10_000_000)
+"""Short garbage collections, and hardly ever one of everything, which may take seconds.
 
-The state has no reference cycles, and what lives long and ends, such as a connection, must leave
-none. The second kind of collection looks at 30,000 objects: a long reply may consist of millions,
-which would take a tenth of a second.
+So what outlasts a turn of the loop, such as a connection or a transaction, must leave no reference
+cycle. The second kind of collection looks at 30,000 objects: a long reply may consist of millions,
+which would take a tenth of a second. Work in slices has one in each turn, which counts here.
 """
 
 SWITCH_SECONDS = 0.0005

@@ -1,6 +1,7 @@
 """The connection over real loopback sockets, with a front end whose results can be held back."""
 
 import asyncio
+import gc
 import socket
 import struct
 import sys
@@ -629,5 +630,24 @@ def test_a_connection_that_has_ended_is_freed_without_the_collector(server: Fake
             client.command(*command)
         (connection,) = server.front_end.clients.connections.values()
     until(lambda: client_count(server) == 0)
-    references = sys.getrefcount(connection)
-    assert references == 2, "the variable and the argument"
+    until(lambda: sys.getrefcount(connection) == 2)  # the variable and the argument
+
+
+@pytest.mark.parametrize(
+    "line", ["MSET a 1 b 2", "SUNIONSTORE a b", "EVAL for_i=1,1e6_do_end_return_KEYS 2 a b"]
+)
+def test_transactions_and_long_scripts_leave_nothing_for_the_collector(line: str) -> None:
+    command = [word.replace(b"_", b" ") for word in line.encode().split()]
+    kinds = {"Execution", "Databases", "LuaRuntime", "RedisLibrary"}
+    with serving(FakeFrontEnd(2)) as server, RawClient(server.port) as client:
+        client.command(*command)  # shared objects let go of what earlier tests have left
+        gc.collect()
+        gc.set_debug(gc.DEBUG_SAVEALL)
+        try:
+            for _ in range(2):
+                assert not client.command(*command).startswith(b"-")
+            server.call(gc.collect)
+            assert not kinds.intersection(type(each).__name__ for each in gc.garbage)
+        finally:
+            gc.set_debug(0)
+            gc.garbage.clear()
