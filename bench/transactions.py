@@ -3,10 +3,9 @@
     python -m bench.transactions
 
 All clients talk to one node, and send the next request when all have their replies. The loads take
-turns. CPU is that of all nodes' processes, the median of the turns. Times are those that a quarter
-of the requests did not exceed, since other programs on the machine slow down the rest. The leader
-of one of two groups may be the node that the client talks to. So the time of a lone SET is the mean
-of those in the two groups that transactions write to.
+turns. CPU is that of all nodes' processes, the median of the turns. Times are medians of all
+requests. The leader of one of two groups may be the node that the client talks to. So the time of a
+lone SET is the mean of those in the two groups that transactions write to.
 
 *Beside* others, the same pipelines are sent at the same time as transactions: the figure is what
 both take together, less what the transactions take alone.
@@ -191,7 +190,7 @@ def measure(
                 cpu_seconds[name].append((cpu_time(members.pids()) - before) / rounds)
     return {
         name: Measured(
-            1e3 * statistics.quantiles(seconds[name])[0], 1e6 * statistics.median(cpu_seconds[name])
+            1e3 * statistics.median(seconds[name]), 1e6 * statistics.median(cpu_seconds[name])
         )
         for name in loads
     }
