@@ -5,11 +5,11 @@ To free a million objects takes a tenth of a second, in which no thread of the p
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Sized
 from typing import Any
 
 from rafter_core.slices import STEPS_PER_TURN, freeing
+from rafter_kv.state.giving_way import give_way
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.packed_collection import PackedCollection
 
@@ -41,11 +41,6 @@ def free(parts: list[Any]) -> None:
         if steps > STEPS_PER_TURN:
             steps = 0
             give_way()
-
-
-def give_way() -> None:
-    """Let the event loop have the interpreter: compiled code keeps it, however long others wait."""
-    time.sleep(0)
 
 
 def dropped(values: Iterable[object]) -> list[Sized]:

@@ -36,8 +36,9 @@ from xxhash import xxh3_64, xxh3_64_intdigest
 
 from rafter_kv.results import LongList
 from rafter_kv.state.databases import DATABASES, Databases
+from rafter_kv.state.giving_way import give_way
 from rafter_kv.state.keyspace import BUCKET_COUNT, Value
-from rafter_kv.state.removed import dropped, free, give_way
+from rafter_kv.state.removed import dropped, free
 from rafter_kv.state.scripts import ScriptStore, script_name
 from rafter_kv.state.sessions import Session, Sessions
 from rafter_kv.state.transactions import Transactions

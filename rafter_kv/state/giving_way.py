@@ -1,0 +1,8 @@
+"""Lets other threads run in the midst of compiled code. This module must not be compiled."""
+
+
+def give_way() -> None:
+    """Hand the interpreter to a thread that has asked for it, such as that of the event loop.
+
+    Python looks for such a request whenever an interpreted function begins; compiled code does not.
+    """
