@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sized
 from typing import Any
 
-from rafter_core.slices import STEPS_PER_TURN, freeing
+from rafter_core.slices import freeing
 from rafter_kv.state.giving_way import give_way
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.packed_collection import PackedCollection
@@ -35,12 +35,8 @@ def free(parts: list[Any]) -> None:
 
     For other threads than the loop's, which has `Slices.let_go`.
     """
-    steps = 0
-    for more in freeing(parts):
-        steps += more
-        if steps > STEPS_PER_TURN:
-            steps = 0
-            give_way()
+    for _ in freeing(parts):
+        give_way()
 
 
 def dropped(values: Iterable[object]) -> list[Sized]:

@@ -16,6 +16,7 @@ from rafter_kv.connection.connection import RespConnection
 from rafter_kv.front_end.front_end import ClientLimits
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.tls_session import TlsSession
+from tests.garbage import collected
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.raw_client import RawClient, request
 from tests.kv.tls_kit import client_tls, server_tls
@@ -641,12 +642,12 @@ def test_transactions_and_long_scripts_leave_nothing_for_the_collector(line: str
     kinds = {"Execution", "Databases", "LuaRuntime", "RedisLibrary"}
     with serving(FakeFrontEnd(2)) as server, RawClient(server.port) as client:
         client.command(*command)  # shared objects let go of what earlier tests have left
-        gc.collect()
-        gc.set_debug(gc.DEBUG_SAVEALL)
         try:
-            for _ in range(2):
-                assert not client.command(*command).startswith(b"-")
-            server.call(gc.collect)
+            with collected():
+                gc.set_debug(gc.DEBUG_SAVEALL)
+                for _ in range(2):
+                    assert not client.command(*command).startswith(b"-")
+                server.call(lambda: None)  # the loop has ended its turn
             assert not kinds.intersection(type(each).__name__ for each in gc.garbage)
         finally:
             gc.set_debug(0)
