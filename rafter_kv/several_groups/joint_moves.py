@@ -1,7 +1,7 @@
 """Commands that move one member, or a value as it is, between the keys of two groups.
 
 Where such a command is the only joint one, no value is built where the transaction runs: each group
-answers two reads, and gets a plain command. So LMOVE takes no longer for long lists.
+answers two reads, and gets a plain command. So the length of a list costs LMOVE no time.
 """
 
 from __future__ import annotations
