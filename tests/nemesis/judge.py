@@ -134,7 +134,7 @@ async def read_back(
             answer = await within(
                 RECOVERY_SECONDS,
                 f"node {node} reads everything back",
-                lambda address=address, client=client, database=database, some=some: _read_all(  # type: ignore[misc]  # mypy infers no lambda with defaults
+                lambda address=address, client=client, database=database, some=some: read_all(  # type: ignore[misc]  # mypy infers no lambda with defaults
                     address, client, database, some, recorder
                 ),
             )
@@ -158,7 +158,7 @@ def _pipelines(objects: Sequence[Object]) -> Iterator[tuple[int, list[Object]]]:
             yield database, chosen[first : first + READ_BACK_PIPELINE]
 
 
-async def _read_all(
+async def read_all(
     address: Address, client: int, database: int, objects: Iterable[Object], recorder: Recorder
 ) -> dict[str, Any] | None:
     """Read objects of one database in one pipeline; None if some were answered with an error."""

@@ -22,6 +22,18 @@ def values(reply: Any) -> tuple[bytes | None, ...]:
     raise StrangeReplyError(f"{reply!r} is no list of values")
 
 
+def so_many_values(count: int) -> Callable[[Any], tuple[bytes | None, ...]]:
+    """Return what takes a list of exactly so many values."""
+
+    def of_all(reply: Any) -> tuple[bytes | None, ...]:
+        found = values(reply)
+        if len(found) != count:
+            raise StrangeReplyError(f"{reply!r} is no list of {count} values")
+        return found
+
+    return of_all
+
+
 def members(reply: Any) -> tuple[bytes | None, ...]:
     """Return the members of a set in an order that all replicas share."""
     return tuple(sorted(values(reply), key=str))

@@ -168,6 +168,12 @@ def test_the_keys_of_a_batch_share_a_hash_tag() -> None:
     assert keys_of("register", "t") == [b"t"]
 
 
+def test_objects_of_several_groups_have_two_to_five_keys() -> None:
+    teams = [Team(number, random.Random(number), ["mirror"]) for number in range(10)]
+    objects = [each for team in teams for each in team.objects]
+    assert {len(keys_of(each.sort, each.name)) for each in objects} == {2, 3, 4, 5}
+
+
 def test_objects_are_let_go_before_a_checker_has_too_much_of_them() -> None:
     team = Team(0, random.Random(3))
     for _ in range(OBJECTS_AT_A_TIME * OPERATIONS_MAX * 4):

@@ -26,7 +26,9 @@ OPERATIONS_MAX = 400
 UNKNOWN_WRITES_MAX = 8
 """An object with so many writes of unknown outcome is left alone: each may happen at any time."""
 PARTS = ("a", "b", "c")
-"""The keys of one object: under one hash tag, or in the groups where chance puts them."""
+"""The keys of a batch, under one hash tag."""
+SPREAD_PARTS = (*PARTS, "d", "e")
+"""An object of several groups has two or more of these keys, where chance puts them."""
 COUNT = "count"
 """One more key of a ledger: the number of its transfers."""
 NOT_EXECUTED = ("nothing was executed", "EXECABORT")
@@ -124,9 +126,7 @@ def _append(generator: random.Random, key: bytes, value: bytes) -> Step:
 def _batch(generator: random.Random, tag: bytes, value: bytes) -> Step:
     chance = generator.random()
     if chance < 0.4:
-        return Step(
-            "read_many", (PARTS,), (b"MGET", *keys_of("batch", tag.decode())), _values_of_parts
-        )
+        return reading("batch", tag.decode())
     if chance < 0.8:
         pairs = tuple((part, value) for part in PARTS)
         words = [word for part in PARTS for word in (_part_key(tag, part), value)]
@@ -136,13 +136,6 @@ def _batch(generator: random.Random, tag: bytes, value: bytes) -> Step:
     if chance < 0.9:
         return Step("read", (part,), (b"GET", key), replies.value)
     return Step("write", (part, value), (b"SET", key, value), replies.ok)
-
-
-def _values_of_parts(reply: Any) -> tuple[bytes | None, ...]:
-    found = replies.values(reply)
-    if len(found) != len(PARTS):
-        raise replies.StrangeReplyError(f"{reply!r} is no list of {len(PARTS)} values")
-    return found
 
 
 def _part_key(tag: bytes, part: str) -> bytes:
@@ -203,9 +196,11 @@ def _together(
 def _spread(generator: random.Random, name: bytes, value: bytes) -> Step:
     """Write or read all keys, like a batch."""
     chance = generator.random()
-    keys = keys_of("spread", name.decode())
+    keys, parts = keys_of("spread", name.decode()), _parts_of(name.decode())
+    count = b"%d" % len(keys)
     if chance < 0.1:
-        return Step("read_many", (PARTS,), (b"EVAL", READ_ALL, b"3", *keys), _values_of_parts)
+        script = (b"EVAL", READ_ALL, count, *keys)
+        return Step("read_many", (parts,), script, replies.so_many_values(len(keys)))
     if chance < 0.4:
         return reading("spread", name.decode())
     if chance < 0.9:
@@ -215,15 +210,15 @@ def _spread(generator: random.Random, name: bytes, value: bytes) -> Step:
             commands = [(b"MSET", *[word for key in keys for word in (key, value)])]
         elif chance < 0.65:
             commands = [commands[0], *[(b"COPY", first, key, b"REPLACE") for key in others]]
-        pairs = tuple((part, value) for part in PARTS)
+        pairs = tuple((part, value) for part in parts)
         if chance > 0.8:
-            script = (b"EVAL", SET_ALL, b"3", *keys, value)
+            script = (b"EVAL", SET_ALL, count, *keys, value)
             return Step("write_many", (pairs,), script, replies.all_done)
         return _together("write_many", (pairs,), commands, replies.all_done)
-    place = generator.randrange(len(PARTS))
+    place = generator.randrange(len(parts))
     if chance < 0.95:
-        return Step("read", (PARTS[place],), (b"GET", keys[place]), replies.value)
-    return Step("write", (PARTS[place], value), (b"SET", keys[place], value), replies.ok)
+        return Step("read", (parts[place],), (b"GET", keys[place]), replies.value)
+    return Step("write", (parts[place], value), (b"SET", keys[place], value), replies.ok)
 
 
 def _mirror(generator: random.Random, name: bytes, value: bytes) -> Step:
@@ -267,11 +262,12 @@ def _tally(generator: random.Random, name: bytes, value: bytes) -> Step:
     return Step("add", (1,), look, replies.last_counter_value, ((b"WATCH", *keys),), set_next)
 
 
-def _read_together(sort: str, keys: Iterable[bytes]) -> Step:
+def _read_together(sort: str, name: str) -> Step:
     """Return the transaction that reads a whole object."""
-    commands = [(b"GET", key) for key in keys]
+    commands = [(b"GET", key) for key in keys_of(sort, name)]
     if sort == "spread":
-        return _together("read_many", (PARTS,), commands, _values_of_parts)
+        parts = _parts_of(name)
+        return _together("read_many", (parts,), commands, replies.so_many_values(len(parts)))
     result_of = {
         "mirror": replies.same(replies.value),
         "ledger": replies.balanced,
@@ -298,11 +294,16 @@ SORTS: dict[str, Callable[[random.Random, bytes, bytes], Step]] = {
 OF_SEVERAL_GROUPS = ("spread", "mirror", "ledger", "tally")
 
 
+def _parts_of(name: str) -> tuple[str, ...]:
+    """Return the parts of an object of several groups: three, unless its name ends with `-of-N`."""
+    return SPREAD_PARTS[: int(name.partition("-of-")[2] or len(PARTS))]
+
+
 def keys_of(sort: str, name: str) -> list[bytes]:
     """Return the keys that an object consists of."""
     encoded = name.encode()
     if sort in OF_SEVERAL_GROUPS:
-        parts = (*PARTS, COUNT) if sort == "ledger" else PARTS
+        parts = (*_parts_of(name), COUNT) if sort == "ledger" else _parts_of(name)
         return [b"%s.%s" % (encoded, part.encode()) for part in parts]
     return [_part_key(encoded, part) for part in PARTS] if sort == "batch" else [encoded]
 
@@ -311,9 +312,9 @@ def reading(sort: str, name: str) -> Step:
     """Return the operation that reads a whole object."""
     keys = keys_of(sort, name)
     if sort in OF_SEVERAL_GROUPS:
-        return _read_together(sort, keys)
+        return _read_together(sort, name)
     if sort == "batch":
-        return Step("read_many", (PARTS,), (b"MGET", *keys), _values_of_parts)
+        return Step("read_many", (PARTS,), (b"MGET", *keys), replies.so_many_values(len(keys)))
     if sort == "queue":
         return Step("read_all", (), (b"LRANGE", *keys, b"0", b"-1"), replies.values)
     if sort == "pool":
@@ -375,6 +376,9 @@ class Team:
         count = len(self.objects)
         # Each team begins where the one before has ended, so that all sorts are there at once.
         sort = self._sorts[(count + self._number * OBJECTS_AT_A_TIME) % len(self._sorts)]
-        new = Object(sort, f"{sort}-{self._number}-{count}", self.database)
+        name = f"{sort}-{self._number}-{count}"
+        if sort in OF_SEVERAL_GROUPS:
+            name += f"-of-{self._generator.randint(2, len(SPREAD_PARTS))}"
+        new = Object(sort, name, self.database)
         self.objects.append(new)
         return new

@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from tests.sim.campaign import Run, Summary, run_seed, run_seeds
-from tests.sim.plans import Plan, quick, with_leases, with_moves
+from tests.sim.plans import Plan, quick, with_leases, with_moves, with_transactions
 from tests.sim.simulation import Simulation
 
 
@@ -23,6 +23,7 @@ from tests.sim.simulation import Simulation
 @click.option("--quick", "is_quick", is_flag=True, help="With fewer operations, as `make test`.")
 @click.option("--leases", is_flag=True, help="All of them with reads by leases.")
 @click.option("--moves", is_flag=True, help="All of them with nodes that come and go.")
+@click.option("--transactions", is_flag=True, help="All of them with transactions over groups.")
 @click.option("--trace", is_flag=True, help="Print a line for each event of --seed.")
 @click.option(
     "--history", type=click.Path(path_type=Path), help="Save the operations of --seed in a file."
@@ -35,11 +36,15 @@ def main(
     is_quick: bool,
     leases: bool,
     moves: bool,
+    transactions: bool,
     trace: bool,
     history: Path | None,
 ) -> None:
     """Simulate clusters and their faults; end with 1 if anything went wrong."""
-    change = functools.partial(changed, is_quick=is_quick, has_leases=leases, has_moves=moves)
+    change = functools.partial(
+        changed, is_quick=is_quick, has_leases=leases, has_moves=moves,
+        has_transactions=transactions,
+    )  # fmt: skip
     if seed is not None:
         sys.exit(run_one(seed, change, trace, history))
     summary = Summary()
@@ -66,10 +71,14 @@ def run_one(seed: int, change: Callable[[Plan], Plan], trace: bool, history: Pat
     return 1 if result.violation else 0
 
 
-def changed(plan: Plan, *, is_quick: bool, has_leases: bool, has_moves: bool) -> Plan:
+def changed(
+    plan: Plan, *, is_quick: bool, has_leases: bool, has_moves: bool, has_transactions: bool
+) -> Plan:
     """Return the plan as it was drawn, but for what the options say."""
     if has_leases:
         plan = with_leases(plan)
+    if has_transactions:
+        plan = with_transactions(plan)
     if has_moves:
         return with_moves(plan)
     return quick(plan) if is_quick else plan

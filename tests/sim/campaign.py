@@ -18,6 +18,7 @@ from tests.sim.mover import MOVED
 from tests.sim.plans import Plan
 from tests.sim.simulation import ALONE, Simulation
 from tests.sim.steps import STEPS
+from tests.sim.transactors import EXECUTED
 
 RAREST_SHOWN = 5
 SEEDS_PER_PROCESS = 20
@@ -117,6 +118,7 @@ class Summary:
             f"nodes went on alone {self.tally[ALONE]}"
         )
         yield f"backups were restored {self.tally[RESTORED]} times"
+        yield f"transactions wrote to several groups {self.tally[EXECUTED]} times"
         rare = sorted(name for name in self.tally if name.startswith("buggify"))
         if rare:
             yield "rare ways: " + ", ".join(f"{name[8:]} {self.tally[name]}" for name in rare)

@@ -30,6 +30,8 @@ DATABASES_SHARE = 0.25
 DATABASES = 3
 MOVES_SHARE = 0.25
 """Of the plans that begin with this version, those whose nodes come and go."""
+TRANSACTIONS_SHARE = 0.5
+"""Of the plans that begin with this version, those with further clients that run transactions."""
 LEAD_SECONDS = 2.0
 """The faults begin no later than this after the start."""
 
@@ -71,6 +73,8 @@ class Plan:
     """How many databases the clients use, from 0 on."""
     has_moves: bool = False
     """Whether nodes come and go, and replicas are moved between them, all the time."""
+    has_transactions: bool = False
+    """Whether further clients run transactions, on keys of any groups."""
 
     @property
     def ends_alone(self) -> bool:
@@ -96,13 +100,23 @@ class Plan:
         """How long the operations are to last: until the last fault."""
         return LEAD_SECONDS + self.fault_seconds
 
+    @property
+    def _cycle_seconds(self) -> float:
+        return WORK_SECONDS + REST_TIMEOUTS * self.election_timeout_seconds
+
     def rest_seconds(self, now: float) -> float:
         """Return how long clients are to rest from now on: work and rests take turns."""
-        cycle_seconds = WORK_SECONDS + REST_TIMEOUTS * self.election_timeout_seconds
-        passed_seconds = now % cycle_seconds
+        passed_seconds = now % self._cycle_seconds
         if not self.has_rests or now >= self.work_seconds or passed_seconds < WORK_SECONDS:
             return 0.0
-        return cycle_seconds - passed_seconds
+        return self._cycle_seconds - passed_seconds
+
+    def busy_seconds(self, now: float) -> float:
+        """Return how long clients are to work from now on, until a rest or the last fault."""
+        left_seconds = self.work_seconds - now
+        if self.has_rests:
+            return min(left_seconds, max(WORK_SECONDS - now % self._cycle_seconds, 0.0))
+        return left_seconds
 
     def __str__(self) -> str:
         return (
@@ -110,7 +124,8 @@ class Plan:
             f"{self.replication}{', leases' if self.has_leases else ''}"
             f"{', upgraded' if self.starts_old else ''}"
             f"{f', {self.databases} databases' if self.databases > 1 else ''}"
-            f"{', moves' if self.has_moves else ''}; "
+            f"{', moves' if self.has_moves else ''}"
+            f"{', transactions' if self.has_transactions else ''}; "
             f"faults: {', '.join(self.fault_kinds) or 'none'}"
         )
 
@@ -134,6 +149,13 @@ def with_moves(plan: Plan) -> Plan:
         operations=plan.operations // 27,
         starts_old=False,
         has_moves=True,
+    )
+
+
+def with_transactions(plan: Plan) -> Plan:
+    """Return a plan with transactions, and with several groups for their keys."""
+    return dataclasses.replace(
+        plan, groups=max(plan.groups, 2), starts_old=False, has_transactions=True
     )
 
 
@@ -180,7 +202,8 @@ def make_plan(draw: random.Random, kinds: tuple[str, ...]) -> Plan:
         return dataclasses.replace(plan, starts_old=True)
     has_several = own.random() < DATABASES_SHARE
     plan = dataclasses.replace(plan, databases=DATABASES if has_several else 1)
-    return dataclasses.replace(plan, has_moves=own.random() < MOVES_SHARE)
+    plan = dataclasses.replace(plan, has_moves=own.random() < MOVES_SHARE)
+    return dataclasses.replace(plan, has_transactions=own.random() < TRANSACTIONS_SHARE)
 
 
 def with_leases(plan: Plan) -> Plan:

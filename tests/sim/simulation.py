@@ -9,6 +9,7 @@ from collections import Counter as Tally
 from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
+from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.version import FEATURE_LEVEL
 from rafterd.cluster_map.layout_changes import placement_of
 from rafterd.engine.replica import Replica
@@ -34,6 +35,7 @@ from tests.sim.nodes import SimNode
 from tests.sim.operator import Operator
 from tests.sim.plans import LEAD_SECONDS, Invitation, Plan, make_plan
 from tests.sim.takers import Takers
+from tests.sim.transactors import Transactors
 from tests.sim.workload import KINDS as KEY_KINDS
 from tests.sim.workload import OLD_KINDS, Workload
 
@@ -57,6 +59,10 @@ MODELS: dict[str, Model] = {
     "set": MemberSet(),
     "hash": Counter(),
     "pool": Pool(),
+    "spread": Batch(),
+    "mirror": AppendList(),
+    "ledger": Counter(),
+    "tally": Counter(),
 }
 
 
@@ -123,6 +129,7 @@ class Cluster:
         )
         self.clients: list[SimClient] = []
         self._mover = self._make_mover() if plan.has_moves else None
+        self._transactors = self._make_transactors() if plan.has_transactions else None
 
     def run(self) -> Result:
         """Run to the end or to the first violation."""
@@ -147,6 +154,8 @@ class Cluster:
             world.after(world.draw.uniform(0.0, 0.5), node.start)
         self.clients = [self._make_client(number) for number in range(plan.clients)]
         takers = self._make_takers()
+        if self._transactors is not None:
+            self._transactors.begin()
         world.run_until(LEAD_SECONDS * world.draw.random())
         self.faults.start()
         backup = self._begin_backup() if plan.ends_restored else None
@@ -165,6 +174,7 @@ class Cluster:
         self._finish_clients()
         self._finish_takers(takers)
         self._read_back()
+        self._await_transactions()
         self._compare_replicas()
         if plan.ends_alone:
             self._lose_all_but_one()
@@ -185,11 +195,17 @@ class Cluster:
     def _steps(self) -> set[str]:
         return set() if self._mover is None else self._mover.steps()
 
-    def _make_client(self, number: int) -> SimClient:
-        loop = SimLoop(  # type: ignore[abstract]  # the rest is not used
+    def _make_loop(self, client: str) -> SimLoop:
+        return SimLoop(  # type: ignore[abstract]  # the rest is not used
             self.world, self.network, CLIENT_HOST, Clock(self.world),
-            functools.partial(self._client_failed, number),
+            functools.partial(self._client_failed, client),
         )  # fmt: skip
+
+    def _make_transactors(self) -> Transactors:
+        return Transactors(self.world, self._make_loop("of transactions"), self.plan, self.nodes)
+
+    def _make_client(self, number: int) -> SimClient:
+        loop = self._make_loop(str(number))
         return SimClient(self.world, loop, self.plan, number, self.workload, self.nodes)
 
     def _make_idle_client(self, place: int = 0) -> SimClient:
@@ -205,16 +221,18 @@ class Cluster:
             self.world, self.workload, [self._make_idle_client(place) for place in range(count)]
         )
 
-    def _client_failed(self, number: int, context: dict[str, Any]) -> None:
+    def _client_failed(self, client: str, context: dict[str, Any]) -> None:
         error = context.get("exception")
         if isinstance(error, BaseException):
-            self.world.violated_by(f"client {number} failed", error)
+            self.world.violated_by(f"client {client} failed", error)
 
     def _history(self) -> History:
         meta = {"seed": str(self.world.seed), "plan": str(self.plan)}
         operations = [
             operation for client in self.clients for operation in client.history.operations
         ]
+        if self._transactors is not None:
+            operations += self._transactors.history.operations
         operations.sort(key=lambda operation: operation.invoked)
         return History(operations, meta)
 
@@ -340,6 +358,24 @@ class Cluster:
         for client in self.clients:
             if not client.is_idle:
                 self.world.violated("a command was never answered, and its connection never closed")
+        if self._transactors is not None:
+            self._transactors.finish(DRAIN_SECONDS)
+
+    def _await_transactions(self) -> None:
+        """See that no group holds keys, or keeps an outcome, if all are there to end them."""
+        if len(self._live_groups()) == self.plan.groups:
+            self.world.wait(DRAIN_SECONDS, lambda: not self._groups_in_transactions())
+            for group in self._groups_in_transactions():
+                self.world.violated(f"group {group} has a transaction that nobody ends")
+
+    def _groups_in_transactions(self) -> list[int]:
+        return [
+            group
+            for group in range(1, self.plan.groups + 1)
+            for replica in self.live_replicas(group).values()
+            if isinstance(machine := replica.machine, KeyValueMachine)
+            and (machine.holds or machine.outcomes)
+        ]
 
     def _finish_takers(self, takers: Takers) -> None:
         """See that those who wait get what there is, in their order."""
@@ -385,6 +421,8 @@ class Cluster:
         self.clients.append(reader)
         for database in range(self.plan.databases if self._is_level_raised else 1):
             self._read_database(reader, database)
+        if self._transactors is not None and self._is_level_raised:
+            self._transactors.read_back(self._live_groups(), DRAIN_SECONDS)
 
     def _read_database(self, reader: SimClient, database: int) -> None:
         live = set(self._live_groups())
@@ -511,7 +549,10 @@ class Cluster:
             # The last read of a pool stands for what is left of it in the end.
             reads = [each for each in self.workload.readback(database) if each.kind != "read_part"]
             other._ask_all(client, database, reads)
-        self.clients[-1].history.add_reads(client.history, -1, backup.invoked, backup.completed)
+        if self._transactors is not None and other._transactors is not None:
+            other._transactors.read_like(self._transactors, DRAIN_SECONDS)
+        other.clients.append(client)
+        self.clients[-1].history.add_reads(other._history(), -1, backup.invoked, backup.completed)
 
     def _check_history(self) -> None:
         history = self._history()

@@ -1,0 +1,119 @@
+"""Clients of a simulation that run transactions over several groups: those of the nemesis.
+
+They transfer between accounts, append to mirrored strings, count under WATCH, and set keys by MSET,
+COPY and scripts (`tests/nemesis/workload.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection, Mapping
+
+from rafter_kv.slots import group_by_slot, slot_of
+from rafterd.testing.loops import SimLoop
+from rafterd.testing.world import NANOSECONDS, World
+from tests.linear.history import History, Outcome
+from tests.nemesis.clients import RETRY_SECONDS, Address, Client, Connection, LostError, Recorder
+from tests.nemesis.judge import READERS_FROM, read_all
+from tests.nemesis.workload import OF_SEVERAL_GROUPS, Object, Team, keys_of
+from tests.sim.nodes import SimNode
+from tests.sim.plans import CLIENT_PORT, Plan, host_of
+
+CLIENTS = 4
+FIRST_CLIENT = 100
+"""Their numbers in the history are above those of all other clients."""
+TURNS = (20, 100)
+"""How often each begins an operation in a run, if nothing holds it up: at least, and at most."""
+WRITES = ("write_many", "append", "add")
+EXECUTED = "transactions executed"
+"""Counted for each write that was acknowledged and needed the keys of several groups."""
+
+
+class Transactors:
+    """Some clients that compete for the same objects until the last fault, and what they saw."""
+
+    def __init__(
+        self, world: World, loop: SimLoop, plan: Plan, nodes: Mapping[int, SimNode]
+    ) -> None:
+        self._world = world
+        self._loop = loop
+        self._plan = plan
+        self._nodes = nodes
+        sorts = world.draw.sample(OF_SEVERAL_GROUPS, len(OF_SEVERAL_GROUPS))
+        self._team = Team(int(plan.databases > 1), world.draw, sorts)
+        self._recorder = Recorder(lambda: int(world.now * NANOSECONDS))
+        self._tasks: list[asyncio.Task[None]] = []
+
+    @property
+    def history(self) -> History:
+        return self._recorder.history
+
+    def begin(self) -> None:
+        turns = min(max(self._plan.operations // 100, TURNS[0]), TURNS[1])
+        think_seconds = self._plan.work_seconds / turns
+        anywhere = [(host_of(1), CLIENT_PORT)]
+        for number in range(FIRST_CLIENT, FIRST_CLIENT + CLIENTS):
+            client = Client(
+                number, self._team, anywhere, self._recorder, self._world.draw, think_seconds,
+                lambda _address: Connection.open(self._any_address()),
+            )  # fmt: skip
+            self._tasks.append(self._loop.create_task(self._work(client)))
+
+    def _any_address(self) -> Address:
+        return self._nodes[self._world.draw.choice(sorted(self._nodes))].host, CLIENT_PORT
+
+    async def _work(self, client: Client) -> None:
+        """Run a client, but for the times in which all rest."""
+        while self._world.now < self._plan.work_seconds:
+            is_resting = asyncio.Event()
+            self._loop.call_later(self._plan.busy_seconds(self._world.now), is_resting.set)
+            await client.run(is_resting)
+            await asyncio.sleep(self._plan.rest_seconds(self._world.now) + RETRY_SECONDS)
+
+    def finish(self, seconds: float) -> None:
+        """Let the clients have their last answers."""
+        for task in self._tasks:
+            self._await(task, seconds, "a client of transactions does not end")
+        wide = {each.name for each in self._team.objects if len(self._groups_of(each)) > 1}
+        self._world.tally[EXECUTED] += sum(
+            each.key in wide and each.outcome is Outcome.OK and each.kind in WRITES
+            for each in self.history.operations
+        )
+
+    def read_back(self, live: Collection[int], seconds: float) -> None:
+        """Read each object whose groups are all `live`."""
+        objects = [each for each in self._team.objects if self._groups_of(each) <= {*live}]
+        self._read(objects, seconds)
+
+    def read_like(self, others: Transactors, seconds: float) -> None:
+        """Read here the objects of another cluster."""
+        self._read(others._team.objects, seconds)
+
+    def _groups_of(self, target: Object) -> set[int]:
+        table = group_by_slot(self._plan.groups)
+        return {table[slot_of(key)] for key in keys_of(target.sort, target.name)}
+
+    def _read(self, objects: list[Object], seconds: float) -> None:
+        async def insist(target: Object) -> None:
+            while True:
+                with contextlib.suppress(LostError):
+                    address = self._any_address()
+                    if await read_all(
+                        address, READERS_FROM, target.database, [target], self._recorder
+                    ):
+                        return
+                await asyncio.sleep(RETRY_SECONDS)
+
+        tasks = {target.name: self._loop.create_task(insist(target)) for target in objects}
+        for name, task in tasks.items():
+            self._await(task, seconds, f"{name} cannot be read")
+
+    def _await(self, task: asyncio.Task[None], seconds: float, otherwise: str) -> None:
+        self._world.wait(seconds, task.done)
+        for strange in self._recorder.strange:
+            self._world.violated(f"a transaction was seen in part, or answered wrongly: {strange}")
+        if not task.done():
+            self._world.violated(otherwise)
+        self._world.raise_violation()
+        task.result()
