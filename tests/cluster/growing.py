@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
+from tests import warm
 from tests.cluster import kit
 from tests.cluster.kit import HOST, PORTS_PER_NODE, Cluster, Node
 from tests.ports import free_ports
@@ -18,16 +17,16 @@ SECONDS = 60.0
 def cli(cluster: Cluster, *arguments: str, node: int = 1) -> str:
     """Run rafter-cli against a node."""
     endpoint = cluster[node].endpoint
-    done = subprocess.run(
-        [sys.executable, "-m", "rafter_kv.cli", "--endpoints", endpoint, *arguments],
-        capture_output=True, text=True, check=False, timeout=2 * SECONDS,
-    )  # fmt: skip
+    done = warm.run("rafter_kv.cli", "--endpoints", endpoint, *arguments, timeout=2 * SECONDS)
     assert done.returncode == 0, done.stderr
-    return done.stdout
+    return done.stdout.decode()
 
 
 def status(cluster: Cluster) -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(cli(cluster, "status", "-o", "json"))
+    """Return what `rafter-cli status` prints, also while a node is down or a group elects."""
+    done = warm.run("rafter_kv.cli", "--endpoints", cluster[1].endpoint, "status", "-o", "json")
+    assert done.stdout, done.stderr
+    found: dict[str, Any] = json.loads(done.stdout)
     return found
 
 
@@ -44,6 +43,13 @@ def peer_of(port: int) -> str:
 
 def start(cluster: Cluster, directory: Path, port: int, lines: str, shards: int = 1) -> Node:
     """Start a node with what `rafter-cli node add` has printed, and wait until it serves."""
+    added = launch(cluster, directory, port, lines, shards)
+    added.wait_ready()
+    return added
+
+
+def launch(cluster: Cluster, directory: Path, port: int, lines: str, shards: int = 1) -> Node:
+    """Do as `start`, and return at once."""
     node = int(lines.split()[2])
     config = (
         f'{lines}[node]\ndata_dir = "{directory / f"n{node}"}"\nshards = {shards}\n'
@@ -53,17 +59,16 @@ def start(cluster: Cluster, directory: Path, port: int, lines: str, shards: int 
     )
     added = cluster.nodes[node] = Node(node, directory, port, config)
     added.start()
-    added.wait_ready()
     return added
 
 
 def settled(cluster: Cluster, *nodes: int) -> bool:
-    """Whether the nodes have equally many replicas, and no others have any."""
+    """Whether all groups have leaders, the nodes equally many replicas, and no others any."""
     found = status(cluster)
     counts = {each["id"]: each["replicas"] for each in found["nodes"]}
     loads = [counts.get(node, 0) for node in nodes]
     return (
-        not any(group["moving"] for group in found["groups"])
+        all(group["leader"] and not group["moving"] for group in found["groups"])
         and sum(loads) == sum(counts.values())
         and max(loads) - min(loads) <= 1
     )

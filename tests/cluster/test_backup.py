@@ -22,6 +22,7 @@ from rafter_kv.client.connection import Endpoint, Unavailable
 from rafter_kv.rdb.file_reader import Entry
 from tests import warm
 from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
+from tests.cluster.states import stop_and_compare
 from tests.cluster.workload import connect
 
 ACCOUNTS = 12
@@ -164,6 +165,7 @@ def test_a_backup_is_of_one_moment_and_comes_back_in_a_cluster_of_another_shape(
                         int(found[b"%b:%d" % (name, seed)]) for name in (b"first", b"then")
                     )
                     assert then <= first <= then + 1
+        assert stop_and_compare(*cluster) == []
     assert {*os.listdir(tmp_path)} == {"backup", "old"}
     with running_cluster(tmp_path / "new", 1, groups=3) as cluster:
         done = cli(cluster, "restore", str(path), "-o", "json")

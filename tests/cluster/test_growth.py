@@ -4,66 +4,36 @@ from __future__ import annotations
 
 import re
 import shutil
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 import redis
 
-from tests.cluster.growing import SECONDS, cli, join, settled, status
-from tests.cluster.kit import Node, running_cluster, wait_for
+from tests.cluster.counting import Counting
+from tests.cluster.growing import SECONDS, cli, join, launch, peer_of, settled, status
+from tests.cluster.kit import PORTS_PER_NODE, Cluster, Node, running_cluster, wait_for
+from tests.cluster.states import stop_and_compare
+from tests.cluster.test_snapshots import OPTIONS, fill
+from tests.cluster.workload import missing_writes
+from tests.ports import free_ports
 
 
-class Load:
-    """Clients that count, each on a key of its own; an error, or a wrong count, fails the test."""
-
-    def __init__(self, node: Node, clients: int = 4) -> None:
-        self.counts = [0] * clients
-        self.errors: list[str] = []
-        self._port = node.client_port
-        self._is_over = False
-        self._threads = [
-            threading.Thread(target=self._count, args=(number,)) for number in range(clients)
-        ]
-
-    def _count(self, number: int) -> None:
-        client = redis.Redis(port=self._port, socket_timeout=20)
-        while not self._is_over and not self.errors:
-            try:
-                value = client.incr(f"count {number}")
-            except redis.RedisError as error:
-                self.errors.append(repr(error))
-                return
-            self.counts[number] += 1
-            if value != self.counts[number]:
-                self.errors.append(f"{value} instead of {self.counts[number]}")
-        client.close()
-
-    @contextmanager
-    def running(self) -> Iterator[None]:
-        for thread in self._threads:
-            thread.start()
-        try:
-            yield
-        finally:
-            self._is_over = True
-            for thread in self._threads:
-                thread.join()
-
-
-def values(node: Node, clients: int) -> list[int]:
-    with redis.Redis(port=node.client_port, socket_timeout=20) as client:
-        return [int(client.get(f"count {number}") or 0) for number in range(clients)]
+def restart(*nodes: Node) -> None:
+    """Kill nodes at once, and start them again."""
+    for node in nodes:
+        node.kill()
+    for node in nodes:
+        node.start()
+    for node in nodes:
+        node.wait_ready(SECONDS)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
 def test_one_node_grows_to_three_and_five_and_back_under_load(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, groups=4) as cluster:
-        load = Load(cluster[1])
-        with load.running():
+        counting = Counting(lambda: [cluster[1]])
+        with counting.running():
             join(cluster, tmp_path)
             join(cluster, tmp_path, shards=2)
             cli(cluster, "replicas", "3")
@@ -79,18 +49,73 @@ def test_one_node_grows_to_three_and_five_and_back_under_load(tmp_path: Path) ->
                 cli(cluster, "node", "remove", str(node))
                 assert cluster[node].terminate() == 0
             wait_for(lambda: settled(cluster, 1, 4, 5), "three are left", SECONDS)
-        assert load.errors == []
-        assert min(load.counts) > 10
-        assert values(cluster[5], 4) == load.counts
+        assert counting.miscounts(cluster[5]) == []
         # All members now are others than the founders but one; they start again by themselves.
-        left = [cluster[node] for node in (1, 4, 5)]
-        for member in left:
-            member.kill()
-        for member in left:
-            member.start()
-        for member in left:
-            member.wait_ready()
-            assert values(member, 4) == load.counts
+        restart(cluster[1], cluster[4], cluster[5])
+        for node in (1, 4, 5):
+            assert counting.miscounts(cluster[node]) == []
+        with counting.running():
+            cli(cluster, "replicas", "1")
+            for node in (4, 5):
+                cli(cluster, "node", "remove", str(node))
+                assert cluster[node].terminate() == 0
+        assert counting.miscounts(cluster[1]) == []
+        assert counting.errors == []
+
+
+def add_with_kills(cluster: Cluster, directory: Path, victim: int) -> None:
+    """Add a node. A member dies once it is invited, and the new node once it is let in."""
+    port = free_ports(PORTS_PER_NODE)
+    lines = cli(cluster, "node", "add", peer_of(port))
+    restart(cluster[victim])
+    added = launch(cluster, directory, port, lines)
+    wait_for(added.accepts_clients, "the new node has the cluster's map", SECONDS)
+    restart(added)
+
+
+def kill_until_settled(cluster: Cluster, victims: tuple[int, ...], *nodes: int) -> None:
+    """Kill one node after the other, each when a replica moves or all have arrived at `nodes`."""
+
+    def is_moving() -> bool:
+        return any(group["moving"] for group in status(cluster)["groups"])
+
+    for victim in victims:
+        wait_for(lambda: is_moving() or settled(cluster, *nodes), "a replica moves", SECONDS)
+        restart(cluster[victim])
+    wait_for(lambda: settled(cluster, *nodes), f"nodes {nodes} share the groups", SECONDS)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_one_node_grows_to_three_and_five_and_shrinks_with_kills_at_every_step(
+    tmp_path: Path,
+) -> None:
+    with running_cluster(tmp_path, 1, groups=4, extra=OPTIONS) as cluster:
+        written = fill(cluster[1].client_port, 600, 4000)
+        members = [1]
+        counting = Counting(lambda: [cluster[node] for node in members])
+        with counting.running():
+            for node in (2, 3, 4, 5):
+                add_with_kills(cluster, tmp_path, victim=node - 1)
+                members.append(node)
+                kill_until_settled(cluster, (1,), *members)
+                if node == 3:
+                    cli(cluster, "replicas", "3", "--no-wait")
+                    kill_until_settled(cluster, (2, 1), *members)
+                counting.wait_for_more()
+            for node, other in (2, 4), (3, 1):
+                members.remove(node)
+                cli(cluster, "node", "drain", str(node), "--no-wait")
+                kill_until_settled(cluster, (node, other), *members)
+                cli(cluster, "node", "remove", str(node), "--no-wait")
+                restart(cluster[5])
+                wait_for(lambda: len(status(cluster)["nodes"]) == len(members), "it has left")
+                assert cluster[node].terminate() == 0
+                counting.wait_for_more()
+        assert [len(group["members"]) for group in status(cluster)["groups"]] == [3] * 4
+        assert counting.miscounts(cluster[4]) == []
+        assert missing_writes(cluster[5].client_port, written) == []
+        assert stop_and_compare(*(cluster[node] for node in members)) == []
 
 
 @pytest.mark.long
@@ -105,9 +130,7 @@ def test_a_replica_that_moves_survives_kills_of_all_who_take_part(tmp_path: Path
         wait_for(lambda: settled(cluster, 1, 2, 3, 4), "four nodes share the groups", SECONDS)
         cli(cluster, "node", "drain", "3", "--no-wait")
         for node in (4, 3, 2, 1):
-            cluster[node].kill()
-            cluster[node].start()
-            cluster[node].wait_ready()
+            restart(cluster[node])
         cli(cluster, "node", "remove", "3")
         assert settled(cluster, 1, 2, 4)
         assert cluster[3].terminate() == 0

@@ -16,7 +16,9 @@ import redis
 
 from tests import warm
 from tests.cluster import growing
+from tests.cluster.counting import Counting
 from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
+from tests.cluster.states import stop_and_compare
 from tests.cluster.status import is_in_its_place
 from tests.cluster.test_snapshots import OPTIONS, fill
 from tests.cluster.workload import Workload, connect, missing_writes
@@ -82,11 +84,17 @@ def test_the_last_of_three_goes_on_alone_and_two_empty_nodes_join_it(tmp_path: P
         assert missing_writes(last.client_port, written) == []
         written |= fill(last.client_port, 100, 10, "alone")
 
-        join_again(last, lost)
+        counting = Counting(lambda: [last])
+        with counting.running():
+            join_again(last, lost)
         last.kill()
         assert missing_writes(lost[0].client_port, written) == []
+        assert counting.miscounts(lost[0]) == []
         written |= fill(lost[0].client_port, 100, 10, "without-it")
         assert missing_writes(lost[1].client_port, written) == []
+        last.start()
+        last.wait_ready()
+        assert stop_and_compare(*cluster) == []
 
 
 @pytest.mark.long
@@ -116,11 +124,17 @@ def test_one_of_two_survivors_of_five_goes_on_and_the_other_joins_it_empty(tmp_p
         wait_for(lambda: shut_out(other), "it is told that it may hold another history")
         other.kill()
         shutil.rmtree(other.data_directory)
-        join_again(first, [cluster[2], cluster[3], cluster[4], other])
-        wait_for(lambda: has_three_replicas(cluster), "the groups are spread again", 60)
+        counting = Counting(lambda: [first])
+        with counting.running():
+            join_again(first, [cluster[2], cluster[3], cluster[4], other])
+            wait_for(lambda: has_three_replicas(cluster), "the groups are spread again", 60)
         first.kill()
         for node in (cluster[2], other):
             assert missing_writes(node.client_port, written) == []
+            assert counting.miscounts(node) == []
+        first.start()
+        first.wait_ready()
+        assert stop_and_compare(*cluster) == []
 
 
 def test_lost_nodes_that_come_back_with_their_data_do_not_go_on_by_themselves(

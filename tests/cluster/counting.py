@@ -1,0 +1,89 @@
+"""Clients that count while nodes come, go and die, and know what each counter has to be."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from itertools import count
+
+import redis
+
+from tests.cluster.kit import Node, wait_for
+from tests.cluster.workload import connect
+
+CLIENTS = 4
+ANSWER_SECONDS = 20.0
+REST_SECONDS = 0.005
+RETRY_SECONDS = 0.1
+
+
+class Counting:
+    """Each client increments a key of its own. After an error it takes a new key, at another node.
+
+    So each reply has to be exactly the next number, and only the last INCR of a key is in doubt.
+    """
+
+    def __init__(self, nodes: Callable[[], Sequence[Node]]) -> None:
+        """`nodes` returns those that may be asked at present."""
+        self.errors: list[str] = []
+        self._nodes = nodes
+        self._counts: dict[str, int] = {}
+        self._doubts: set[str] = set()
+        self._wrong: list[str] = []
+        self._is_over = threading.Event()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        threads = [threading.Thread(target=self._work, args=(each,)) for each in range(CLIENTS)]
+        self._is_over.clear()
+        for thread in threads:
+            thread.start()
+        try:
+            self.wait_for_more()
+            yield
+            self.wait_for_more()
+        finally:
+            self._is_over.set()
+            for thread in threads:
+                thread.join()
+
+    def wait_for_more(self) -> None:
+        """Wait until some more increments are acknowledged."""
+        before = self._total()
+        wait_for(lambda: self._total() > before + 10 * CLIENTS, "clients count")
+
+    def _total(self) -> int:
+        return sum([*self._counts.values()])
+
+    def _work(self, number: int) -> None:
+        for turn in count(number):
+            nodes = self._nodes()
+            key = f"count {number} {len(self._counts)}"
+            self._counts[key] = 0
+            try:
+                self._count(nodes[turn % len(nodes)], key)
+            except redis.RedisError as error:
+                self.errors.append(repr(error))
+                if "nothing was executed" not in str(error):
+                    self._doubts.add(key)
+            if self._is_over.wait(RETRY_SECONDS):
+                return
+
+    def _count(self, node: Node, key: str) -> None:
+        with closing(connect(node.client_port, seconds=ANSWER_SECONDS)) as client:
+            while not self._is_over.wait(REST_SECONDS):
+                value = client.incr(key)
+                self._counts[key] += 1
+                if value != self._counts[key]:
+                    self._wrong.append(f"{key}: {value} instead of {self._counts[key]}")
+
+    def miscounts(self, node: Node) -> list[str]:
+        """Return the wrong replies, and the counters that a node has wrong. When all have ended."""
+        with closing(connect(node.client_port, seconds=ANSWER_SECONDS)) as client:
+            found = {key: int(client.get(key) or 0) for key in self._counts}
+        return self._wrong + [
+            f"{key} is {found[key]}, and {acknowledged} were acknowledged"
+            for key, acknowledged in self._counts.items()
+            if not acknowledged <= found[key] <= acknowledged + (key in self._doubts)
+        ]
