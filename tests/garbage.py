@@ -4,6 +4,8 @@ import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from rafter_kv.state.keyspace import KeySpace
+
 
 @contextmanager
 def collected() -> Iterator[None]:
@@ -19,3 +21,19 @@ def collected() -> Iterator[None]:
         gc.collect()
     finally:
         gc.unfreeze()
+
+
+@contextmanager
+def uncollected() -> Iterator[None]:
+    """Do as `collected`, and collect nothing before the end: as a shard does with what is old."""
+    with collected():
+        gc.disable()
+        try:
+            yield
+        finally:
+            gc.enable()
+
+
+def key_spaces() -> int:
+    """Count the key spaces that were made within `uncollected`, and are not freed."""
+    return sum(type(each) is KeySpace for each in gc.get_objects())

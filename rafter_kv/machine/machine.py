@@ -13,7 +13,7 @@ from mypy_extensions import mypyc_attr
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.entries import new_tuple
-from rafter_core.slices import slice_end
+from rafter_core.slices import STEPS_PER_SLICE, slice_end
 from rafter_core.state_machine import Update
 from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
 from rafter_kv.machine.batch import (
@@ -60,6 +60,10 @@ from rafter_kv.values.collection import Collection
 
 DUE_KEYS_PER_UPDATE_MAX: Final = 64
 """Keys past their deadline that one entry removes. Those left are hidden, and go with the next."""
+
+LARGE_LOOKS_PER_SLICE: Final = 32
+"""Commands on large collections between two pauses. Each takes some ten times as long as a SET: it
+walks or splits parts of the collection, which are in no cache of the processor."""
 
 _HEAD_BYTES: Final = 32
 """Of a packed batch: its first command has its name here."""
@@ -416,14 +420,21 @@ class KeyValueMachine(ServedMachine):
         An image that is being made is given up, as by `prepare_snapshot`.
         """
         reader = ImageReader()
-        reader.read(chunks)
+        try:
+            reader.read(chunks)
+        except BaseException:
+            reader.databases.free_with(free)
+            reader.databases.discard()
+            raise
         reader.databases.free_with(self._databases.let_go)
         reader.sessions.let_go = self._sessions.let_go
         reader.databases.script_host = self.scripts
         reader.databases.keep_image = self._databases.keep_image
         reader.databases.mark = self._databases.mark
         parts = [part for keyspace in self._databases.used() for part in keyspace.release()]
+        self._databases.close(reader.databases)
         self._databases, self._sessions = reader.databases, reader.sessions
+        self._counted = None
         self._transactions = reader.transactions
         self._stamp_ms = reader.stamp_ms
         # One by one: to free millions of values at once would stop all other threads. A look-up
@@ -432,6 +443,14 @@ class KeyValueMachine(ServedMachine):
 
     def close(self) -> None:
         """Do nothing: to free millions of keys takes long, and the process ends."""
+
+    def discard(self) -> None:
+        """Free the state in slices, when its replica is gone and the process goes on.
+
+        Call it between two entries, and nothing afterwards. An image in the making stays whole.
+        """
+        self._databases.discard()
+        self.scripts.changed = None
 
     def hash(self) -> int:
         """Digest keys, values, deadlines, sessions with their results, and the log's time.
@@ -671,6 +690,11 @@ class KeyValueMachine(ServedMachine):
                     self._left = commands[len(results) :]
                     return results
                 self.has_long_results = True
+            elif keyspace.large_looks >= LARGE_LOOKS_PER_SLICE:
+                keyspace.large_looks = 0
+                self._long_command = LongCommand(_after_a_slice(result))
+                self._left = commands[len(results) :]
+                return results
             results.append(result)
         return results
 
@@ -694,6 +718,11 @@ class KeyValueMachine(ServedMachine):
             by_position[at] if at in by_position else next(read)
             for at in range(len(batch.commands))
         ]
+
+
+def _after_a_slice(result: Result) -> Generator[int, None, Result]:
+    yield STEPS_PER_SLICE
+    return result
 
 
 def _never() -> bool:

@@ -8,10 +8,11 @@ limit is reached is decided there, and alike at all replicas.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.scripts import LOW_MEMORY, SOURCE
 from rafter_kv.results import (
@@ -217,6 +218,7 @@ class ScriptEngine(ScriptHost):
         interpreter.library.begin(context)
         result = _run_in(interpreter, context, program, keys, arguments)
         if not interpreter.library.is_ended:
+            interpreter.library.end()
             if interpreter.collect() and len(_idle) < _IDLE_MAX:
                 _idle.append(interpreter)
             else:
@@ -228,7 +230,7 @@ class ScriptEngine(ScriptHost):
         long_run = LongRun(
             partial(_run_long, ended, self.steps_max, context, program, keys, arguments)
         )
-        return LongCommand(long_run.in_slices())
+        return LongCommand(_from_the_next_turn(long_run))
 
     def _execute_script(self, store: ScriptStore, arguments: Arguments) -> Result:
         match arguments[0]:
@@ -255,6 +257,11 @@ class ScriptEngine(ScriptHost):
 
 def _take_interpreter() -> Interpreter:
     return _idle.pop() if _idle else Interpreter(SHORT_STEPS_MAX, SHORT_BYTES_MAX)
+
+
+def _from_the_next_turn(long_run: LongRun) -> Generator[int, None, Result]:
+    yield STEPS_PER_TURN  # for its first run, as a short script
+    return (yield from long_run.in_slices())
 
 
 def _run_long(

@@ -194,7 +194,7 @@ class RedisLibrary:
         self.failure: BaseException | None = None
         """What no script may see: a bug."""
         self.pause: Callable[[int], None] | None = None
-        """Is called with the steps after each tick."""
+        """Is called with the steps after each tick and each command."""
         self.tables: Tables | None = None
         self._context: ScriptContext | None = None
         self._keyspace: KeySpace | None = None
@@ -220,6 +220,10 @@ class RedisLibrary:
         self._lines = self._lines_before = 0
         self._replayed = 0
         self._seed = None
+
+    def end(self) -> None:
+        """Let go of what the script has worked on, which may be gone before the next one comes."""
+        self._context = self._keyspace = None
 
     def replay(self, other: RedisLibrary) -> None:
         """Begin with the script that `other` has run, up to where it was ended."""
@@ -371,6 +375,8 @@ class RedisLibrary:
         self.steps += COMMAND_STEPS + VALUE_STEPS * size
         if self.steps > self.steps_max:
             raise ScriptEnded(self.too_long())
+        if self.pause is not None:
+            self.pause(self.steps + self._slices_steps)
         return result
 
     def _execute_now(self, arguments: Sequence[LuaValue]) -> Result:

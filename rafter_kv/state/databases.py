@@ -147,10 +147,19 @@ class Databases(Siblings):
         for keyspace in self.used():
             keyspace.clear()
 
-    def close(self) -> None:
-        """End the reference cycle with the key spaces, which are not used any more."""
+    def close(self, successor: Siblings | None = None) -> None:
+        """End the reference cycle with the key spaces, which are not used any more.
+
+        A read that is still under way in them finds the other databases in `successor`.
+        """
         for keyspace in self.counted():
-            keyspace.databases = Siblings()
+            keyspace.databases = successor or Siblings()
+
+    def discard(self) -> None:
+        """Free all keys part by part, and `close`. Frozen keys can be read to their end."""
+        self.clear()
+        self.close()
+        self.keep_image = self.mark = _keep_none
 
     def _set(self, number: int, keyspace: KeySpace) -> None:
         if number:

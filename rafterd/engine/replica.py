@@ -290,6 +290,7 @@ class Replica:
         """Go out of service; the log is sound, and another replica may be made on it."""
         self.condemn()
         self.words[GroupWord.STATE] = GroupState.ABSENT
+        self.listener = None  # it knows this replica: both would wait for the garbage collector
 
     def condemn(self) -> None:
         """Go out of service for good: the log is damaged, and the node's state not to be trusted.

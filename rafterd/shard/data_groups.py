@@ -11,6 +11,7 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafterd.clients.backup_images import BackupImages
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
+from rafterd.engine.replica import Replica
 from rafterd.host.group_host import GroupHost
 from rafterd.host.replica_making import Unservable
 from rafterd.pubsub.exchange import MessageExchange
@@ -86,11 +87,14 @@ class DataGroups:
             if group not in self._host.services:
                 self._host.router.set_members(group, self._places.holders(group))
 
-    def forget(self, group: int) -> None:
-        """Clear what this node knew of a group that it has closed for good.
+    def forget(self, replica: Replica) -> None:
+        """Free the keys of a replica that was closed for good, and clear what was known of it.
 
         Caches of clients were told of its changes, and are not from now on.
         """
+        group, machine = replica.group, replica.machine
+        assert isinstance(machine, KeyValueMachine), "it is of a data group"
+        replica.call_between_entries(machine.discard)
         words = self._shared.group_words(group)
         for word in range(len(words)):
             if word != GroupWord.ROUTE:

@@ -17,6 +17,7 @@ from rafter_core.log_event import LogEvent
 from rafter_storage.errors import SnapshotRefused, StorageError
 from rafter_storage.replica_marks import ReplicaMark, ReplicaMarks
 from rafterd.cluster_map.places import Places
+from rafterd.engine.replica import Replica
 from rafterd.host.group_host import GroupHost
 from rafterd.host.replica_making import Unservable
 from rafterd.placement import generation_of
@@ -33,8 +34,8 @@ class GroupKeeper:
     """Opens and closes the data groups of one shard. On its event loop.
 
     `groups` are those that this shard has if its node has them. `open_now(group, own_id)` opens one
-    while the shard starts, `open_beside` while others are served. `forget` is told of a group that
-    was closed.
+    while the shard starts, `open_beside` while others are served. `forget` is told of a replica
+    that was closed.
     """
 
     def __init__(
@@ -47,7 +48,7 @@ class GroupKeeper:
         marks: ReplicaMarks,
         open_now: Callable[[int, int], None],
         open_beside: Callable[[int, int], Awaitable[None]],
-        forget: Callable[[int], None],
+        forget: Callable[[Replica], None],
         run: Run,
         on_fatal: Callable[[BaseException], None],
     ) -> None:
@@ -134,7 +135,7 @@ class GroupKeeper:
             if replica.node.node_id == wanted:
                 return
             await host.groups.close(group)
-            self._forget(group)
+            self._forget(replica)
         newest, is_gone = mark or (self._node, False)
         if wanted and (wanted < newest or (wanted == newest and is_gone)):
             return  # the map is outdated, and the next one comes soon

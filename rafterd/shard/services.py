@@ -389,11 +389,11 @@ class ShardServices:
         self._data_groups.follow(groups)
         self._keeper.places_changed(groups)
 
-    def _forget_group(self, group: int) -> None:
+    def _forget_group(self, replica: Replica) -> None:
         """Count a group no more that has left this shard."""
-        self._deadlines.discard(group)
-        self._group_metrics.remove(group)
-        self._data_groups.forget(group)
+        self._deadlines.discard(replica.group)
+        self._group_metrics.remove(replica.group)
+        self._data_groups.forget(replica)
 
     def round_ended(self) -> None:
         """Send all complete replies, with one write for each connection."""

@@ -20,6 +20,7 @@ from rafterd.placement import replica_id
 from rafterd.words import GroupState, GroupWord
 from tests.daemon.engine_bench import run, until
 from tests.daemon.shard_kit import INCARNATION, RunningServices, make_config, write_log
+from tests.garbage import key_spaces, uncollected
 from tests.transport.support import HOST
 
 NEXT = replica_id(1, 9)
@@ -91,6 +92,22 @@ def test_a_replica_goes_with_its_data_and_never_comes_back(config: Config) -> No
             assert 1 not in again.services.engine.replicas
 
     run(main())
+
+
+def test_a_replica_that_goes_leaves_nothing_for_the_collector(config: Config) -> None:
+    """A shard hardly ever collects old objects: a drained node kept the memory of all its keys."""
+
+    async def main() -> None:
+        async with shard_1(config, version=3) as running:
+            await settle(running, lambda: running.machine(1).key_count == 1)
+            assert key_spaces() == 1
+            tell(running, 6, Placement(1, 5, [2]))
+            await settle(running, lambda: 1 not in running.services.host.store.groups())
+            await settle(running, lambda: running.services._keeper._task is None)
+            assert key_spaces() == 0
+
+    with uncollected():
+        run(main())
 
 
 def test_a_group_that_comes_back_is_another_replica_without_the_old_data(config: Config) -> None:

@@ -1,7 +1,9 @@
 """The state machine as a replica runs it: the same log, the same state, however it came by it."""
 
 import threading
-from collections.abc import Sequence
+from collections.abc import Sequence, Sized
+from contextlib import suppress
+from functools import partial
 from typing import cast
 
 import msgpack
@@ -13,12 +15,18 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_core.state_machine import StateMachine, Update
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.batch import Batch, PayloadError, pack_payload
-from rafter_kv.machine.machine import DUE_KEYS_PER_UPDATE_MAX, BatchOutcome, KeyValueMachine
-from rafter_kv.results import Result
+from rafter_kv.machine.machine import (
+    DUE_KEYS_PER_UPDATE_MAX,
+    LARGE_LOOKS_PER_SLICE,
+    BatchOutcome,
+    KeyValueMachine,
+)
+from rafter_kv.results import OK, Result
 from rafter_kv.state import sessions as sessions_module
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.sessions import IDLE_MILLISECONDS_MAX, BatchStatus
 from rafter_kv.state.snapshots import SnapshotError
+from tests.garbage import key_spaces, uncollected
 
 
 class Log:
@@ -285,6 +293,50 @@ def test_a_state_may_be_replaced_on_another_thread_while_it_is_looked_at() -> No
         assert read(machine, 2, b"GET k7", b"EXISTS k8") == [b"v", 1]
     thread.join()
     assert seen == {(3000, 3000)}
+
+
+def test_a_state_that_is_replaced_refused_or_discarded_is_freed_without_the_collector() -> None:
+    """A shard hardly ever collects old objects, and never those that it has recovered."""
+    with uncollected():
+        machine = KeyValueMachine()
+        machine.keep_images_with(partial(print, machine))
+        write(machine, Log(), 1, b"SET k v", b"EVAL return(1) 0", b"MOVE k 3")
+        assert (machine.key_count, key_spaces()) == (1, 2)
+        whole = image(machine)
+        machine.recover_from_snapshot([whole])
+        assert key_spaces() == 2
+        with suppress(SnapshotError):
+            machine.recover_from_snapshot([whole[:-1]])
+        assert key_spaces() == 2
+        machine.discard()
+        del machine
+        assert key_spaces() == 0
+
+
+def test_a_discarded_state_is_freed_in_parts_and_its_image_stays_whole() -> None:
+    machine, parts = KeyValueMachine(), list[Sized]()
+    machine.free_with(parts.extend)
+    write(machine, Log(), 1, *[b"SET k%d v" % number for number in range(3000)])
+    expected, prepared = image(machine), machine.prepare_snapshot()
+    machine.discard()
+    assert sum(map(len, parts)) == 3000
+    assert b"".join(machine.save_snapshot(prepared)) == expected
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_many_writes_to_a_large_value_are_applied_in_slices(is_leader: bool) -> None:
+    machines, log = (KeyValueMachine(), KeyValueMachine()), Log()
+    filling = log.entry(1, log.batch(b"RPUSH l" + b" element" * 30_000))
+    lines = [b"LSET l %d x" % (29 * number) for number in range(1000)]
+    update = log.entry(1, log.batch(*lines), is_leader=is_leader)
+    for machine in machines:
+        apply(machine, filling)
+    whole, sliced = machines
+    sliced.may_stop = True
+    assert sliced.update([update]) == []
+    assert sum(sliced.update_in_slices(update)) > 1000 // LARGE_LOOKS_PER_SLICE * STEPS_PER_SLICE
+    assert apply(whole, update)[0].results == [OK] * 1000
+    assert sliced.hash() == whole.hash()
 
 
 def test_a_bad_image_leaves_the_state_as_it_was() -> None:

@@ -8,6 +8,8 @@ from rafter_core.state_machine import Update
 from rafter_kv.machine.batch import Batch, pack_payload, without_growth
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.scripting import engine
+from rafter_kv.scripting.long_run import SLICE_STEPS
+from rafter_kv.scripting.redis_library import COMMAND_STEPS
 from rafter_kv.slots import slot_of
 from rafter_kv.state.scripts import script_name
 from tests.kv.scripting.kit import NOW_MS, Group, error
@@ -116,6 +118,13 @@ def test_a_long_script_does_nothing_twice_and_other_commands_wait_for_it() -> No
     (first, second, _, ok), value, number = outcomes[0].results
     assert (first, second, ok, value, number) == (1, 2, None, b"2", 3)
     assert machines[0].hash() == machines[1].hash()
+
+
+def test_a_long_script_pauses_for_its_commands_as_for_its_instructions() -> None:
+    script = b"for i = 1, 10000 do redis.call('get', 'n') end"
+    batch = Batch(1, 7, 1, 1, [[b"EVAL", script, b"0"]])
+    slices = [*KeyValueMachine().update_in_slices(Update(1, pack_payload(NOW_MS, [batch]), None))]
+    assert len(slices) > 10_000 * COMMAND_STEPS // SLICE_STEPS
 
 
 def test_a_script_cannot_reach_keys_of_other_groups() -> None:
