@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from tests.mutants.mutant import Mutant, Script
+from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
+from tests.sim.plans import quick_with_transactions
 
 STEPS = "tests/kv/machine/test_steps.py::"
 ACROSS = "tests/kv/several_groups/test_transaction.py::"
 HELD_KEYS = "tests/daemon/routing/test_held_keys.py::"
+CRASHES = Sim(("node crash", "snapshot storm"), change=quick_with_transactions)
 
 MUTANTS = (
     Mutant(
@@ -119,5 +121,53 @@ MUTANTS = (
             ),
         ),
         Script((HELD_KEYS + "test_a_hold_that_may_not_wait_is_refused",)),
+    ),
+    Mutant(
+        "holds-never-resolved",
+        "keys stay held for ever when the shard that has sent the steps dies",
+        (
+            Change(
+                "rafterd.routing.unfinished:UnfinishedTransactions.look",
+                "service.old_holds()",
+                "()",
+            ),
+        ),
+        CRASHES,
+    ),
+    Mutant(
+        "resolved-without-its-part",
+        "a group that has asked home drops its part of a transaction that home has executed",
+        (
+            Change(
+                "rafterd.routing.unfinished:_Ending._resolved",
+                'b"1" if answer[0] else b"0"',
+                'b"0"',
+            ),
+        ),
+        CRASHES,
+    ),
+    Mutant(
+        "outcomes-kept-for-ever",
+        "home keeps an outcome that the shard which has sent the steps did not make it forget",
+        (
+            Change(
+                "rafterd.routing.unfinished:UnfinishedTransactions.look",
+                "service.old_outcomes(OUTCOME_MILLISECONDS)",
+                "()",
+            ),
+        ),
+        CRASHES,
+    ),
+    Mutant(
+        "holds-not-in-snapshots",
+        "a replica that begins with a snapshot does not know the parts that its group keeps",
+        (
+            Change(
+                "rafter_kv.state.transactions:Transactions.records",
+                "self.holds.items()",
+                "()",
+            ),
+        ),
+        CRASHES,
     ),
 )

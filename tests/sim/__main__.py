@@ -5,13 +5,13 @@ from __future__ import annotations
 import functools
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 import click
 
 from tests.sim.campaign import Run, Summary, run_seed, run_seeds
-from tests.sim.plans import Plan, quick, with_leases, with_moves, with_transactions
+from tests.sim.plans import Plan, quick, small, with_leases, with_moves, with_transactions
 from tests.sim.simulation import Simulation
 
 
@@ -21,6 +21,7 @@ from tests.sim.simulation import Simulation
 @click.option("--processes", default=os.cpu_count() or 1, help="How many run side by side.")
 @click.option("--seed", type=int, help="Run this one alone.")
 @click.option("--quick", "is_quick", is_flag=True, help="With fewer operations, as `make test`.")
+@click.option("--small", "is_small", is_flag=True, help="With few processes and groups.")
 @click.option("--leases", is_flag=True, help="All of them with reads by leases.")
 @click.option("--moves", is_flag=True, help="All of them with nodes that come and go.")
 @click.option("--transactions", is_flag=True, help="All of them with transactions over groups.")
@@ -34,6 +35,7 @@ def main(
     processes: int,
     seed: int | None,
     is_quick: bool,
+    is_small: bool,
     leases: bool,
     moves: bool,
     transactions: bool,
@@ -41,10 +43,14 @@ def main(
     history: Path | None,
 ) -> None:
     """Simulate clusters and their faults; end with 1 if anything went wrong."""
-    change = functools.partial(
-        changed, is_quick=is_quick, has_leases=leases, has_moves=moves,
-        has_transactions=transactions,
-    )  # fmt: skip
+    wanted = (
+        (small, is_small),
+        (with_leases, leases),
+        (with_transactions, transactions),
+        (with_moves, moves),
+        (quick, is_quick and not moves),  # which has few operations anyway
+    )
+    change = functools.partial(changed, changes=[each for each, is_wanted in wanted if is_wanted])
     if seed is not None:
         sys.exit(run_one(seed, change, trace, history))
     summary = Summary()
@@ -71,17 +77,11 @@ def run_one(seed: int, change: Callable[[Plan], Plan], trace: bool, history: Pat
     return 1 if result.violation else 0
 
 
-def changed(
-    plan: Plan, *, is_quick: bool, has_leases: bool, has_moves: bool, has_transactions: bool
-) -> Plan:
+def changed(plan: Plan, changes: Iterable[Callable[[Plan], Plan]]) -> Plan:
     """Return the plan as it was drawn, but for what the options say."""
-    if has_leases:
-        plan = with_leases(plan)
-    if has_transactions:
-        plan = with_transactions(plan)
-    if has_moves:
-        return with_moves(plan)
-    return quick(plan) if is_quick else plan
+    for change in changes:
+        plan = change(plan)
+    return plan
 
 
 def report(run: Run) -> None:

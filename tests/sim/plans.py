@@ -141,6 +141,18 @@ def quick(plan: Plan) -> Plan:
     )
 
 
+def small(plan: Plan) -> Plan:
+    """Return a plan with six processes and four groups at most, and with short segments."""
+    nodes = min(plan.nodes, 5)
+    return dataclasses.replace(
+        plan,
+        nodes=nodes,
+        shards=min(plan.shards, 6 // nodes),
+        groups=min(plan.groups, 4),
+        settings=plan.settings | {"storage.segment_bytes": 64 << 10},
+    )
+
+
 def with_moves(plan: Plan) -> Plan:
     """Return a plan for nodes and replicas that move, with few operations beside them."""
     return dataclasses.replace(
@@ -157,6 +169,11 @@ def with_transactions(plan: Plan) -> Plan:
     return dataclasses.replace(
         plan, groups=max(plan.groups, 2), starts_old=False, has_transactions=True
     )
+
+
+def quick_with_transactions(plan: Plan) -> Plan:
+    """Return the plan of `--quick --small --transactions`."""
+    return quick(with_transactions(small(plan)))
 
 
 def host_of(node: int) -> str:
