@@ -20,7 +20,7 @@ export PIP_ROOT_USER_ACTION := ignore
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv compile run cluster test test-lowest tools programs lint format wheel wheel-compiled wheel-interpreted bench bench-compare bench-library fuzz litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: help venv compile run cluster test test-lowest tools programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library fuzz litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 21
@@ -161,6 +161,19 @@ wheel-compiled wheel-interpreted: wheel-%: $(STAMP)
 	  from importlib.metadata import files; \
 	  assert sum(str(path).endswith("py.typed") for path in files("rafter")) == 5'
 	mkdir -p dist && cp $(WHEEL_CHECK)/$*/dist/*.whl dist
+
+test-wheels: test-wheel-compiled test-wheel-interpreted ## Run the tests of whole clusters with each wheel, installed
+
+# They run in a copy without the packages. Those of the upgrade take the old version from git.
+test-wheel-%: export PYTHONDONTWRITEBYTECODE :=
+test-wheel-%: wheel-% tools programs
+	$(WHEEL_CHECK)/$*/bin/python -m pip install --quiet \
+	  "$$(echo $(WHEEL_CHECK)/$*/dist/*.whl)[dev]"
+	mkdir $(WHEEL_CHECK)/$*/copy
+	cp -r tests bench deploy docs examples README.md pyproject.toml $(WHEEL_CHECK)/$*/copy
+	ln -s '$(CURDIR)/build' $(WHEEL_CHECK)/$*/copy/build
+	cd $(WHEEL_CHECK)/$*/copy && GIT_DIR='$(CURDIR)/.git' ../bin/python -m pytest -rs \
+	  $(or $(ARGS),tests/cluster tests/programs)
 
 bench: $(STAMP) ## Measure core, log, transport, snapshots, idle nodes and transactions, then one node and three with redis-benchmark
 	$(BIN)/python -m bench.core

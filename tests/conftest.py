@@ -27,6 +27,7 @@ asyncio_constants.DEBUG_STACK_DEPTH = 0  # type: ignore[misc]  # final to all bu
 
 WITH_REAL_NODES = (
     "tests/bench/test_compare_servers.py",
+    "tests/bench/test_versions.py",
     "tests/cluster/",
     "tests/crash/test_real.py",
     "tests/differential/test_run.py",

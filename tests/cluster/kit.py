@@ -257,14 +257,14 @@ class Cluster:
         """All nodes, as `rafter-cli --endpoints` takes them."""
         return ",".join(node.endpoint for node in self)
 
-    def start(self) -> None:
+    def start(self, packages: Path | None = None) -> None:
         """Start all nodes and wait until each is ready and knows that all commands are allowed.
 
         Groups lead before the cluster has its feature level; a node that a test kills in between
-        would keep it from all that is above level 0.
+        would keep it from all that is above level 0. `packages` is as for `Node.start`.
         """
         for node in self:
-            node.start()
+            node.start(packages=packages)
         for node in self:
             node.wait_ready()
             wait_for(node.has_all_commands, f"node {node.node} has its level")
