@@ -14,8 +14,7 @@ from rafter_kv.command_spec import Operation
 from rafter_kv.data_commands.doubles import parse_double
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
 from rafter_kv.results import Arguments, LongCommand, Result
-from rafter_kv.state.keyspace import KeySpace, bucket_of
-from rafter_kv.values.collection import Collection
+from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
@@ -40,9 +39,7 @@ def copying_first(operation: Operation) -> Operation:
     """Return an operation that does the same, for a command of MEMBER_POSITIONS."""
 
     def execute(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-        key = arguments[1]
-        value = keyspace.buckets[bucket_of(key)].get(key)
-        if isinstance(value, Collection) and len(value) > MEMBERS_AT_ONCE_MAX:
+        if keyspace.has_more_members(arguments[1], MEMBERS_AT_ONCE_MAX):
             copies = _copies(keyspace, arguments, now_ms)
             if next(copies, 0):
                 return LongCommand(_after(copies, operation, keyspace, arguments, now_ms))

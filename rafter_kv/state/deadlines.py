@@ -33,6 +33,12 @@ class Deadlines:
     def __len__(self) -> int:
         return sum(map(len, self.by_bucket))
 
+    def get(self, number: int, key: bytes) -> int | None:
+        """Return the deadline of a key of bucket `number`, None if it has none."""
+        if not self._due_buckets:
+            return None  # no key has: without a look at memory that is cold
+        return self.by_bucket[number].get(key)
+
     def set(self, number: int, key: bytes, deadline_ms: int) -> None:
         """Give a key of bucket `number` a deadline, in place of the one it may have."""
         bucket, heap = self.by_bucket[number], self._heaps[number]
@@ -45,7 +51,7 @@ class Deadlines:
     def discard(self, number: int, key: bytes) -> bool:
         """Forget a key's deadline and tell whether it had one."""
         if not self._due_buckets:
-            return False  # no key has: without a look at memory that is cold
+            return False  # as in `get`
         bucket = self.by_bucket[number]
         if key not in bucket:
             return False

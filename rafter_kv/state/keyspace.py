@@ -276,7 +276,7 @@ class KeySpace:
         # Keys of collections that are not packed, those that were used last at the end.
         self._live: dict[bytes, None] = {}
         self.live_bytes_max = LIVE_BYTES_MAX
-        # The key that was looked at last, and its bucket: a change of its value often follows.
+        # The key that was looked at last, and its bucket.
         self._last_key = b""
         self._last_number = bucket_of(b"")
         # Collections of an earlier epoch may be in frozen keys.
@@ -380,11 +380,10 @@ class KeySpace:
 
     def look_at(self, key: bytes, now_ms: int) -> Value | None:
         """Do as `read`, and count nothing."""
-        self._last_number = number = bucket_of(key)
-        self._last_key = key
+        number = self._number_of(key)
         value = self.buckets[number].get(key)
         if value is not None:
-            deadline_ms = self.deadlines.by_bucket[number].get(key)
+            deadline_ms = self.deadlines.get(number, key)
             if deadline_ms is not None and deadline_ms <= now_ms:
                 return None
             if isinstance(value, bytes):
@@ -397,6 +396,18 @@ class KeySpace:
         elif self.brought is not None and key not in self.brought:
             self.missing[key] = None
         return value
+
+    def has_more_members(self, key: bytes, count: int) -> bool:
+        """Tell whether a key, due or not, has a collection of more than `count` members."""
+        value = self.buckets[self._number_of(key)].get(key)
+        # Each takes a byte at least, and to ask for their number takes longer.
+        return isinstance(value, Collection) and value.counted_bytes > count and len(value) > count
+
+    def _number_of(self, key: bytes) -> int:
+        """Do as `bucket_of`, and remember the result: a command looks at its key several times."""
+        if key is not self._last_key:
+            self._last_key, self._last_number = key, bucket_of(key)
+        return self._last_number
 
     def bytes_of(self, key: bytes, now_ms: int) -> int | None:
         """Return the memory that a key takes with its value, nearly; None if it is not there."""
@@ -551,7 +562,7 @@ class KeySpace:
         if not value.is_to_stay:
             self.remove(key)
             return
-        number = self._last_number if key is self._last_key else bucket_of(key)
+        number = self._number_of(key)
         old = self.buckets[number].get(key)
         if old is None:
             self._keep(number, key)

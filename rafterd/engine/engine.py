@@ -152,9 +152,11 @@ class Engine(RoundScheduler):
             self._is_scheduled = True
             self._loop.call_soon(self._round)
 
-    def call_later(self, seconds: float, callback: Callable[[], object]) -> None:
-        """Call `callback` on the loop when that time has passed."""
-        self._loop.call_later(seconds, callback)
+    def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:
+        """See `RoundScheduler`."""
+        timer: Any = self._loop.call_later(seconds, callback)  # uvloop's is no TimerHandle
+        cancel: Callable[[], object] = timer.cancel
+        return cancel
 
     def receive(self, node: int, shard: int, items: Iterable[Any]) -> None:
         """Step raft messages from the shard (node, shard). Malformed ones raise DecodeError."""

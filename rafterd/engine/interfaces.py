@@ -26,8 +26,8 @@ class RoundScheduler:
         """Advance `replica` in the coming round."""
         raise NotImplementedError
 
-    def call_later(self, seconds: float, callback: Callable[[], object]) -> None:
-        """Call `callback` on the loop when that time has passed."""
+    def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:
+        """Call `callback` on the loop when that time has passed; return what cancels that."""
         raise NotImplementedError
 
     @property

@@ -23,7 +23,7 @@ smaller batches would take its room again and again.
 """
 
 from collections import deque
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from typing import Any, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
@@ -73,6 +73,10 @@ _STATUS_OF_OUTCOME: Final = {
 
 def _call_nobody(_waiter: WaiterId, _is_called: bool) -> None:
     """Do nothing: no client of this process waits for keys."""
+
+
+def _do_nothing() -> None:
+    """Stand for what cancels a timer, while none runs."""
 
 
 class ProposedEntry(Proposal):
@@ -163,10 +167,10 @@ class GroupService(ReplicaListener):
     """Serves one group where its replica leads; elsewhere it refuses, and names the leader."""
 
     __slots__ = (
+        "_cancel_linger",
         "_counters",
         "_held_keys",
         "_is_settled",
-        "_is_timed",
         "_lingering",
         "_machine",
         "_queue",
@@ -203,9 +207,9 @@ class GroupService(ReplicaListener):
         self._replies = replies
         self._queue: deque[Request] = deque()
         self._queued_writes = 0
-        # Requests that the next one takes along, and whether a timer runs which does so as well.
+        # Requests that the next one takes along, and what cancels the timer that does so as well.
         self._lingering: list[Request] = []
-        self._is_timed = False
+        self._cancel_linger: Callable[[], object] = _do_nothing
         self._read_rounds: dict[int, _ReadRound] = {}
         self._round_number = 0
         self.in_flight: deque[ProposedEntry] = deque()
@@ -249,9 +253,9 @@ class GroupService(ReplicaListener):
             admitted = self._held_keys.admit(request, self._now_ms())
             if not self._queue and self._held_keys.may_linger(request):
                 self._lingering = admitted
-                if not self._is_timed:
-                    self._is_timed = True
-                    self._scheduler.call_later(LINGER_SECONDS, self._linger_time_ended)
+                self._cancel_linger = self._scheduler.call_later(
+                    LINGER_SECONDS, self._end_lingering
+                )
                 return
             self._enqueue(admitted)
             return
@@ -267,11 +271,9 @@ class GroupService(ReplicaListener):
         positions = batch.write_positions
         words[GroupWord.WRITES_TOTAL] += count if positions is None else len(positions)
 
-    def _linger_time_ended(self) -> None:
-        self._is_timed = False
-        self._end_lingering()
-
     def _end_lingering(self) -> None:
+        self._cancel_linger()  # it would wake the process for nothing
+        self._cancel_linger = _do_nothing
         lingering, self._lingering = self._lingering, []
         self._enqueue(lingering)
 

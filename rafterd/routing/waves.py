@@ -78,6 +78,8 @@ class Waves:
         if not router.has_work:
             return
         if self._is_under_way:
+            if router.newest_answered > self._begin_ticket:
+                return  # `end_round` asks for the next round: a timer would wake us for nothing
             missing_seconds = self._wave_end_seconds - self._now_seconds()
             if missing_seconds > 0:
                 if not self._is_timed:

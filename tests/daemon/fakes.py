@@ -63,8 +63,10 @@ class FakeScheduler(RoundScheduler):
     def mark(self, replica: Replica) -> None:
         self.rounds_asked += 1
 
-    def call_later(self, seconds: float, callback: Callable[[], object]) -> None:
-        self.timers.append((seconds, callback))
+    def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:
+        timer = seconds, callback
+        self.timers.append(timer)
+        return lambda: timer in self.timers and self.timers.remove(timer)
 
     def pass_time(self) -> None:
         """Call all that waits for a time."""

@@ -173,8 +173,9 @@ class Shard(RoundScheduler):
             self._dirty.append(replica)
         self.is_scheduled = True
 
-    def call_later(self, seconds: float, callback: Callable[[], object]) -> None:
+    def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:
         self._timers.append(callback)
+        return lambda: callback in self._timers and self._timers.remove(callback)
 
     def tick(self) -> None:
         for replica in self.replicas.values():

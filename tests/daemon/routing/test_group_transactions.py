@@ -155,6 +155,7 @@ def test_the_end_of_a_transaction_that_nobody_waits_for_shares_the_next_entry() 
     bench.turn()
     assert bench.entry_sizes() == [1, 2]
     assert [name for name, *_ in settle(bench)] == ["finish", "other"]
+    assert bench.scheduler.timers == [], "it would wake the process for nothing"
 
 
 def test_who_begins_to_wait_for_a_held_key_hears_of_its_type_after_the_transaction() -> None:

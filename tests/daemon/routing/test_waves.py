@@ -54,6 +54,15 @@ def test_commands_of_all_groups_that_come_while_a_wave_is_under_way_leave_togeth
     assert bench.round("a") == [["a"], ["b", "c", "a"]]
 
 
+def test_what_an_answer_leads_to_leaves_in_the_next_round_without_a_timer() -> None:
+    bench = Bench()
+    bench.round("hold")
+    bench.router.newest_answered = 101
+    assert bench.round("decide") == [["hold"]]
+    assert (bench.scheduler.rounds_asked, bench.scheduler.timers) == (1, [])
+    assert bench.round() == [["hold"], ["decide"]]
+
+
 def test_an_answer_to_an_earlier_wave_does_not_begin_the_next() -> None:
     bench = Bench()
     bench.round("slow", "quick")
