@@ -25,18 +25,20 @@ from bench.transactions import VALUE, cpu_time
 from tests.cluster.kit import Cluster
 from tests.kv.raw_client import RawClient, request
 
-STARTS = 8
-TURNS = 40
-CLIENTS = 16
-ROUNDS = 5
-"""Of a turn. In a round each client sends a request, and then all wait for their replies."""
+STARTS = 16
+TURNS = 20
+REQUESTS = 64
+"""Of a turn. Each client sends one, and then all wait for their replies, and so on."""
 COMMANDS: dict[str, tuple[bytes, ...]] = {
     "SET": (b"SET", b"string:%d", VALUE),
     "GET": (b"GET", b"string:%d"),
     "HSET": (b"HSET", b"hash:%d", b"field", VALUE),
 }
-DEPTHS = (1, 16)
-"""Commands in a request."""
+SIZES = (1, 16)
+"""A load has so many clients, each with as many commands in a request. Batches of many clients with
+one command each depend on who is quicker, and vary by more than versions do."""
+CONFIG = {"storage": 'sync = "inline"\nsegment_bytes = 33554432'}
+"""By default each shard chooses how it syncs, and the two versions might choose differently."""
 
 
 def main() -> None:
@@ -61,15 +63,15 @@ def main() -> None:
 def figures(versions: list[Path], starts: int, turns: int) -> Iterator[Figure]:
     """Measure all loads."""
     ratios: dict[tuple[str, int], list[float]] = {
-        (name, depth): [] for name in COMMANDS for depth in DEPTHS
+        (name, size): [] for name in COMMANDS for size in SIZES
     }
     for _ in range(starts):
         with running(versions[0]) as one, running(versions[1]) as other:
-            for (name, depth), found in ratios.items():
-                found.append(ratio(one, other, COMMANDS[name], depth, turns))
-    for (name, depth), found in ratios.items():
+            for (name, size), found in ratios.items():
+                found.append(ratio(one, other, COMMANDS[name], size, turns))
+    for (name, size), found in ratios.items():
         error = statistics.stdev(found) / len(found) ** 0.5
-        label = f"{name}, {CLIENTS} clients with {depth} at once"
+        label = f"{name}, {size} clients with {size} each" if size > 1 else f"{name}, 1 client"
         yield Figure(label, 100 * statistics.mean(found), "% of the CPU", f"± {100 * error:.1f}")
 
 
@@ -77,7 +79,7 @@ def figures(versions: list[Path], starts: int, turns: int) -> Iterator[Figure]:
 def running(packages: Path) -> Iterator[RafterMembers]:
     """Run three nodes of a version."""
     with tempfile.TemporaryDirectory(prefix="rafter-bench-") as directory:
-        cluster = Cluster(Path(directory), 3, groups=GROUPS, extra_of_node=ONE_LEADER)
+        cluster = Cluster(Path(directory), 3, groups=GROUPS, extra=CONFIG, extra_of_node=ONE_LEADER)
         try:
             cluster.start(packages)
             yield RafterMembers(cluster)
@@ -86,13 +88,13 @@ def running(packages: Path) -> Iterator[RafterMembers]:
 
 
 def ratio(
-    one: RafterMembers, other: RafterMembers, command: tuple[bytes, ...], depth: int, turns: int
+    one: RafterMembers, other: RafterMembers, command: tuple[bytes, ...], size: int, turns: int
 ) -> float:
     """Return how many times the CPU of one cluster the other takes for a load."""
     name, key, *rest = command
     requests = [
-        b"".join(request(name, key % (client * depth + at), *rest) for at in range(depth))
-        for client in range(CLIENTS)
+        b"".join(request(name, key % (client * size + at), *rest) for at in range(size))
+        for client in range(size)
     ]
     with ExitStack() as stack:
         sides = [
@@ -107,18 +109,19 @@ def ratio(
             for side in (0, 1) if turn % 2 else (1, 0):
                 pids, clients = sides[side]
                 before = cpu_time(pids)
-                _ask(clients, requests, depth)
+                _ask(clients, requests)
                 seconds[side].append(cpu_time(pids) - before)
     # The first turn is for warming up.
     return statistics.median([then / first for first, then in zip(*seconds, strict=True)][1:])
 
 
-def _ask(clients: list[RawClient], requests: list[bytes], depth: int) -> None:
-    for _ in range(ROUNDS):
+def _ask(clients: list[RawClient], requests: list[bytes]) -> None:
+    size = len(clients)
+    for _ in range(REQUESTS // size):
         for client, data in zip(clients, requests, strict=True):
             client.send(data)
         for client in clients:
-            for _ in range(depth):
+            for _ in range(size):
                 reply = client.reply()
                 if reply.startswith(b"-"):
                     raise ValueError(f"an error: {reply!r}")

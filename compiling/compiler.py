@@ -50,6 +50,7 @@ MYPY_OPTIONS = (
 C_OPTIONS = (
     *("-O1", "-g0", "-DNDEBUG", "-fPIC", "-fwrapv", "-fvisibility=hidden", "-w"),
     "-ffp-contract=off",
+    "-fno-plt",  # most of the code is calls into Python: each saves a jump
 )
 LINES_OF_AN_ERROR = 30
 SAID_EACH = 5

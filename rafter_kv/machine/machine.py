@@ -658,12 +658,11 @@ class KeyValueMachine(ServedMachine):
         databases, now_ms = self._databases, self._stamp_ms
         results: list[Result] = []
         for marked in commands:
-            command, name = marked, marked[0]
-            if name == b"SET" and len(command) == 3:
-                databases.first.put(command[1], command[2])
+            keyspace = databases.first
+            if _set_plainly(keyspace, marked):
                 results.append(OK)
                 continue
-            keyspace = databases.first
+            command, name = marked, marked[0]
             operation = OPERATIONS.get(name)
             if operation is None:
                 if name == REFUSED:
@@ -718,6 +717,21 @@ class KeyValueMachine(ServedMachine):
             by_position[at] if at in by_position else next(read)
             for at in range(len(batch.commands))
         ]
+
+
+def _set_plainly(keyspace: KeySpace, command: Arguments) -> bool:
+    """Execute a command if it is a SET without options; tell whether it is.
+
+    Compiled code takes the items of a tuple or a list much faster than those of any sequence.
+    """
+    if isinstance(command, tuple):
+        if len(command) == 3 and command[0] == b"SET":
+            keyspace.put(command[1], command[2])
+            return True
+    elif isinstance(command, list) and len(command) == 3 and command[0] == b"SET":
+        keyspace.put(command[1], command[2])
+        return True
+    return False
 
 
 def _after_a_slice(result: Result) -> Generator[int, None, Result]:

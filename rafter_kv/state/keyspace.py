@@ -58,12 +58,14 @@ _SHARE: Final = 8
 _RESTED_AT_ONCE: Final = 16
 LARGE_BYTES: Final = 1 << 20
 """What a collection may take and still be freed in one step."""
+_digest: Final = xxh3_64_digest
+"""Compiled code looks for an imported name at each call, and has a constant at hand."""
 
 
 def bucket_of(key: bytes) -> int:
     """Return the number of a key's bucket: the lowest bits of its hash."""
     # Two bytes of the digest are small integers, which CPython shares; the whole hash is an object.
-    digest: bytes = xxh3_64_digest(key)
+    digest: bytes = _digest(key)
     return (digest[-2] << 8 | digest[-1]) & BUCKET_MASK
 
 

@@ -144,6 +144,7 @@ class ClientFront:
         self._connected_by_seconds = now_seconds() + CONNECTING_SECONDS
         self._unflushed: list[ClientConnection] = []
         self._pushed: deque[ClientConnection] = deque()
+        self._scheduler = router.scheduler
         self._schedule = router.scheduler.schedule
         self.watch = self._make_watch(links, call_later)
         self._client_number = 0
@@ -225,7 +226,7 @@ class ClientFront:
     def schedule_flush(self, connection: ClientConnection) -> None:
         """Send the replies of this connection at the end of the round."""
         self._unflushed.append(connection)
-        self._schedule()
+        self._scheduler.schedule_flush()
 
     def flush_replies(self) -> None:
         """Write the replies of all scheduled connections. Called at the end of a round."""

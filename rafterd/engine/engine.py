@@ -103,6 +103,7 @@ class Engine(RoundScheduler):
         self._working: dict[Replica, Snapshot | None] = {}
         # What is durable and waits for a snapshot to be in the state machine, by group.
         self._held: dict[int, list[PendingReady]] = {}
+        self._is_flush_ahead = False  # a round runs, and has not sent anything yet
 
     # Input ------------------------------------------------------------------------------------
 
@@ -151,6 +152,11 @@ class Engine(RoundScheduler):
         if not self._is_scheduled and not self._is_stopped:
             self._is_scheduled = True
             self._loop.call_soon(self._round)
+
+    def schedule_flush(self) -> None:
+        """See `RoundScheduler`."""
+        if not self._is_flush_ahead:
+            self.schedule()
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:
         """See `RoundScheduler`."""
@@ -338,6 +344,7 @@ class Engine(RoundScheduler):
         self._is_scheduled = False
         if self._is_stopped:
             return
+        self._is_flush_ahead = True
         try:
             self._owner.begin_round()
             dirty = self._dirty
@@ -351,6 +358,7 @@ class Engine(RoundScheduler):
                 except CorruptionError as error:
                     self._condemn(replica, error)
             self._release(self._log.begin())
+            self._is_flush_ahead = False
             self._sender.flush()
             self._owner.end_round()
         except Exception as failure:  # noqa: BLE001 - a broken invariant stops the shard

@@ -22,6 +22,10 @@ class RoundScheduler:
         """Run a round soon; calling it again before then changes nothing."""
         raise NotImplementedError
 
+    def schedule_flush(self) -> None:
+        """Have frames and replies sent soon: at the end of the round that runs, or of another."""
+        self.schedule()
+
     def mark(self, replica: Replica) -> None:
         """Advance `replica` in the coming round."""
         raise NotImplementedError

@@ -187,15 +187,16 @@ class LogWriter:
 
     def _begin_housekeeping(self) -> None:
         """Let the log put itself in order once nothing was written for a while."""
+        if self._is_idle_timed:
+            return
         store = self._store
         needs_cleaning = self._stalled is None and store.needs_cleaning
         if not needs_cleaning and store.chore() is None:
             return
         missing_seconds = self._written_seconds + IDLE_SECONDS - self._loop.time()
         if missing_seconds > 0:
-            if not self._is_idle_timed:
-                self._is_idle_timed = True
-                self._loop.call_later(missing_seconds, self._idle_time_ended)
+            self._is_idle_timed = True
+            self._loop.call_later(missing_seconds, self._idle_time_ended)
         elif not self._begin_chore() and needs_cleaning:
             self._flusher.submit(store.begin([]))
 

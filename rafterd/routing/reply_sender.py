@@ -50,7 +50,7 @@ class ReplySender(ReplyWriter):
             self._router.receive_reply(reply)
             return
         self._send(origin[0], origin[1], reply)
-        self._scheduler.schedule()
+        self._scheduler.schedule_flush()
 
     def _send(self, node: int, shard: int, reply: Reply) -> None:
         """Post a reply, or keep it until the link to that shard is up and has room."""

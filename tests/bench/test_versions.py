@@ -20,6 +20,6 @@ def test_the_ratio_is_the_cpu_of_the_second_version_by_that_of_the_first(
     ):
         seconds = {one.pids()[0]: iter(range(0, 99, 2)), other.pids()[0]: iter(range(0, 99, 3))}
         monkeypatch.setattr(versions, "cpu_time", lambda pids: next(seconds[pids[0]]))
-        assert versions.ratio(one, other, versions.COMMANDS["HSET"], depth=2, turns=3) == 1.5
+        assert versions.ratio(one, other, versions.COMMANDS["HSET"], size=2, turns=3) == 1.5
         with pytest.raises(ValueError, match="WRONGTYPE"):
-            versions.ratio(one, other, (b"GET", b"hash:%d"), depth=1, turns=1)
+            versions.ratio(one, other, (b"GET", b"hash:%d"), size=1, turns=1)

@@ -142,12 +142,13 @@ def quick(plan: Plan) -> Plan:
 
 
 def small(plan: Plan) -> Plan:
-    """Return a plan with six processes and four groups at most, and with short segments."""
-    nodes = min(plan.nodes, 5)
+    """Return a plan with three nodes, four processes and four groups at most at first."""
+    nodes = min(plan.nodes, 3)
     return dataclasses.replace(
         plan,
         nodes=nodes,
-        shards=min(plan.shards, 6 // nodes),
+        replication=min(plan.replication, nodes),
+        shards=min(plan.shards, 4 // nodes),
         groups=min(plan.groups, 4),
         settings=plan.settings | {"storage.segment_bytes": 64 << 10},
     )

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from rafter_core import (
     HardState,
     MessageKind,
@@ -288,6 +290,29 @@ def test_the_round_runs_its_steps_in_order_and_once_for_many_marks(tmp_path: Pat
         await turns()
         order = [event for event in bench.events if event != "sync"]
         assert order == ["before", "flush", "after"]
+        bench.close()
+
+    run(main())
+
+
+@pytest.mark.parametrize(("asks_at", "rounds"), [("before_round", 1), ("after_round", 2)])
+def test_what_a_round_will_send_anyway_needs_no_further_round(
+    tmp_path: Path, asks_at: str, rounds: int
+) -> None:
+    async def main() -> None:
+        bench = EngineBench(tmp_path)
+        await bench.settle()
+        seen: list[None] = []
+
+        def ask_once() -> None:
+            seen.append(None)
+            if len(seen) == 1:
+                bench.engine.schedule_flush()
+
+        setattr(bench.owner, asks_at, ask_once)
+        bench.engine.schedule_flush()
+        await turns()
+        assert len(seen) == rounds
         bench.close()
 
     run(main())
