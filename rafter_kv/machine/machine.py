@@ -13,7 +13,7 @@ from mypy_extensions import mypyc_attr
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.entries import new_tuple
-from rafter_core.slices import STEPS_PER_SLICE, slice_end
+from rafter_core.slices import STEPS_PER_TURN, slice_end
 from rafter_core.state_machine import Update
 from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
 from rafter_kv.machine.batch import (
@@ -61,9 +61,9 @@ from rafter_kv.values.collection import Collection
 DUE_KEYS_PER_UPDATE_MAX: Final = 64
 """Keys past their deadline that one entry removes. Those left are hidden, and go with the next."""
 
-LARGE_LOOKS_PER_SLICE: Final = 32
-"""Commands on large collections between two pauses. Each takes some ten times as long as a SET: it
-walks or splits parts of the collection, which are in no cache of the processor."""
+LARGE_CHANGES_PER_TURN: Final = 128
+"""Changes of large collections in a turn of the event loop. Each takes some ten times as long as a
+SET: it walks or copies parts of the collection, which are in no cache of the processor."""
 
 _HEAD_BYTES: Final = 32
 """Of a packed batch: its first command has its name here."""
@@ -689,9 +689,9 @@ class KeyValueMachine(ServedMachine):
                     self._left = commands[len(results) :]
                     return results
                 self.has_long_results = True
-            elif keyspace.large_looks >= LARGE_LOOKS_PER_SLICE:
-                keyspace.large_looks = 0
-                self._long_command = LongCommand(_after_a_slice(result))
+            elif keyspace.large_changes >= LARGE_CHANGES_PER_TURN:
+                keyspace.large_changes = 0
+                self._long_command = LongCommand(_after_a_turn(result))
                 self._left = commands[len(results) :]
                 return results
             results.append(result)
@@ -734,8 +734,8 @@ def _set_plainly(keyspace: KeySpace, command: Arguments) -> bool:
     return False
 
 
-def _after_a_slice(result: Result) -> Generator[int, None, Result]:
-    yield STEPS_PER_SLICE
+def _after_a_turn(result: Result) -> Generator[int, None, Result]:
+    yield STEPS_PER_TURN
     return result
 
 

@@ -245,7 +245,7 @@ class KeySpace:
         "expired",
         "frozen",
         "hits",
-        "large_looks",
+        "large_changes",
         "let_go",
         "live_bytes_max",
         "misses",
@@ -265,8 +265,8 @@ class KeySpace:
         self.deadlines = Deadlines(BUCKET_COUNT)
         self.frozen: FrozenKeys | None = None
         self.hits = self.misses = self.expired = 0
-        self.large_looks = 0
-        """Counts the looks at collections of more than LARGE_BYTES; no part of the state."""
+        self.large_changes = 0
+        """Counts the changes of collections of more than LARGE_BYTES; no part of the state."""
         # Takes the parts of what was removed at once: to free a million keys takes long.
         self.let_go: Callable[[list[Sized]], None] = _free
         self.databases: Siblings
@@ -393,8 +393,6 @@ class KeySpace:
             if isinstance(value, PackedCollection):
                 return self._unpack(number, key, value)
             value.is_used = True
-            if value.counted_bytes > LARGE_BYTES:
-                self.large_looks += 1
         elif self.brought is not None and key not in self.brought:
             self.missing[key] = None
         return value
@@ -578,6 +576,8 @@ class KeySpace:
         size_bytes = value.size_bytes
         self.used_bytes += size_bytes - value.counted_bytes
         value.counted_bytes = size_bytes
+        if size_bytes > LARGE_BYTES:
+            self.large_changes += 1
         if self.awaited and key in self.awaited:
             self.touched[key] = None
 

@@ -95,9 +95,10 @@ def test_an_exception_of_the_machine_is_shown_with_its_line() -> None:
 def test_the_story_tells_which_faults_came_before() -> None:
     story = failure(faulty.ForgetsCount)
     assert re.search(r"\d\.\d{3}  node \d leads", story)
-    begun = re.search(r"(node \d) has the state of a snapshot: that after command (\d+)", story)
-    assert begun is not None
-    assert f"{begun[1]} began with the snapshot after command {begun[2]}" in story
+    blamed = re.search(r"(node \d) began with the snapshot after command (\d+)", story)
+    assert blamed is not None
+    begun = re.findall(rf"{blamed[1]} has the state of a snapshot: that after command (\d+)", story)
+    assert begun[-1] == blamed[2]
 
 
 def test_a_seed_that_fails_fails_in_the_same_way_in_every_process() -> None:

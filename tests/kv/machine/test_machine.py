@@ -11,13 +11,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_core.state_machine import StateMachine, Update
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.batch import Batch, PayloadError, pack_payload
 from rafter_kv.machine.machine import (
     DUE_KEYS_PER_UPDATE_MAX,
-    LARGE_LOOKS_PER_SLICE,
+    LARGE_CHANGES_PER_TURN,
     BatchOutcome,
     KeyValueMachine,
 )
@@ -334,7 +334,8 @@ def test_many_writes_to_a_large_value_are_applied_in_slices(is_leader: bool) -> 
     whole, sliced = machines
     sliced.may_stop = True
     assert sliced.update([update]) == []
-    assert sum(sliced.update_in_slices(update)) > 1000 // LARGE_LOOKS_PER_SLICE * STEPS_PER_SLICE
+    slices = [*sliced.update_in_slices(update)]
+    assert slices.count(STEPS_PER_TURN) == 1000 // LARGE_CHANGES_PER_TURN
     assert apply(whole, update)[0].results == [OK] * 1000
     assert sliced.hash() == whole.hash()
 
