@@ -40,12 +40,11 @@ def test_a_scan_misses_no_key_that_stays_while_others_come_and_go(data: st.DataO
     assert len(set(found)) == len(found)
 
 
+@pytest.mark.interpreted
 def test_keys_that_share_a_place_are_returned_together(monkeypatch: pytest.MonkeyPatch) -> None:
     same = 5 << 10 | 3
     monkeypatch.setattr("rafter_kv.state.key_walk.xxh3_64_intdigest", lambda _: same)
-    monkeypatch.setattr(
-        "rafter_kv.state.keyspace.xxh3_64_digest", lambda _: same.to_bytes(8, "big")
-    )
+    monkeypatch.setattr("rafter_kv.state.keyspace._digest", lambda _: same.to_bytes(8, "big"))
     keyspace = filled(20)
     page = scan_keys(keyspace, 0, 1, 0)
     assert (len(page.keys), page.position) == (20, 0)
