@@ -66,7 +66,7 @@ class FakeScheduler(RoundScheduler):
     def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:
         timer = seconds, callback
         self.timers.append(timer)
-        return lambda: timer in self.timers and self.timers.remove(timer)
+        return lambda: self.timers.remove(timer) if timer in self.timers else None
 
     def pass_time(self) -> None:
         """Call all that waits for a time."""

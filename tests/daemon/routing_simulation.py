@@ -175,7 +175,7 @@ class Shard(RoundScheduler):
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:
         self._timers.append(callback)
-        return lambda: callback in self._timers and self._timers.remove(callback)
+        return lambda: self._timers.remove(callback) if callback in self._timers else None
 
     def tick(self) -> None:
         for replica in self.replicas.values():
