@@ -128,6 +128,8 @@ class FlowControl(ClientConnection):
             self._report("it sends requests and reads no replies")
             transport.abort()
             return
+        if not unread.is_full and self.unanswered_commands <= self._commands_max // 2:
+            return  # reading resumes when its requests are executed, whether it reads or not
         unread.is_refusing = True
         self._commands_max += self.unanswered_commands
         self.is_reading_paused = False

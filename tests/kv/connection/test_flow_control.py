@@ -5,8 +5,10 @@ import os
 import socket
 import ssl
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 import uvloop
@@ -89,6 +91,24 @@ def test_behind_all_bounds_requests_are_refused_until_the_client_reads(server: F
         assert client.command(b"INCR", b"n") == b":1\r\n"
         submitted = [command[0] for _, command, _ in server.front_end.submitted]
         assert submitted.count(b"SET") == 1 + answers.count(b"+OK\r\n")
+
+
+def test_a_client_is_not_refused_because_its_writes_wait_for_the_server(server: FakeServer) -> None:
+    """A disk that stalled for two seconds was taken for a client beyond its bounds."""
+    front_end = server.front_end
+    with connected(server) as client, ThreadPoolExecutor(1) as sender:
+        connection: Any = next(iter(front_end.clients.connections.values()))
+        client.send(GET * 12)
+        until(lambda: connection._unread is not None)
+        server.call(front_end.hold)
+        sent = sender.submit(client.send, SET * 12)
+        until(
+            lambda: server.call(lambda: connection.is_reading_paused and not connection._held_data)
+        )
+        server.call(connection.refuse_requests)  # as the watch does after a stall
+        server.call(front_end.release)
+        sent.result()
+        assert [client.reply() for _ in range(24)] == [REPLY] * 12 + [b"+OK\r\n"] * 12
 
 
 @pytest.mark.usefixtures("short_stalls")
