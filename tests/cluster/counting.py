@@ -29,6 +29,7 @@ class Counting:
         self.errors: list[str] = []
         self._nodes = nodes
         self._counts: dict[str, int] = {}
+        self._lately = [0] * CLIENTS
         self._doubts: set[str] = set()
         self._wrong: list[str] = []
         self._is_over = threading.Event()
@@ -49,12 +50,9 @@ class Counting:
                 thread.join()
 
     def wait_for_more(self) -> None:
-        """Wait until some more increments are acknowledged."""
-        before = self._total()
-        wait_for(lambda: self._total() > before + 10 * CLIENTS, "clients count")
-
-    def _total(self) -> int:
-        return sum([*self._counts.values()])
+        """Wait until each client has more than ten further increments acknowledged."""
+        self._lately = [0] * CLIENTS
+        wait_for(lambda: min(self._lately) > 10, "all clients count")
 
     def _work(self, number: int) -> None:
         for turn in count(number):
@@ -62,7 +60,7 @@ class Counting:
             key = f"count {number} {len(self._counts)}"
             self._counts[key] = 0
             try:
-                self._count(nodes[turn % len(nodes)], key)
+                self._count(number, nodes[turn % len(nodes)], key)
             except redis.RedisError as error:
                 self.errors.append(repr(error))
                 if "nothing was executed" not in str(error):
@@ -70,11 +68,12 @@ class Counting:
             if self._is_over.wait(RETRY_SECONDS):
                 return
 
-    def _count(self, node: Node, key: str) -> None:
+    def _count(self, number: int, node: Node, key: str) -> None:
         with closing(connect(node.client_port, seconds=ANSWER_SECONDS)) as client:
             while not self._is_over.wait(REST_SECONDS):
                 value = client.incr(key)
                 self._counts[key] += 1
+                self._lately[number] += 1
                 if value != self._counts[key]:
                     self._wrong.append(f"{key}: {value} instead of {self._counts[key]}")
 

@@ -23,11 +23,16 @@ def cli(cluster: Cluster, *arguments: str, node: int = 1) -> str:
 
 
 def status(cluster: Cluster) -> dict[str, Any]:
-    """Return what `rafter-cli status` prints, also while a node is down or a group elects."""
+    found, complaint = status_and_complaint(cluster)
+    assert complaint is None, complaint
+    return found
+
+
+def status_and_complaint(cluster: Cluster) -> tuple[dict[str, Any], bytes | None]:
+    """Return what `rafter-cli status` prints, and its error if it fails, as in an election."""
     done = warm.run("rafter_kv.cli", "--endpoints", cluster[1].endpoint, "status", "-o", "json")
     assert done.stdout, done.stderr
-    found: dict[str, Any] = json.loads(done.stdout)
-    return found
+    return json.loads(done.stdout), done.stderr if done.returncode else None
 
 
 def join(cluster: Cluster, directory: Path, shards: int = 1) -> Node:
@@ -63,12 +68,13 @@ def launch(cluster: Cluster, directory: Path, port: int, lines: str, shards: int
 
 
 def settled(cluster: Cluster, *nodes: int) -> bool:
-    """Whether all groups have leaders, the nodes equally many replicas, and no others any."""
-    found = status(cluster)
+    """Whether the status is sound, the nodes have equally many replicas, and no others any."""
+    found, complaint = status_and_complaint(cluster)
     counts = {each["id"]: each["replicas"] for each in found["nodes"]}
     loads = [counts.get(node, 0) for node in nodes]
     return (
-        all(group["leader"] and not group["moving"] for group in found["groups"])
+        complaint is None
+        and not any(group["moving"] for group in found["groups"])
         and sum(loads) == sum(counts.values())
         and max(loads) - min(loads) <= 1
     )

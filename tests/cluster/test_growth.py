@@ -10,7 +10,16 @@ import pytest
 import redis
 
 from tests.cluster.counting import Counting
-from tests.cluster.growing import SECONDS, cli, join, launch, peer_of, settled, status
+from tests.cluster.growing import (
+    SECONDS,
+    cli,
+    join,
+    launch,
+    peer_of,
+    settled,
+    status,
+    status_and_complaint,
+)
 from tests.cluster.kit import PORTS_PER_NODE, Cluster, Node, running_cluster, wait_for
 from tests.cluster.states import stop_and_compare
 from tests.cluster.test_snapshots import OPTIONS, fill
@@ -63,6 +72,12 @@ def test_one_node_grows_to_three_and_five_and_back_under_load(tmp_path: Path) ->
         assert counting.errors == []
 
 
+def has_nodes(cluster: Cluster, count: int) -> bool:
+    """Whether the status is sound, and names so many nodes."""
+    found, complaint = status_and_complaint(cluster)
+    return complaint is None and len(found["nodes"]) == count
+
+
 def add_with_kills(cluster: Cluster, directory: Path, victim: int) -> None:
     """Add a node. A member dies once it is invited, and the new node once it is let in."""
     port = free_ports(PORTS_PER_NODE)
@@ -77,7 +92,8 @@ def kill_until_settled(cluster: Cluster, victims: tuple[int, ...], *nodes: int) 
     """Kill one node after the other, each when a replica moves or all have arrived at `nodes`."""
 
     def is_moving() -> bool:
-        return any(group["moving"] for group in status(cluster)["groups"])
+        found, _ = status_and_complaint(cluster)
+        return any(group["moving"] for group in found["groups"])
 
     for victim in victims:
         wait_for(lambda: is_moving() or settled(cluster, *nodes), "a replica moves", SECONDS)
@@ -109,10 +125,11 @@ def test_one_node_grows_to_three_and_five_and_shrinks_with_kills_at_every_step(
                 kill_until_settled(cluster, (node, other), *members)
                 cli(cluster, "node", "remove", str(node), "--no-wait")
                 restart(cluster[5])
-                wait_for(lambda: len(status(cluster)["nodes"]) == len(members), "it has left")
+                wait_for(lambda: has_nodes(cluster, len(members)), "it has left")
                 assert cluster[node].terminate() == 0
                 counting.wait_for_more()
-        assert [len(group["members"]) for group in status(cluster)["groups"]] == [3] * 4
+        found, _ = status_and_complaint(cluster)  # a group may be going back to its first leader
+        assert [len(group["members"]) for group in found["groups"]] == [3] * 4
         assert counting.miscounts(cluster[4]) == []
         assert missing_writes(cluster[5].client_port, written) == []
         assert stop_and_compare(*(cluster[node] for node in members)) == []

@@ -55,8 +55,10 @@ def fill_all(cluster: Cluster) -> dict[str, str]:
 
 def has_three_replicas(cluster: Cluster) -> bool:
     """Whether every group has its replicas again, also those that one node had taken over."""
-    groups = growing.status(cluster)["groups"]
-    return all(len(group["members"]) == 3 and not group["moving"] for group in groups)
+    found, complaint = growing.status_and_complaint(cluster)
+    return complaint is None and all(
+        len(group["members"]) == 3 and not group["moving"] for group in found["groups"]
+    )
 
 
 def shut_out(node: Node) -> bool:
