@@ -1,15 +1,17 @@
 """`python -m bench.long_commands`: how long commands on large values keep other clients waiting.
 
-One node with one shard and two groups. One client sends a command on values of a million members,
-or of 16 MiB, while another one sends GETs of small keys of the other group without a pause. *Held*
-is the longest pause of the node's event loop, as `bench.pauses` takes it; of several rounds the
-least, since the machine has other things to do. *Waited* is the longest time that a GET took in
-that round: that is several turns of the loop, and counts those other things too.
+One node with one shard and two groups; with `--nodes 3` the first leads, and the last has the
+clients. One client sends a command on values of a million members, or of 16 MiB, while another one
+sends GETs of small keys of the other group without a pause. *Held* is the longest pause of any
+node's event loop, as `bench.pauses` takes it; of several rounds the least, since the machine has
+other things to do. *Waited* is the longest time that a GET took in that round: that is several
+turns of the loop, and counts those other things too.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import re
 import select
 import socket
@@ -23,7 +25,7 @@ from bench import probed_node
 from bench.children import Child, Stream
 from bench.figures import Figure, show
 from bench.pauses import PAUSE_TARGET_MS
-from tests.cluster.kit import Node, running_cluster
+from tests.cluster.kit import Cluster, wait_for
 from tests.kv.raw_client import RawClient, request
 
 MEMBERS = 1_000_000
@@ -46,7 +48,7 @@ MEMBERS_OF: dict[str, tuple[bytes, Callable[[int, int], tuple[object, ...]]]] = 
 }
 """The command that adds members to a value, and the words for each."""
 
-CONFIG = {"client": "request_timeout_seconds = 120"}
+CONFIG = {"client": "request_timeout_seconds = 120\nquery_buffer_bytes_max = 67108864"}
 """A busy machine may take longer for a command than clients wait."""
 
 ALONE = "PING"
@@ -134,13 +136,16 @@ HSET to new x < COPY h1 to
 1000 times ZADD to # # < COPY z1 to
 1000 times ZPOPMIN to < COPY z1 to
 1000 times LSET to # x < COPY l1 to
+1000 times LINDEX l1 #|1000 times ZRANK z1 #|1000 times ZRANGE z1 0 500|1000 times SRANDMEMBER s1 20
+SADD to members:900000
 ZRANGE to 0 9999; ZADD to 1 new < COPY z1 to
 SRANDMEMBER s1 4000|SRANDMEMBER s1 200|ZRANGE z1 0 2000 WITHSCORES|ZRANGESTORE to z1 0 4000
 SPOP to 4000 < COPY s1 to; SPOP to 5000
 ZPOPMIN to 4000 < COPY z1 to; ZPOPMIN to 5000
 BLMPOP 0 1 to LEFT COUNT 900000 < COPY l1 to
 MULTI; LRANGE to 0 -1; DEL to; EXEC < COPY l1 to
-LMOVE l1 {{a}}to LEFT LEFT|COPY h1 {{a}}to REPLACE|SUNIONSTORE {{a}}to s1 s2|SUNION {{a}}none s1
+LMOVE l1 {{a}}to LEFT LEFT|COPY h1 {{a}}to REPLACE|COPY z1 {{a}}to REPLACE
+COPY l1 {{a}}to REPLACE|COPY t1 {{a}}to REPLACE|SUNIONSTORE {{a}}to s1 s2|SUNION {{a}}none s1
 KEYS k*|KEYS none*|SCAN 0 COUNT 1000000|DBSIZE|RANDOMKEY
 EVAL calls:SISMEMBER 1 s1
 {SNAPSHOT}; 1000 times HSET h1 # x; 1000 times ZADD z1 # #; RPUSH l1 x; BLPOP to 15
@@ -155,19 +160,29 @@ def main() -> None:
         prog="python -m bench.long_commands", description=__doc__.splitlines()[0]
     )
     parser.add_argument("--members", type=int, default=MEMBERS)
+    parser.add_argument("--nodes", type=int, default=1)
     parser.add_argument("--rounds", type=int, default=ROUNDS)
     parser.add_argument("--only", default="", help="commands that contain this, such as SORT")
     parser.add_argument("--json", action="store_true")
     arguments = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        running_cluster(Path(directory), 1, groups=2, extra=CONFIG) as cluster,
-    ):
-        cluster[1].terminate()
-        cluster[1].module = probed_node.__name__
-        cluster[1].start({"PYTHONPATH": str(Path(__file__).parents[1])})
-        cluster[1].wait_ready()
-        figures = list(_measure(cluster[1], arguments))
+    leading = {
+        node: {"raft": f'first_leader = "{"self" if node == 1 else "none"}"'}
+        for node in range(1, arguments.nodes + 1)
+    }
+    with tempfile.TemporaryDirectory() as directory:
+        cluster = Cluster(
+            Path(directory), arguments.nodes, groups=2, extra=CONFIG, extra_of_node=leading
+        )
+        try:
+            for node in cluster:
+                node.module = probed_node.__name__
+                node.start({"PYTHONPATH": str(Path(__file__).parents[1])})
+            for node in cluster:
+                node.wait_ready()
+                wait_for(node.has_all_commands, "the node takes all commands")
+            figures = list(_measure(cluster, arguments))
+        finally:
+            cluster.stop()
     show(figures, as_json=arguments.json)
 
 
@@ -180,8 +195,9 @@ class _Seen(NamedTuple):
     error: str
 
 
-def _measure(node: Node, arguments: argparse.Namespace) -> Iterator[Figure]:
-    client = RawClient(node.client_port, seconds=600)
+def _measure(cluster: Cluster, arguments: argparse.Namespace) -> Iterator[Figure]:
+    port = cluster[arguments.nodes].client_port
+    client = RawClient(port, seconds=600)
     wanted = [
         line.partition(" < ")[::2]
         for lines in COMMANDS.strip().splitlines()
@@ -196,7 +212,7 @@ def _measure(node: Node, arguments: argparse.Namespace) -> Iterator[Figure]:
                 _check(command, client.command(*values.words(command)))
             data = b"".join(request(*values.words(each)) for each in _commands(line))
             time.sleep(0.3)
-            seen.append(_watch(node, data))
+            seen.append(_watch(cluster, port, data))
         held, waited, whole, error = min(seen)
         yield Figure(line, held * 1e3, "ms held", f"<= {PAUSE_TARGET_MS:.0f}")
         print(
@@ -219,9 +235,8 @@ def _check(command: str, reply: bytes) -> None:
         raise RuntimeError(f"{command}: {reply[:200].decode(errors='replace')}")
 
 
-def _watch(node: Node, commands: bytes) -> _Seen:
-    """Send commands, and watch the node until their replies are there, and a little longer."""
-    port = node.client_port
+def _watch(cluster: Cluster, port: int, commands: bytes) -> _Seen:
+    """Send commands, and watch the nodes until their replies are there, and a little longer."""
 
     def run(stream: Stream) -> None:
         begun = time.perf_counter()
@@ -233,11 +248,11 @@ def _watch(node: Node, commands: bytes) -> _Seen:
                 head, end = head or data[:100], (end + data)[-20:]
         stream.send((time.perf_counter() - begun, head.decode(errors="replace")))
 
-    with (
-        RawClient(port, seconds=300) as prober,
-        probed_node.probing(node.directory) as pauses,
-        Child(run) as child,
-    ):
+    with RawClient(port, seconds=300) as prober, contextlib.ExitStack() as stack:
+        pauses = [
+            stack.enter_context(probed_node.probing(node.directory, node.node)) for node in cluster
+        ]
+        child = stack.enter_context(Child(run))
         waited, end, now = 0.0, float("inf"), time.perf_counter()
         while now < end:
             prober.command(b"GET", b"{a}small")
@@ -246,7 +261,7 @@ def _watch(node: Node, commands: bytes) -> _Seen:
             if end == float("inf") and select.select([child.stream.socket], [], [], 0)[0]:
                 end = now + FREEING_SECONDS
         whole, head = child.stream.receive()
-    held = pauses[0].held_max_ms / 1e3
+    held = max(seen.held_max_ms for (seen,) in pauses) / 1e3
     return _Seen(held, waited, whole, head.partition("\r\n")[0] if head.startswith("-") else "")
 
 
@@ -266,7 +281,9 @@ class _Values:
         """Return a command as it is to be sent; the values that it names are there."""
         if line.startswith(("KEYS", "SCAN")):
             self._make("k1")
-        return [self._word(word) for word in line.split()]
+        head, _, count = line.partition(" members:")
+        members = [b"%d" % number for number in range(int(count or 0))]
+        return [*map(self._word, head.split()), *members]
 
     def _word(self, word: str) -> bytes:
         kind, _, rest = word.partition(":")

@@ -18,17 +18,17 @@ from bench.pauses import Pauses, Probe
 from rafterd.main import main
 from rafterd.shard.main import ShardMain
 
-SOCKET = "probe"
+SOCKET = "probe-{node}"
 SECONDS = 60.0
 
 
 @contextlib.contextmanager
-def probing(directory: Path) -> Iterator[list[Pauses]]:
-    """Watch the node that runs in a directory; the list has what was seen at the end."""
+def probing(directory: Path, node: int) -> Iterator[list[Pauses]]:
+    """Watch a node that runs in a directory; the list has what was seen at the end."""
     seen: list[Pauses] = []
     with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as lines:
         connection.settimeout(SECONDS)
-        connection.connect(str(directory / SOCKET))
+        connection.connect(str(directory / SOCKET.format(node=node)))
         lines.readline()
         yield seen
         connection.shutdown(socket.SHUT_WR)
@@ -46,7 +46,8 @@ async def _watch(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
 
 class _ProbedShard(ShardMain):
     async def run(self) -> int:
-        async with await asyncio.start_unix_server(_watch, SOCKET):
+        path = SOCKET.format(node=self._boot.config.node.id)
+        async with await asyncio.start_unix_server(_watch, path):
             return await super().run()
 
 

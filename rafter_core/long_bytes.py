@@ -6,16 +6,29 @@ entry and its record. msgpack gives four bytes to the length of what is long her
 
 from __future__ import annotations
 
+import ctypes
+import io
 import struct
-from collections.abc import Callable, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from typing import Any, Final, TypeAlias
+
+from rafter_core.slices import STEPS_PER_TURN
+
+Piece: TypeAlias = bytes | memoryview
 
 LONG_BYTES_MIN: Final = 1 << 16
+PIECE_BYTES: Final = 256 << 10
+"""How much of a long byte string is copied in a turn of the event loop."""
 
 _FIXED_ARRAY: Final = 0x90
 _ARRAY_16: Final = struct.Struct(">BH")
 _ARRAY_32: Final = struct.Struct(">BI")
 _BYTES_32: Final = struct.Struct(">BI")
+
+_unwritten_bytes: Final[Callable[[None, int], bytes]] = ctypes.PYFUNCTYPE(
+    ctypes.py_object, ctypes.c_char_p, ctypes.c_ssize_t
+)(("PyBytes_FromStringAndSize", ctypes.pythonapi))
+"""`bytes(length)` would write zeros to all of it, unless the allocator happens to map it anew."""
 
 
 class LongBytes:
@@ -33,6 +46,76 @@ class LongBytes:
     def whole(self) -> bytes:
         """Return the bytes in one piece."""
         return b"".join(self.pieces)
+
+
+class Assembly:
+    """A byte string of a known length that is written piece by piece, and never copied whole."""
+
+    __slots__ = ("_file", "missing_bytes")
+
+    def __init__(self, length: int) -> None:
+        # It writes into bytes that nobody else has, and hands them out as they are.
+        self._file = io.BytesIO(_unwritten_bytes(None, length))
+        self.missing_bytes = length
+
+    def add(self, piece: Piece) -> None:
+        """Append a piece of at most `missing_bytes`."""
+        self.missing_bytes -= self._file.write(piece)
+
+    def adding(self, piece: Piece) -> Generator[int, None, None]:
+        """Do as `add` in slices."""
+        for view in views_of(piece):
+            self.add(view)
+            yield 1 + len(view) * STEPS_PER_TURN // PIECE_BYTES
+
+    def whole(self) -> bytes:
+        """Return the string. Raises ValueError unless exactly its length was added."""
+        if self.missing_bytes:
+            raise ValueError(f"a string differs from its length by {abs(self.missing_bytes)} bytes")
+        return self._file.getvalue()
+
+
+def views_of(data: Piece) -> list[memoryview]:
+    """Return bytes in pieces of up to PIECE_BYTES, without a copy."""
+    view = memoryview(data)
+    return [view[begin : begin + PIECE_BYTES] for begin in range(0, len(view), PIECE_BYTES)]
+
+
+class PieceReader:
+    """Reads bytes that come in pieces of any length, without a copy."""
+
+    __slots__ = ("_ahead", "_pieces")
+
+    def __init__(self, pieces: Iterable[Piece]) -> None:
+        self._pieces: Iterator[Piece] = iter(pieces)
+        # What was taken from the pieces and not read, the next of it last.
+        self._ahead: list[memoryview] = []
+
+    def take(self, length: int) -> list[memoryview]:
+        """Return the next bytes; fewer than `length` at the end."""
+        views: list[memoryview] = []
+        while length:
+            piece: Piece | None = self._ahead.pop() if self._ahead else next(self._pieces, None)
+            if piece is None:
+                break
+            view = memoryview(piece)
+            if len(view) > length:
+                self._ahead.append(view[length:])
+                view = view[:length]
+            views.append(view)
+            length -= len(view)
+        return views
+
+    def peek(self, length: int) -> bytes:
+        """Return a copy of what `take` would, which stays to be read."""
+        views = self.take(length)
+        self._ahead += views[::-1]
+        return b"".join(views)
+
+
+def bytes_header(length: int) -> bytes:
+    """Return the msgpack header of a byte string of LONG_BYTES_MIN or more."""
+    return _BYTES_32.pack(0xC6, length)
 
 
 def array_header(count: int) -> bytes:
@@ -55,7 +138,7 @@ def pack_array(items: Sequence[Any], pack: Callable[[Any], bytes]) -> LongBytes:
     pieces: list[bytes] = []
     for item in items:
         if is_long(item):
-            short += _BYTES_32.pack(0xC6, len(item))
+            short += bytes_header(len(item))
             parts = item.pieces if isinstance(item, LongBytes) else (item,)
         elif isinstance(item, list | tuple) and any(map(is_long, item)):
             parts = pack_array(item, pack).pieces

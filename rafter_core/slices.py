@@ -2,9 +2,9 @@
 
 A piece of work is a generator that yields the number of *steps* since its last yield. A step is one
 key that was read, removed or written, and takes a fraction of a microsecond. In one turn of the
-event loop STEPS_PER_TURN steps are done, shared among all work. A shard has two such queues, one
-for its groups and one for its connections. Steps are counted, not timed, so that a simulated shard
-does the same each time.
+event loop STEPS_PER_TURN steps are done, shared among all work, or fewer if TURN_SECONDS are over
+before. A shard has two such queues, one for its groups and one for its connections. The clock of a
+simulated shard stands still within a turn, so it does the same each time.
 """
 
 import gc
@@ -17,6 +17,11 @@ Work: TypeAlias = Generator[int, None, None]
 STEPS_PER_TURN: Final = 1024
 STEPS_PER_SLICE: Final = 256
 """About how many steps a generator does between two yields."""
+TURN_SECONDS: Final = 0.001
+
+
+def _no_time() -> float:
+    return 0.0
 
 
 class Slices:
@@ -26,8 +31,11 @@ class Slices:
         self,
         call_soon: Callable[[Callable[[], None]], object],
         on_error: Callable[[BaseException], None],
+        now_seconds: Callable[[], float] = _no_time,
     ) -> None:
         """`on_error` gets what work raises. The state that it changed cannot be trusted then."""
+        self._now_seconds = now_seconds
+        self._end_seconds = 0.0
         self._call_soon = call_soon
         self._on_error = on_error
         self._works: deque[Work] = deque()
@@ -42,7 +50,17 @@ class Slices:
             return
         self._works.append(work)
         if not self._is_running:
+            if not self._is_scheduled:
+                self.give_time()
             self._run()
+
+    def give_time(self, seconds: float = TURN_SECONDS) -> None:
+        """Let the time of this turn end so long from now."""
+        self._end_seconds = self._now_seconds() + seconds
+
+    def is_late(self) -> bool:
+        """Tell whether the time of this turn is over: work that can wait for the next should."""
+        return self._now_seconds() >= self._end_seconds
 
     def let_go(self, parts: Sequence[object]) -> None:
         """Free large objects part by part, since freeing a million objects takes long too.
@@ -59,6 +77,7 @@ class Slices:
     def _turn(self) -> None:
         self._is_scheduled = False
         self._steps_left = STEPS_PER_TURN
+        self.give_time()
         self._run()
         if self._works:
             _look_through_new_objects()
@@ -73,6 +92,8 @@ class Slices:
                 if steps is not None and not self._is_closed:
                     works.append(work)
                     self._steps_left -= max(1, steps)
+                if self.is_late():
+                    self._steps_left = 0
         except Exception as error:  # noqa: BLE001 - `on_error` decides what that means
             self._on_error(error)
         finally:

@@ -34,10 +34,10 @@ The same values travel between shards and nodes by msgpack and lie in the sessio
 
 from __future__ import annotations
 
-import io
 from collections.abc import Generator, Iterator, Sequence
 from typing import Any, Final, TypeAlias, TypeVar
 
+from rafter_core.long_bytes import Assembly
 from rafter_core.slices import STEPS_PER_SLICE
 
 Result: TypeAlias = (
@@ -63,7 +63,7 @@ PORTION: Final = "&"
 
 If the only one of the values is such a piece itself, it belongs to a long array within this one."""
 
-_JOINED_BYTES_PER_STEP: Final = 256
+_WHOLE_VALUES_MAX: Final = 8192
 ITEM_BYTES: Final = 8
 """What a value of a list weighs besides its bytes: see `kept_bytes`."""
 
@@ -161,6 +161,10 @@ class LongList(Portions):
         """Return the lists that it consists of, so that they can be freed one by one."""
         return [*self._parts]
 
+    def parts(self) -> list[list[Any]]:
+        """Return lists that together are the list that it stands for, mark included."""
+        return [[self.mark], *self._parts] if self.mark else self._parts
+
 
 class NestedList(LongList):
     """An array of a few values of which some are long arrays, as LMPOP returns it.
@@ -184,6 +188,10 @@ class NestedList(LongList):
         """See `LongList`."""
         inner = [value.pieces() for value in self._values if isinstance(value, LongList)]
         return [piece for pieces in inner for piece in pieces]
+
+    def parts(self) -> list[list[Any]]:
+        """See `LongList`. Some of the values are long themselves."""
+        return [[self.mark], self._values] if self.mark else [self._values]
 
     def take_sources(self) -> list[object]:
         """See `Portions`."""
@@ -257,6 +265,29 @@ def keep_in_slices(mark: str, parts: Iterator[list[Any]]) -> Generator[int, None
     return LongList(mark, kept, size_bytes)
 
 
+def in_parts(result: Any) -> Generator[int, None, Any]:  # noqa: ANN401 - as msgpack has it
+    """Return a result that was decoded whole as a write returns it: long arrays as `LongList`s.
+
+    It takes the result apart.
+    """
+    if type(result) is not list or not result:
+        return result
+    mark = result[0] if result[0] in (MAP, SET, PAIRS, BY_KEY) else ""
+    first = len(mark)
+    if len(result) > _WHOLE_VALUES_MAX and mark != BY_KEY:
+        parts: list[list[Any]] = []
+        for begin in reversed(range(first, len(result), STEPS_PER_SLICE)):
+            parts.append(result[begin:])
+            del result[begin:]
+            yield STEPS_PER_SLICE
+        return (yield from keep_in_slices(mark, reversed(parts)))
+    # Not the first value: see `NestedList`.
+    for at in range(first + 1, len(result)):
+        result[at] = yield from in_parts(result[at])
+    is_nested = any(isinstance(value, LongList) for value in result)
+    return NestedList(mark, result[first:]) if is_nested else result
+
+
 def kept_bytes(results: Sequence[Any]) -> int:
     """Sum up what the values of a list weigh: their bytes and their number. The rest is small."""
     size_bytes = ITEM_BYTES * len(results)
@@ -272,12 +303,11 @@ def kept_bytes(results: Sequence[Any]) -> int:
 
 def joining(pieces: list[bytes]) -> Generator[int, None, bytes]:
     """Join pieces in slices, and take them out of the list."""
-    # It writes into bytes that nobody else has, and hands them out without a copy.
-    whole = io.BytesIO(bytes(sum(map(len, pieces))))
+    assembly = Assembly(sum(map(len, pieces)))
     pieces.reverse()
     while pieces:
-        yield 1 + whole.write(pieces.pop()) // _JOINED_BYTES_PER_STEP
-    return whole.getvalue()
+        yield from assembly.adding(pieces.pop())
+    return assembly.whole()
 
 
 def finish(work: Generator[int, None, Value]) -> Value:

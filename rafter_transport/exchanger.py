@@ -17,14 +17,21 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.errors import DecodeError
 from rafter_core.log_event import LogEvent
+from rafter_core.long_bytes import LongBytes
 from rafter_transport.counters import Counters
 from rafter_transport.framing import HEADER_BYTES
-from rafter_transport.handshake import Hello, Lane, validate_hello
+from rafter_transport.handshake import PIECES_VERSION, Hello, Lane, validate_hello
 from rafter_transport.limits import Limits
 from rafter_transport.link import Link, SocketLink
 from rafter_transport.listener import Listener, OpenLane
 from rafter_transport.liveness import PULSE
 from rafter_transport.local_links import LocalLinks
+from rafter_transport.long_strings import (
+    PIECES,
+    ArrivingStrings,
+    has_long_strings,
+    without_long_strings,
+)
 from rafter_transport.open_links import OpenLinks, ShardLink
 from rafter_transport.outbox import NodeOutboxes, Outbox
 from rafter_transport.payload import Channel, PayloadError, pack_item, unpack_payload
@@ -80,9 +87,7 @@ class Exchanger:
             raise ValueError(f"hello of node {hello.node_id}, registry of {registry.local_node}")
         registry.learn(hello)
         self.counters = Counters()
-        self._hello = hello
-        self._registry = registry
-        self._limits = limits
+        self._hello, self._registry, self._limits, self._loop = hello, registry, limits, loop
         self._handlers: dict[int, Handler] = {int(key): value for key, value in handlers.items()}
         self._on_link_state = on_link_state
         self._log = PeerLog(logger)
@@ -90,6 +95,7 @@ class Exchanger:
         self._outboxes: dict[tuple[int, int], Outbox] = {}
         self._outboxes_by_node: dict[int, NodeOutboxes] = {}
         self._unflushed: list[Outbox] = []
+        self._arriving: dict[ShardLink, ArrivingStrings] = {}
         self._is_closed = False
         self._open_links = OpenLinks(loop)
         self._local_links = LocalLinks(
@@ -168,10 +174,19 @@ class Exchanger:
         if outbox is None:
             self._remote_links.dial_known_shard(node, shard)
             return self._refuse(node, channel, 1)
+        strings: list[LongBytes] = []
+        if has_long_strings(item) and self._registry.version_of(node) >= PIECES_VERSION:
+            item = without_long_strings(item, strings)
         packed = pack_item(item)
-        if not outbox.fits(packed):
-            return self._refuse_oversized(node, shard, channel, packed)
-        return self._add(outbox, node, channel, packed, 1)
+        size = len(packed) + sum(map(len, strings)) if strings else len(packed)
+        if not outbox.fits(size):
+            return self._refuse_oversized(node, shard, channel, size)
+        if not strings:
+            return self._add(outbox, node, channel, packed, 1)
+        if not self._reserve(outbox, node, size):
+            return self._refuse(node, channel, 1)
+        outbox.add_long(channel, packed, strings, self._loop)
+        return True
 
     def post_joined(
         self,
@@ -191,10 +206,10 @@ class Exchanger:
             self._remote_links.dial_known_shard(node, shard)
             return self._refuse(node, channel, len(parts))
         packed = pack_item(join(parts))
-        if outbox.fits(packed):
+        if outbox.fits(len(packed)):
             return self._add(outbox, node, channel, packed, len(parts))
         if len(parts) == 1:
-            return self._refuse_oversized(node, shard, channel, packed)
+            return self._refuse_oversized(node, shard, channel, len(packed))
         del packed  # it may be large, and so may be what comes
         middle = len(parts) // 2
         is_head_posted = self.post_joined(node, shard, channel, parts[:middle], join)
@@ -329,7 +344,8 @@ class Exchanger:
         """
         if self._is_closed:
             return
-        self.flush()
+        for outbox in [*self._outboxes.values()]:
+            outbox.flush_all()
         self._is_closed = True
         self._open_links.close()
         self._local_links.close()
@@ -366,23 +382,25 @@ class Exchanger:
 
     def _add(self, outbox: Outbox, node: int, channel: Channel, packed: bytes, count: int) -> bool:
         """Queue an item of `count` parts, unless a limit is reached."""
-        size, of_node = len(packed), self._outboxes_by_node[node]
-        is_full = outbox.pending_bytes + size > self._limits.pending_bytes_max
-        if is_full or not of_node.reserve(size):
+        if not self._reserve(outbox, node, len(packed)):
             return self._refuse(node, channel, count)
         if not outbox.queued_bytes:
             self._unflushed.append(outbox)
         outbox.add(channel, packed)
         return True
 
-    def _refuse_oversized(self, node: int, shard: int, channel: Channel, packed: bytes) -> bool:
+    def _reserve(self, outbox: Outbox, node: int, size: int) -> bool:
+        is_full = outbox.pending_bytes + size > self._limits.pending_bytes_max
+        return not is_full and self._outboxes_by_node[node].reserve(size)
+
+    def _refuse_oversized(self, node: int, shard: int, channel: Channel, size: int) -> bool:
         self.counters.items_oversized_total += 1
         self._log.report(
             f"node {node} shard {shard}", "oversized",
             LogEvent(
                 "item does not fit a frame",
                 peer=node, peer_shard=shard,
-                bytes=len(packed), frame_bytes_max=self._limits.frame_bytes_max,
+                bytes=size, frame_bytes_max=self._limits.frame_bytes_max,
             ),
         )  # fmt: skip
         return self._refuse(node, channel, 1)
@@ -403,13 +421,28 @@ class Exchanger:
             counters.frames_received_total += 1
             counters.bytes_received_total += HEADER_BYTES + len(payload)
         try:
-            for channel, items in unpack_payload(payload):
+            arriving = self._arriving.get(link) if self._arriving else None
+            if arriving is None:
+                parts = unpack_payload(payload)
+            else:
+                parts = unpack_payload(payload, arriving.fill_place)
+            for channel, items in parts:
                 handler = self._handlers.get(channel)
-                if handler is None:
+                if handler is not None:
+                    handler(node, shard, items)
+                elif channel == PIECES:
+                    self._arriving_over(link, node).take_pieces(items)
+                else:
                     raise PayloadError(f"no handler for channel {channel}")
-                handler(node, shard, items)
         except (PayloadError, DecodeError) as error:
             self.counters.bad_frames_total += 1
             event = LogEvent("bad frame", peer=node, peer_shard=shard, error=error)
             self._log.report(f"node {node} shard {shard}", "payload", event)
             link.abort(error)
+
+    def _arriving_over(self, link: ShardLink, node: int) -> ArrivingStrings:
+        if link not in self._arriving:
+            budget = self._listener.budget(node)
+            self._arriving[link] = ArrivingStrings(self._limits.frame_bytes_max, budget)
+            link.lost.add_done_callback(lambda _: self._arriving.pop(link).clear())
+        return self._arriving[link]

@@ -24,10 +24,12 @@ import msgspec
 from rafter_transport.payload import PayloadError, unpack
 
 VERSION_MIN = 3
-VERSION_MAX = 5
+VERSION_MAX = 6
 """The versions of the peer protocol that this code speaks, both included."""
 LEVEL_VERSION = 5
 """The first version whose hello has a feature level."""
+PIECES_VERSION = 6
+"""The first version that takes long byte strings in pieces."""
 
 NODE_ID_MAX = (1 << 16) - 1
 SHARDS_MAX = 1024

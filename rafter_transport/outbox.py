@@ -1,12 +1,20 @@
 """The outbox of one link: the items posted to a shard since the last flush.
 
 Items are packed when they are posted. So their size is known, and the caller may change the object
-afterwards.
+afterwards. Long strings in them are sent piece by piece, over several turns of the loop, and later
+items wait behind them.
 """
 
+import asyncio
+from collections import deque
+from collections.abc import Iterator
+from typing import Final
+
+from rafter_core.long_bytes import PIECE_BYTES, LongBytes
 from rafter_transport.counters import Counters
 from rafter_transport.framing import HEADER_BYTES
 from rafter_transport.link import Link
+from rafter_transport.long_strings import frames_ahead
 from rafter_transport.payload import (
     CHANNEL_OVERHEAD_BYTES,
     ITEM_OVERHEAD_BYTES,
@@ -14,6 +22,9 @@ from rafter_transport.payload import (
     join_payload,
 )
 from rafter_transport.peer_counters import PeerCounters
+
+ROOM_CHECK_SECONDS: Final = 0.001
+"""How often an outbox with pieces looks whether its link has sent those before."""
 
 
 class Outbox:
@@ -23,13 +34,15 @@ class Outbox:
     and its own limits before `add`.
     """
 
-    __slots__ = ("_channels", "_counters", "_frame_bytes", "_frame_bytes_max", "_frames", "_peer",
-                 "link", "queued_bytes")  # fmt: skip
+    __slots__ = ("_channels", "_counters", "_frame_bytes", "_frame_bytes_max", "_frames", "_paced",
+                 "_peer", "link", "queued_bytes")  # fmt: skip
 
     def __init__(
         self, link: Link, frame_bytes_max: int, counters: Counters, peer: PeerCounters
     ) -> None:
         self.link = link
+        # Frames that go before `_frames`, some in each turn of the loop.
+        self._paced: deque[Iterator[bytes]] = deque()
         self._peer = peer
         self.queued_bytes = 0
         self._frame_bytes_max = frame_bytes_max
@@ -43,9 +56,9 @@ class Outbox:
         """Bytes posted or sent to this shard that the operating system has not taken yet."""
         return self.queued_bytes + self.link.pending_bytes
 
-    def fits(self, packed: bytes) -> bool:
-        """Whether a frame can hold this item."""
-        return len(packed) + ITEM_OVERHEAD_BYTES <= self._frame_bytes_max
+    def fits(self, size: int) -> bool:
+        """Whether a frame can hold an item of so many bytes, its long strings included."""
+        return size + ITEM_OVERHEAD_BYTES <= self._frame_bytes_max
 
     def add(self, channel: int, packed: bytes) -> None:
         """Add one packed item to the current frame, or to a new frame if that is full."""
@@ -61,15 +74,63 @@ class Outbox:
             self._frame_bytes += size
         self.queued_bytes += size
 
+    def add_long(
+        self, channel: int, packed: bytes, strings: list[LongBytes], loop: asyncio.AbstractEventLoop
+    ) -> None:
+        """Add an item and the long strings that were taken out of it. It needs no flush."""
+        if not self._paced:
+            loop.call_soon(self._send_paced, loop)
+        self._pace_frames()
+        self._paced.append(frames_ahead(strings))
+        self.queued_bytes += sum(map(len, strings))
+        self.add(channel, packed)
+        self._pace_frames()
+
     def flush(self) -> None:
-        """Send everything: in one frame, or in more if the limit requires it."""
+        """Send everything, unless it waits behind pieces: in one frame, if the limit allows."""
+        if self._paced:
+            return
         if self._channels:
             self._finish_frame()
         frames = self._frames
-        if not frames:
-            return
-        self._frames = []
+        if frames:
+            self._frames = []
+            self.queued_bytes = 0
+            self._send(frames)
+
+    def flush_all(self) -> None:
+        """Send everything now, pieces too."""
+        self._pace_frames()
+        while self._paced:
+            self._send([*self._paced.popleft()])
         self.queued_bytes = 0
+
+    def _pace_frames(self) -> None:
+        self._finish_frame()
+        self._paced.append(iter(self._frames))
+        self._frames = []
+
+    def _send_paced(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Send about one piece. More would wait in the link, which writes all it can at once."""
+        if self._paced and self.link.pending_bytes > PIECE_BYTES:
+            loop.call_later(ROOM_CHECK_SECONDS, self._send_paced, loop)
+            return
+        sent_bytes = 0
+        while self._paced and sent_bytes < PIECE_BYTES:
+            frame = next(self._paced[0], None)
+            if frame is None:
+                self._paced.popleft()
+            else:
+                sent_bytes += len(frame)
+                self._send([frame])
+        if self._paced:
+            # Frames are a little longer than their items, and 0 would say that nothing waits.
+            self.queued_bytes = max(1, self.queued_bytes - sent_bytes)
+            loop.call_soon(self._send_paced, loop)
+        else:
+            self.flush_all()
+
+    def _send(self, frames: list[bytes]) -> None:
         sent_bytes = 0
         for frame in frames:
             self.link.send(frame)
@@ -80,6 +141,7 @@ class Outbox:
 
     def clear(self) -> None:
         """Drop everything: the link is lost."""
+        self._paced.clear()
         self._frames = []
         self._channels = {}
         self._frame_bytes = PAYLOAD_OVERHEAD_BYTES

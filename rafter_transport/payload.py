@@ -3,17 +3,17 @@
 An item is bytes, int, str, float, bool, None or a list of such. msgpack's own decoder refuses maps,
 extension types and values nested deeper than 1024, so no Python code has to look at each value. The
 decoder cannot refuse a msgpack timestamp: it returns a float, which the schema of the item checks
-like any other float.
+like any other float. One extension type stands for a string that came ahead: see `long_strings`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import IntEnum
 from typing import Any, Final, NoReturn
 
 import msgpack
 import msgspec
 
-from rafter_core.long_bytes import array_header
+from rafter_core.long_bytes import LongBytes, array_header
 
 
 class Channel(IntEnum):
@@ -40,7 +40,21 @@ ITEM_OVERHEAD_BYTES: Final = PAYLOAD_OVERHEAD_BYTES + CHANNEL_OVERHEAD_BYTES
 """What a frame with a single item has beside the item."""
 
 _FIXED_ARRAY: Final = 0x90
-_encoder: Final = msgspec.msgpack.Encoder()
+
+ExtHook = Callable[[int, bytes], Any]
+
+
+def _whole(item: object) -> bytes:
+    if not isinstance(item, LongBytes):
+        raise TypeError(f"an item cannot hold {type(item).__name__}")
+    return item.whole()
+
+
+def _refuse_ext(code: int, _data: bytes) -> NoReturn:
+    raise ValueError(f"extension type {code} is not allowed")
+
+
+_encoder: Final = msgspec.msgpack.Encoder(enc_hook=_whole)
 _unpackb: Final = msgpack.unpackb
 
 pack_item: Final = _encoder.encode
@@ -57,7 +71,7 @@ def join_payload(channels: dict[int, list[bytes]]) -> bytes:
     return b"".join(parts)
 
 
-def unpack(data: bytes) -> Any:  # noqa: ANN401 - what arrives is unknown until it is checked
+def unpack(data: bytes, ext_hook: ExtHook = _refuse_ext) -> Any:  # noqa: ANN401 - unchecked so far
     """Decode msgpack that holds only the types above. Raises PayloadError.
 
     msgpack checks the announced length of each array and string against the length of `data`
@@ -65,19 +79,19 @@ def unpack(data: bytes) -> Any:  # noqa: ANN401 - what arrives is unknown until 
     """
     try:
         return _unpackb(
-            data, strict_map_key=True, object_pairs_hook=_refuse_map, ext_hook=_refuse_ext,
+            data, strict_map_key=True, object_pairs_hook=_refuse_map, ext_hook=ext_hook,
             timestamp=1,
         )  # fmt: skip
     except (ValueError, TypeError, RecursionError, MemoryError) as error:
         raise PayloadError(f"undecodable payload: {error or type(error).__name__}") from error
 
 
-def unpack_payload(payload: bytes) -> list[list[Any]]:
+def unpack_payload(payload: bytes, ext_hook: ExtHook = _refuse_ext) -> list[list[Any]]:
     """Decode a frame's payload into its [channel, items] parts. Raises PayloadError.
 
     Only the two outer levels are checked here; the handler of a channel checks its items.
     """
-    parts = unpack(payload)
+    parts = unpack(payload, ext_hook)
     if type(parts) is not list:
         raise PayloadError("payload is not an array of channels")
     for part in parts:
@@ -93,7 +107,3 @@ def unpack_payload(payload: bytes) -> list[list[Any]]:
 
 def _refuse_map(_pairs: Sequence[object]) -> NoReturn:
     raise ValueError("maps are not allowed")
-
-
-def _refuse_ext(code: int, _data: bytes) -> NoReturn:
-    raise ValueError(f"extension type {code} is not allowed")

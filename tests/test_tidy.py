@@ -60,6 +60,7 @@ WITHOUT_TWIN: dict[str, str] = {
     "rafterd/library/machine.py": "interfaces; test_session_machine.py has machines of each kind",
     "rafter_kv/cli/blocks.py": "test_backup_file.py damages each byte of such a file",
     "rafter_kv/front_end/transaction_lanes.py": "an interface; test_lanes.py has who implements it",
+    "rafter_kv/machine/machine_state.py": "a base; test_machine.py has its one subclass",
     "rafter_kv/machine/served_machine.py": "an interface; test_machine.py has who implements it",
     "rafter_kv/several_groups/relayed_groups.py": "a base; its two classes have tests",
     "rafter_kv/rdb/errors.py": "names; test_file_reader.py tells when each is raised",

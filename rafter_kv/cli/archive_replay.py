@@ -27,7 +27,8 @@ from rafter_kv.cli.blocks import BackupError, unpacked
 from rafter_kv.machine.batch import PayloadError
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slots import owned_slots
-from rafter_kv.state.snapshots import PreparedSnapshot, SnapshotError
+from rafter_kv.state.image_frames import SnapshotError
+from rafter_kv.state.snapshots import PreparedSnapshot
 
 _ENTRIES_TOGETHER: Final = 64
 """So many are given to the state machine at once."""

@@ -30,7 +30,7 @@ from rafter_kv.cli.archive_source import (
 )
 from rafter_kv.cli.blocks import BackupError
 from rafter_kv.client.connection import Unavailable
-from rafter_kv.machine.batch import unpack_commands, unpack_payload
+from rafter_kv.machine.batch import is_in_pieces, unpack_commands, unpack_payload
 from rafter_kv.machine.steps import DECIDE, FINISH, FORGET, step_of
 from rafter_kv.version import RAFTER_VERSION
 
@@ -249,7 +249,7 @@ def _changes_keys(payload: bytes) -> bool:
     if not payload:
         return False
     _, items = unpack_payload(payload)
-    return any(
+    return is_in_pieces(items) or any(
         step_of(unpack_commands(blob))[0] != FORGET
         for blob in items[_BATCH_FIELDS - 1 :: _BATCH_FIELDS]
     )
@@ -271,6 +271,8 @@ def _has_others(chunk: bytes) -> bool:
     """Tell whether the last entry, that of a mark, may have commands behind the mark."""
     *_, (_, payload) = read_entries(Position(0, 0), [chunk])
     items = unpack_payload(payload).items
+    if is_in_pieces(items):
+        return True
     commands = unpack_commands(items[_BATCH_FIELDS - 1])
     is_last = step_of(commands)[0] in (DECIDE, FINISH) or commands[-1][0] == _MARK
     return len(items) > _BATCH_FIELDS or not is_last

@@ -11,7 +11,8 @@ from rafter_kv.data_commands.plain_streams import plain_stream
 from rafter_kv.data_commands.plain_values import plain_value
 from rafter_kv.rdb.file_reader import Entry
 from rafter_kv.rdb.values import StreamData, StreamEntry, Value
-from rafter_kv.state.snapshots import FrameKind, SnapshotError, read_frames
+from rafter_kv.state.image_frames import SnapshotError
+from rafter_kv.state.snapshots import FrameKind, read_frames
 from rafter_kv.values.kinds import KINDS, NAMES
 from rafter_kv.values.stream import ENTRIES, Stream, unpack_fields
 

@@ -172,9 +172,9 @@ class RespConnection(FlowControl):
             return
         parser = self._parser
         request_bytes = len(data)
-        if parser.is_mid_request:
+        is_resumed = parser.is_mid_request
+        if is_resumed:
             request_bytes += parser.retained_bytes
-        is_long = request_bytes > self._key_bytes_max or parser.is_mid_request
         error = None
         try:
             commands = parser.feed(data)
@@ -185,7 +185,7 @@ class RespConnection(FlowControl):
         self._statistics.reads += 1
         if commands:
             registry.commands_total += len(commands)
-            if is_long:
+            if max(len(data), parser.resumed_bytes if is_resumed else 0) > self._key_bytes_max:
                 refuse_long_keys(commands, self._key_bytes_max)
             if self._unread is not None and self._unread.is_refusing:
                 refuse_unread(self, commands, self._unread.write_buffer_bytes_max)

@@ -4,6 +4,7 @@ from typing import Final, NamedTuple
 
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.bitmaps import parse_bit_offset
+from rafter_kv.data_commands.long_strings import after_dividing, is_undivided
 from rafter_kv.data_commands.rows import GROW, READ_FAST, Row
 from rafter_kv.data_commands.strings import part_of
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, CommandError, Result
@@ -109,6 +110,8 @@ def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if end > 8 * VALUE_BYTES_MAX:
         return "-ERR bit offset is not an integer or out of range"
     text = keyspace.take_text(key, now_ms)
+    if is_undivided(text):
+        return after_dividing(bitfield, keyspace, arguments, now_ms)
     length = (end + 7) >> 3
     if text is None or len(text) < length:
         # As in Redis the string has room for all fields, also for those that overflow.

@@ -5,6 +5,7 @@ from typing import Final
 
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.long_strings import after_dividing, is_undivided
 from rafter_kv.data_commands.rows import GROW, PER_BYTE, READ, READ_FAST, Row
 from rafter_kv.data_commands.strings import part_of
 from rafter_kv.results import (
@@ -49,6 +50,8 @@ def setbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if arguments[3] not in (b"0", b"1"):
         return "-ERR bit is not an integer or out of range"
     value = keyspace.take_text(key, now_ms)
+    if is_undivided(value):
+        return after_dividing(setbit, keyspace, arguments, now_ms)
     at, mask = offset >> 3, 0x80 >> (offset & 7)
     old = (part_of(value or b"", at, at + 1) or b"\0")[0]
     new = old | mask if arguments[3] == b"1" else old & ~mask

@@ -10,6 +10,12 @@ from rafter_kv.data_commands.arguments import (
     parse_set_options,
 )
 from rafter_kv.data_commands.conditional import is_met
+from rafter_kv.data_commands.long_strings import (
+    after_dividing,
+    is_undivided,
+    whole_text,
+    write_part,
+)
 from rafter_kv.results import (
     NOT_AN_INTEGER,
     OFFSET_OUT_OF_RANGE,
@@ -28,7 +34,7 @@ from rafter_kv.values.long_string import LongString
 
 def get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GET key."""
-    return keyspace.get(arguments[1], now_ms)
+    return whole_text(keyspace.read_text(arguments[1], now_ms))
 
 
 def set_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -171,7 +177,9 @@ def append(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     length = 0 if value is None else len(value)
     if length and length + len(tail) > VALUE_BYTES_MAX:
         return STRING_TOO_LONG
-    return keyspace.write_part(key, value, length, tail)
+    if is_undivided(value):
+        return after_dividing(append, keyspace, arguments, now_ms)
+    return write_part(keyspace, key, value, length, tail)
 
 
 def strlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -210,7 +218,9 @@ def setrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return 0 if value is None else len(value)
     if offset + len(patch) > VALUE_BYTES_MAX:
         return STRING_TOO_LONG
-    return keyspace.write_part(key, value, offset, patch)
+    if is_undivided(value):
+        return after_dividing(setrange, keyspace, arguments, now_ms)
+    return write_part(keyspace, key, value, offset, patch)
 
 
 def _put_until(

@@ -5,6 +5,10 @@ batch is made; the same bytes (`blob`) travel to the leader, into the log and to
 Its reads never enter the log: the leader evaluates them between the writes, at apply.
 
 The payload of an entry is msgpack `[stamp_ms, [session, sequence, acknowledged_below, blob, …]]`.
+
+A blob of megabytes comes in *pieces*, each in an entry `[stamp_ms, [nil, nil, offset, piece]]`. The
+entry behind them has its batch alone, with nil for the blob. Pieces that any other entry follows
+were given up.
 """
 
 from collections.abc import Callable, Generator, Sequence
@@ -15,6 +19,7 @@ import msgspec
 
 from rafter_core.entries import new_tuple
 from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, pack_array
+from rafter_core.long_unpacking import unpacking
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.scripts import LOGGED_SCRIPTS, LOW_MEMORY
 from rafter_kv.data_commands.table import DATA_COMMANDS
@@ -38,6 +43,8 @@ REFUSED: Final = b"RAFTER.REFUSED"
 """What a leader puts in place of a command that it refuses; no client can send it. Its argument is
 the result."""
 
+_CHECKED_AT_ONCE: Final = 16
+"""Commands between two yields, and arguments in a step."""
 _COUNTS: Final = frozenset(b"%d" % count for count in range(1, TRANSACTION_COMMANDS_MAX + 1))
 _GROWING: Final = frozenset(name for name, spec in DATA_COMMANDS.items() if "denyoom" in spec.flags)
 _LOW_MEMORY_NAMES: Final = {name: other for other, name in LOW_MEMORY.items()}
@@ -112,7 +119,7 @@ class Batch:
         return [self.commands[position] for position in self.write_positions]
 
     def to_wire(self) -> list[object]:
-        """Return the batch as values for msgpack; the blob goes as it is."""
+        """Return the batch as values for a link; the blob goes as it is."""
         positions = self.write_positions
         reads = b""
         if positions is not None:
@@ -125,7 +132,7 @@ class Batch:
             self.session,
             self.sequence,
             self.acknowledged_below,
-            self.blob.whole() if isinstance(self.blob, LongBytes) else self.blob,
+            self.blob,
             positions,
             reads,
         ]
@@ -138,20 +145,13 @@ class Batch:
         """
         if check is None:
             check = check_commands
-        if not isinstance(item, list) or len(item) != 7:
-            raise BatchError("a batch has 7 fields")
-        *words, blob, positions, reads_blob = item
-        for word in words:
-            if type(word) is not int or not 0 <= word <= WORD_MAX:
-                raise BatchError("group, session, sequence and acknowledged_below are words")
-        writes = unpack_commands(blob)
-        check(writes, True)
-        commands = writes
+        group, session, sequence, acknowledged_below, blob, positions, reads_blob = _fields(item)
+        commands = unpack_commands(blob)
+        check(commands, True)
         if positions is not None:
             reads = unpack_commands(reads_blob)
             check(reads, False)
-            commands = _interleave(writes, positions, reads)
-        group, session, sequence, acknowledged_below = words
+            commands = _interleave(commands, positions, reads)
         return cls(group, session, sequence, acknowledged_below, commands, positions, blob)
 
     def with_commands(self, commands: Sequence[Sequence[bytes]]) -> "Batch":
@@ -164,6 +164,39 @@ class Batch:
             commands,
             self.write_positions,
         )
+
+
+def batch_in_slices(item: object, check: CheckCommands | None) -> Generator[int, None, Batch]:
+    """Do as `Batch.from_wire`, in slices."""
+    group, session, sequence, acknowledged_below, blob, positions, reads_blob = _fields(item)
+    commands = yield from _checked(blob, True, check or check_commands)
+    if positions is not None:
+        reads = yield from _checked(reads_blob, False, check or check_commands)
+        commands = _interleave(commands, positions, reads)
+    return Batch(group, session, sequence, acknowledged_below, commands, positions, blob)
+
+
+def _fields(item: object) -> list[Any]:
+    if not isinstance(item, list) or len(item) != 7:
+        raise BatchError("a batch has 7 fields")
+    for word in item[:4]:
+        if type(word) is not int or not 0 <= word <= WORD_MAX:
+            raise BatchError("group, session, sequence and acknowledged_below are words")
+    return item
+
+
+def _checked(blob: object, is_write: bool, check: CheckCommands) -> Generator[int, None, list[Any]]:
+    commands = yield from unpacking_commands(blob)
+    if len(commands) > COMMANDS_MAX:
+        raise BatchError(f"a batch has at most {COMMANDS_MAX} commands")
+    # What begins a transaction: behind it reads may stand among the writes.
+    heads: list[Any] = []
+    for begin in range(0, len(commands), _CHECKED_AT_ONCE):
+        part = commands[begin : begin + _CHECKED_AT_ONCE]
+        check(heads + part, is_write)
+        heads = heads or [each for each in part if each[0] in (TOGETHER, TRANSACTION)][:1]
+        yield sum(map(len, part)) // _CHECKED_AT_ONCE
+    return commands
 
 
 def without_growth(batch: Batch) -> Batch:
@@ -241,6 +274,20 @@ def unpack_commands(blob: object) -> list[tuple[bytes, ...]]:
     return list(commands)
 
 
+def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
+    """Do as `unpack_commands` in slices, also for a blob in pieces."""
+    if not isinstance(blob, bytes | LongBytes):
+        raise BatchError("a blob is bytes")
+    pieces = blob.pieces if isinstance(blob, LongBytes) else [blob]
+    try:
+        commands = yield from unpacking(pieces, use_list=False)
+    except ValueError as error:
+        raise BatchError(f"a blob is not msgpack: {error}") from error
+    if type(commands) is not tuple:
+        raise BatchError("a blob holds a list of commands")
+    return list(commands)
+
+
 def unpack_in_slices(blob: bytes) -> Generator[list[tuple[bytes, ...]], None, None]:
     """Unpack a blob as `unpack_commands` does, some commands at a time.
 
@@ -274,6 +321,42 @@ def pack_payload(stamp_ms: int, batches: Sequence[Batch]) -> bytes:
     if has_long:
         return pack_array([stamp_ms, items], _encode).whole()
     return _encode([stamp_ms, items])
+
+
+def pack_piece(stamp_ms: int, offset: int, piece: bytes) -> bytes:
+    """Make the payload of an entry with a piece of a blob."""
+    return _encode([stamp_ms, [None, None, offset, piece]])
+
+
+def pack_behind_pieces(stamp_ms: int, batch: Batch) -> bytes:
+    """Make the payload of the entry of a batch whose blob the entries before it have."""
+    return _encode([stamp_ms, [batch.session, batch.sequence, batch.acknowledged_below, None]])
+
+
+def is_in_pieces(items: list[Any]) -> bool:
+    """Tell whether the items of a payload are those of a piece, or of the batch behind pieces."""
+    return len(items) == 4 and (items[0] is None or items[3] is None)
+
+
+def gather_pieces(pieces: list[bytes], items: list[Any]) -> list[Any]:
+    """Take the items of an entry while there are `pieces`; return the fields of its batches.
+
+    A piece is added to the list; any other entry empties it. Raises PayloadError.
+    """
+    if not is_in_pieces(items):
+        pieces.clear()
+        return items
+    if items[0] is not None:
+        blob = LongBytes(pieces.copy())
+        pieces.clear()
+        return [*items[:3], blob]
+    offset, piece = items[2:]
+    if offset == 0:
+        pieces.clear()
+    if type(piece) is not bytes or offset != sum(map(len, pieces)):
+        raise PayloadError("a piece of a batch does not follow the one before")
+    pieces.append(piece)
+    return []
 
 
 def unpack_payload(payload: bytes) -> Payload:

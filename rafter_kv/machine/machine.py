@@ -5,32 +5,31 @@ batch. The outcome is a function of the log: the time is the entry's stamp, and 
 attaches to an entry (its decoded batches) saves work and changes nothing.
 """
 
-import secrets
-from collections.abc import Callable, Generator, Iterable, Mapping, Sequence, Sized
+from collections.abc import Generator, Sequence
 from typing import Any, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
-from xxhash import xxh3_64_intdigest
 
 from rafter_core.entries import new_tuple
+from rafter_core.long_bytes import LongBytes
 from rafter_core.slices import STEPS_PER_TURN, slice_end
 from rafter_core.state_machine import Update
-from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
+from rafter_kv.data_commands.table import OPERATIONS
 from rafter_kv.machine.batch import (
     REFUSED,
     Batch,
     BatchError,
     PayloadError,
-    pack_payload,
+    gather_pieces,
     unpack_commands,
     unpack_in_slices,
     unpack_payload,
+    unpacking_commands,
 )
 from rafter_kv.machine.key_watch import KeyWatch
-from rafter_kv.machine.served_machine import ServedMachine
+from rafter_kv.machine.machine_state import MachineState
 from rafter_kv.machine.steps import TOGETHER, TRANSACTION, WATCH, begin_batch, fit_results
 from rafter_kv.results import (
-    CHANGED,
     OK,
     Arguments,
     CommandError,
@@ -40,36 +39,17 @@ from rafter_kv.results import (
     Result,
     finish,
 )
-from rafter_kv.scripting.engine import ScriptEngine
-from rafter_kv.state.databases import Databases, without_mark
-from rafter_kv.state.keyspace import KeySpace, type_name
-from rafter_kv.state.removed import free
-from rafter_kv.state.sessions import BatchStatus, Session, Sessions
-from rafter_kv.state.snapshots import (
-    ImageReader,
-    PreparedSnapshot,
-    collection_digest,
-    script_frames,
-    session_body,
-    transaction_bodies,
-    write_image,
-)
-from rafter_kv.state.transactions import Hold, Outcome, Transactions
-from rafter_kv.state.watched_keys import WatchedKeys
-from rafter_kv.values.collection import Collection
+from rafter_kv.state.databases import without_mark
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.sessions import BatchStatus, Session
 
 DUE_KEYS_PER_UPDATE_MAX: Final = 64
 """Keys past their deadline that one entry removes. Those left are hidden, and go with the next."""
-
-LARGE_CHANGES_PER_TURN: Final = 128
-"""Changes of large collections in a turn of the event loop. Each takes some ten times as long as a
-SET: it walks or copies parts of the collection, which are in no cache of the processor."""
 
 _HEAD_BYTES: Final = 32
 """Of a packed batch: its first command has its name here."""
 _TIME: Final[Arguments] = (b"",)
 """Stands for the command that removes keys past their deadline."""
-_HASH_MASK: Final = (1 << 64) - 1
 
 
 class BatchOutcome(NamedTuple):
@@ -85,24 +65,12 @@ class BatchOutcome(NamedTuple):
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class KeyValueMachine(ServedMachine):
+class KeyValueMachine(MachineState):
     """Implements `rafter_core.state_machine.StateMachine`."""
 
     def __init__(self) -> None:
-        self._databases = Databases()
-        self.scripts = ScriptEngine()
-        self._databases.script_host = self.scripts
-        self.names_forgotten: Callable[[], bool] = _never
-        """Whether images name forgotten sessions: only where all nodes know their format."""
-        self._sessions = Sessions()
-        self._transactions = Transactions()
-        self._stamp_ms = 0
-        # By database, the numbers of keys and of deadlines.
-        self._counts: dict[int, tuple[int, int]] = {}
-        # The databases that these are of, None once they may have changed.
-        self._counted: Databases | None = None
+        super().__init__()
         self._watch: KeyWatch | None = None
-        self._watched_keys = WatchedKeys(secrets.randbits(64))
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
         # A command that takes long, with the commands from it on that `_run` has left.
@@ -112,126 +80,9 @@ class KeyValueMachine(ServedMachine):
         self._batch_rest: Generator[int, None, None] | None = None
         self._entry_rest: Generator[int, None, list[BatchOutcome]] | None = None
 
-    @property
-    def stamp_ms(self) -> int:
-        """The log's time: the latest stamp of an applied entry. It never goes back."""
-        return self._stamp_ms
-
-    @property
-    def key_count(self) -> int:
-        """The number of keys. Some 40 µs after a change, nothing if there was none."""
-        return sum(keys for keys, _ in self.database_counts.values())
-
-    @property
-    def expires_count(self) -> int:
-        """The number of keys that have a deadline. Takes as long as `key_count`."""
-        return sum(expires for _, expires in self.database_counts.values())
-
-    @property
-    def database_counts(self) -> dict[int, tuple[int, int]]:
-        """By database, the numbers of keys and of deadlines. Takes as long as `key_count`."""
-        databases = self._databases
-        if self._counted is not databases:
-            self._counts = {
-                number: (keyspace.key_count, keyspace.expires_count)
-                for number, keyspace in databases.numbered()
-            }
-            self._counted = databases
-        return self._counts
-
-    @property
-    def used_bytes(self) -> int:
-        """The memory that keys, values and deadlines take, nearly."""
-        return sum([keyspace.used_bytes for keyspace in self._databases.used()])
-
-    @property
-    def session_count(self) -> int:
-        """Count the sessions that are remembered."""
-        return len(self._sessions)
-
-    @property
-    def next_deadline_ms(self) -> int | None:
-        """The earliest deadline of a key that is not removed yet; None without deadlines.
-
-        When it has passed and nothing is being written, the leader proposes an entry without
-        batches: its stamp is what removes the keys, on all replicas alike.
-        """
-        used = self._databases.used()
-        if len(used) == 1:
-            return used[0].deadlines.next_ms()
-        times = [keyspace.deadlines.next_ms() for keyspace in used]
-        return min([time for time in times if time is not None], default=None)
-
-    def forgets(self, session: int, now_ms: int) -> bool:
-        """Tell whether a session was forgotten lately, or is before a batch with this stamp runs.
-
-        Its first batch must not be proposed again: it would run as that of a new session. This is
-        for a leader to ask; what it answers is no part of the state.
-        """
-        return self._sessions.forgets(session, now_ms)
-
-    def rest(self, live_bytes_max: int) -> bool:
-        """Let what is no longer used take less memory, some at a time; tell if there may be more.
-
-        To be called about ten times a second. `live_bytes_max` is what small collections may take
-        that are in use, or a share of all data if that is more. Changes nothing of the state.
-        """
-        used = self._databases.used()
-        for keyspace in used:
-            keyspace.live_bytes_max = live_bytes_max // len(used)
-        left = [keyspace.rest() for keyspace in used]
-        return any(left)
-
-    def free_with(self, let_go: Callable[[list[Sized]], None]) -> None:
-        """Hand the parts of what is large to `let_go`, which drops one after the other."""
-        self._databases.free_with(let_go)
-        self._sessions.let_go = let_go
-
-    def await_key(self, database: int, key: bytes) -> None:
-        """Watch a key for commands that wait for it. No part of the state; for a leader."""
-        self._databases.open(database).awaited.add(key)
-
-    def forget_key(self, database: int, key: bytes) -> None:
-        """Watch a key no longer."""
-        self._databases.open(database).awaited.discard(key)
-
-    def take_touched(self) -> list[tuple[int, bytes]]:
-        """Return the watched keys whose members have changed since this was last asked."""
-        touched: list[tuple[int, bytes]] = []
-        for number, keyspace in self._databases.numbered():
-            if keyspace.touched:
-                touched += [(number, key) for key in keyspace.touched]
-                keyspace.touched = {}
-        return touched
-
-    def kind_of_key(self, database: int, key: bytes) -> tuple[str, int]:
-        """Return the type of a key's value and the number of its members; "" without the key."""
-        value = self._databases.find(database).look_at(key, self._stamp_ms)
-        return ("", 0) if value is None else (type_name(value), len(value))
-
-    def has_news(self, database: int, key: bytes, seen: bytes) -> bool:
-        """Return whether a stream has later entries than the id `seen`."""
-        value = self._databases.find(database).look_at(key, self._stamp_ms)
-        return isinstance(value, Collection) and value.has_news(seen)
-
-    def are_unchanged(self, watched: Sequence[bytes], now_ms: int) -> bool:
-        """See `ServedMachine`."""
-        now_ms = max(now_ms, self._stamp_ms)
-        return self._watched_keys.are_unchanged(self._databases, watched, now_ms)
-
     def watch_with(self, watch: KeyWatch) -> None:
         """Have a watch hear of the changes that entries make."""
         self._watch = watch
-
-    def let_go_of_source(self, result: Portions) -> None:
-        """Free what a long result was made from, if its key has gone meanwhile."""
-        for source in result.take_sources():
-            if isinstance(source, Collection) and source.is_dropped:
-                self._databases.let_go([source])
-
-    def let_go(self, commands: Sequence[Arguments]) -> None:
-        """Free the commands of a large batch in parts, when they are no longer used."""
-        self._databases.let_go([*commands])
 
     def open(self) -> int:
         """Start from nothing: the log and the snapshot under it are the only copy on disk."""
@@ -246,7 +97,6 @@ class KeyValueMachine(ServedMachine):
         If it `may_stop`, it does so within an entry that takes long: there are fewer outcomes then,
         and `update_in_slices` has to apply the rest of the first entry that has none.
         """
-        self._counted = None
         results: list[object] = []
         for update in updates:
             outcomes = self._apply(update)
@@ -266,15 +116,52 @@ class KeyValueMachine(ServedMachine):
         rest, self._entry_rest = self._entry_rest, None
         if rest is not None:
             return (yield from rest)
+        batches = _batches_of(update)
+        return (yield from self._apply_in_slices(self._begin_entry(update, batches), batches))
+
+    def _apply(self, update: Update) -> list[BatchOutcome]:
+        outcomes: list[BatchOutcome] = []
+        if not update.payload:
+            return outcomes
+        batches = _batches_of(update)
+        items = self._begin_entry(update, batches)
+        if items and isinstance(items[3], LongBytes):
+            self._entry_rest = self._apply_in_slices(items, batches)
+            return outcomes
+        for at in range(len(items) // 4):
+            outcomes.append(
+                self._apply_batch(items[4 * at : 4 * at + 4], batches[at] if batches else None)
+            )
+            if self._batch_rest is not None:
+                self._entry_rest = self._apply_rest(items, batches, outcomes)
+                return outcomes
+        self._end_entry(batches)
+        return outcomes
+
+    def _begin_entry(self, update: Update, batches: list[Batch] | None) -> list[Any]:
+        """Let the time of an entry come, and return the fields of its batches."""
         stamp_ms, items = unpack_payload(update.payload)
-        batches = update.context
-        assert batches is None or isinstance(batches, list), "see update"
-        # What each entry does first, with none of its batches.
-        context: list[Batch] | None = None if batches is None else []
-        self.update([Update(update.index, pack_payload(stamp_ms, []), context)])
+        if self._pieces or (items and items[0] is None):
+            items = gather_pieces(self._pieces, items)
+        assert batches is None or 4 * len(batches) == len(items), "the batches are not the entry's"
+        self._counted = None
+        self.scripts.is_heard = batches is not None
+        now_ms = self._stamp_ms = max(self._stamp_ms, stamp_ms)
+        for keyspace in self._databases.used():
+            keyspace.begin_entry(update.index)
         watch = self._watch
         if watch is not None:
             self._begin_watch(watch, batches is not None)
+        for keyspace in self._databases.used():
+            keyspace.remove_due(now_ms, DUE_KEYS_PER_UPDATE_MAX)
+        if watch is not None:
+            watch.command_ended(_TIME, self._databases)
+        self._sessions.evict(now_ms)
+        return items
+
+    def _apply_in_slices(
+        self, items: list[Any], batches: list[Batch] | None
+    ) -> Generator[int, None, list[BatchOutcome]]:
         outcomes: list[BatchOutcome] = []
         for at in range(len(items) // 4):
             fields = items[4 * at : 4 * at + 4]
@@ -289,213 +176,19 @@ class KeyValueMachine(ServedMachine):
                 yield 1
                 continue
             results: list[Result] = []
-            together = _commands_together(blob, batch)
-            if together:
-                yield from self._run_together_in_slices(together, results)
-            elif batch is None:
+            if batch is not None:
+                yield from self._run_in_slices(batch.commands, results)
+            elif isinstance(blob, bytes) and TOGETHER not in blob[:_HEAD_BYTES]:
                 for commands in unpack_in_slices(blob):
                     yield from self._run_slice(commands, results)
             else:
-                while len(results) < len(batch.commands):
-                    end, _ = slice_end(batch.commands, len(results))
-                    yield from self._run_slice(batch.commands[len(results) : end], results)
-                self.let_go(batch.commands)
+                unpacked = yield from _unpacking(blob)
+                yield from self._run_in_slices(unpacked, results)
             positions = None if batch is None else batch.write_positions
             session.record(
                 sequence, results if positions is None else [results[at] for at in positions]
             )
             outcomes.append(BatchOutcome(status, results))
-        self._end_entry(batches)
-        return outcomes
-
-    def lookup(self, query: object) -> list[Result]:
-        """Evaluate reads: query is (commands, now_ms), the result one value per command.
-
-        Keys that are past their deadline at `now_ms`, or at the log's time if that is later,
-        are hidden. Raises ValueError for a command that is not a read.
-        """
-        assert isinstance(query, tuple), "a query is (commands, now_ms)"
-        commands, now_ms = query
-        now_ms = max(now_ms, self._stamp_ms)
-        results: list[Result] = []
-        for marked in commands:
-            command, keyspace = marked, self._databases.first
-            if marked[0][:1] == b"@":
-                database, command = without_mark(marked)
-                keyspace = self._databases.find(database)
-            name = command[0]
-            try:
-                if name == b"GET":
-                    results.append(keyspace.get(command[1], now_ms))
-                    continue
-                operation = READ_OPERATIONS.get(name)
-                if operation is None:
-                    results.append(self._look_for_transaction(marked, now_ms))
-                    continue
-                result = operation(keyspace, command, now_ms)
-            except CommandError as error:
-                result = error.line
-            if isinstance(result, Portions):
-                self.has_long_results = True
-            results.append(result)
-        return results
-
-    def _look_for_transaction(self, marked: Arguments, now_ms: int) -> Result:
-        database, command = without_mark(marked)
-        name, *rest = command
-        if name == TOGETHER:
-            return OK if self.are_unchanged(rest, now_ms) else CHANGED
-        if name == WATCH:
-            return [*self._watched_keys.watch(self._databases.open(database), rest)]
-        raise ValueError(f"{name!r} is not a read")
-
-    @property
-    def holds(self) -> Mapping[int, Hold]:
-        """See `ServedMachine`."""
-        return self._transactions.holds
-
-    @property
-    def outcomes(self) -> Mapping[int, Outcome]:
-        """See `ServedMachine`."""
-        return self._transactions.outcomes
-
-    def take_counts(self) -> tuple[int, int, int]:
-        """Return how many keys were found, not found and expired since this was last asked.
-
-        Entries without a context count nothing: another replica led, or it was long ago.
-        """
-        hits = misses = expired = 0
-        for keyspace in self._databases.counted():
-            hits += keyspace.hits
-            misses += keyspace.misses
-            expired += keyspace.expired
-            keyspace.hits = keyspace.misses = keyspace.expired = 0
-        return hits, misses, expired
-
-    def prepare_snapshot(self) -> PreparedSnapshot:
-        """Hold the state still for one image. Updates go on; what they change is copied first.
-
-        Takes no time that grows with the number of keys. One at a time: an earlier one that is
-        still open is given up, and reading on in it raises. `save_snapshot` closes it.
-        """
-        return PreparedSnapshot(
-            self._databases,
-            self._sessions,
-            self._stamp_ms,
-            self._transactions,
-            self.names_forgotten(),
-        )
-
-    def keep_images_with(self, keep: Callable[[bytes], None]) -> None:
-        """Have `keep` called with the name of a backup at the moment that this is to be of.
-
-        It is called while an entry is applied, and may call `prepare_image`.
-        """
-        self._databases.keep_image = keep
-
-    def mark_with(self, mark: Callable[[bytes], None]) -> None:
-        """Have `mark` called with the name of each mark in the log, as `keep` above."""
-        self._databases.mark = mark
-
-    def prepare_image(self) -> PreparedSnapshot:
-        """Do as `prepare_snapshot` for keys and scripts alone, without what clients are owed."""
-        return PreparedSnapshot(self._databases, Sessions(), self._stamp_ms)
-
-    def save_snapshot(self, prepared: object) -> Generator[bytes, None, None]:
-        """Yield the image in chunks. May run on another thread than the updates.
-
-        When the iterator ends or is closed, `prepared` is closed with it. Raises RuntimeError
-        if the state was prepared anew meanwhile.
-        """
-        assert isinstance(prepared, PreparedSnapshot), "that was not prepared here"
-        try:
-            yield from write_image(prepared)
-        finally:
-            prepared.close()
-
-    def recover_from_snapshot(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state by that of an image. On SnapshotError it is left as it was.
-
-        May run on another thread than the rest: counts and look-ups see the old state or the new.
-        An image that is being made is given up, as by `prepare_snapshot`.
-        """
-        reader = ImageReader()
-        try:
-            reader.read(chunks)
-        except BaseException:
-            reader.databases.free_with(free)
-            reader.databases.discard()
-            raise
-        reader.databases.free_with(self._databases.let_go)
-        reader.sessions.let_go = self._sessions.let_go
-        reader.databases.script_host = self.scripts
-        reader.databases.keep_image = self._databases.keep_image
-        reader.databases.mark = self._databases.mark
-        parts = [part for keyspace in self._databases.used() for part in keyspace.release()]
-        self._databases.close(reader.databases)
-        self._databases, self._sessions = reader.databases, reader.sessions
-        self._counted = None
-        self._transactions = reader.transactions
-        self._stamp_ms = reader.stamp_ms
-        # One by one: to free millions of values at once would stop all other threads. A look-up
-        # that is under way keeps what it still needs.
-        free(parts)
-
-    def close(self) -> None:
-        """Do nothing: to free millions of keys takes long, and the process ends."""
-
-    def discard(self) -> None:
-        """Free the state in slices, when its replica is gone and the process goes on.
-
-        Call it between two entries, and nothing afterwards. An image in the making stays whole.
-        """
-        self._databases.discard()
-        self.scripts.changed = None
-
-    def hash(self) -> int:
-        """Digest keys, values, deadlines, sessions with their results, and the log's time.
-
-        Equal on all replicas that applied the same entries, however they came by them. Walks all
-        keys (about a second for a million): for tests and for checks on demand.
-        """
-        digest = xxh3_64_intdigest(b"%d" % self._stamp_ms)
-        for database, keyspace in self._databases.numbered():
-            digest += _digest(keyspace, database)
-        for identity, session in self._sessions.items():
-            digest += xxh3_64_intdigest(session_body(identity, session))
-        digest += sum(map(xxh3_64_intdigest, transaction_bodies(self._transactions)))
-        for kind, sources in script_frames(self._databases.scripts):
-            digest += xxh3_64_intdigest(b"\0".join(sources), seed=kind)
-        return digest & _HASH_MASK
-
-    def _apply(self, update: Update) -> list[BatchOutcome]:
-        if not update.payload:
-            return []
-        stamp_ms, items = unpack_payload(update.payload)
-        batches = update.context
-        if batches is not None:
-            assert isinstance(batches, list), "the context of an entry is a list of batches"
-            assert 4 * len(batches) == len(items), "the batches at hand are not the entry's"
-        self.scripts.is_heard = batches is not None
-        now_ms = self._stamp_ms = max(self._stamp_ms, stamp_ms)
-        for keyspace in self._databases.used():
-            keyspace.begin_entry(update.index)
-        watch = self._watch
-        if watch is not None:
-            self._begin_watch(watch, batches is not None)
-        for keyspace in self._databases.used():
-            keyspace.remove_due(now_ms, DUE_KEYS_PER_UPDATE_MAX)
-        if watch is not None:
-            watch.command_ended(_TIME, self._databases)
-        self._sessions.evict(now_ms)
-        outcomes: list[BatchOutcome] = []
-        for at in range(len(items) // 4):
-            outcomes.append(
-                self._apply_batch(items[4 * at : 4 * at + 4], batches[at] if batches else None)
-            )
-            if self._batch_rest is not None:
-                self._entry_rest = self._apply_rest(items, batches, outcomes)
-                return outcomes
         self._end_entry(batches)
         return outcomes
 
@@ -599,22 +292,26 @@ class KeyValueMachine(ServedMachine):
             self._databases.repeat_reads(False)
         return fit_results(results, len(commands))
 
-    def _run_together_in_slices(
+    def _run_in_slices(
         self, commands: Sequence[Arguments], results: list[Result]
     ) -> Generator[int, None, None]:
-        """Do as `_run_together`, and yield after some commands."""
-        known, waiting = begin_batch(self._transactions, commands, self._stamp_ms)
-        results += known
+        """Run all commands of a batch, and yield after some."""
+        is_together = len(commands) > 0 and commands[0][0] == TOGETHER
+        waiting = commands
+        if is_together:
+            known, waiting = begin_batch(self._transactions, commands, self._stamp_ms)
+            results += known
+            self._databases.repeat_reads(True)
         begin = 0
-        self._databases.repeat_reads(True)
         while begin < len(waiting):
             end, _ = slice_end(waiting, begin)
             yield from self._run_slice(waiting[begin:end], results)
             begin = end
-        self._databases.repeat_reads(False)
-        results[:] = fit_results(results, len(commands))
+        if is_together:
+            self._databases.repeat_reads(False)
+            results[:] = fit_results(results, len(commands))
+            yield 1
         self.let_go(commands)
-        yield 1
 
     def _run(self, commands: Sequence[Arguments]) -> list[Result]:
         """Run commands at the log's time, and tell of what they change.
@@ -689,8 +386,7 @@ class KeyValueMachine(ServedMachine):
                     self._left = commands[len(results) :]
                     return results
                 self.has_long_results = True
-            elif keyspace.large_changes >= LARGE_CHANGES_PER_TURN:
-                keyspace.large_changes = 0
+            elif self.is_late():
                 self._long_command = LongCommand(_after_a_turn(result))
                 self._left = commands[len(results) :]
                 return results
@@ -739,34 +435,21 @@ def _after_a_turn(result: Result) -> Generator[int, None, Result]:
     return result
 
 
-def _never() -> bool:
-    return False
+def _batches_of(update: Update) -> list[Batch] | None:
+    batches = update.context
+    assert batches is None or isinstance(batches, list), "the context of an entry is its batches"
+    return batches
 
 
-def _digest(keyspace: KeySpace, database: int) -> int:
-    deadlines = keyspace.deadlines.by_bucket
-    digest = 0
-    for number, bucket in enumerate(keyspace.buckets):
-        for key, value in bucket.items():
-            seed = xxh3_64_intdigest(
-                key, seed=(deadlines[number].get(key, 0) + (database << 56)) & _HASH_MASK
-            )
-            if isinstance(value, bytes):
-                digest += xxh3_64_intdigest(value, seed=seed)
-            else:
-                digest += collection_digest(value, seed)
-    return digest
+def _unpacking(blob: object) -> Generator[int, None, Sequence[Arguments]]:
+    """Do as `_commands`, in slices."""
+    try:
+        return (yield from unpacking_commands(blob))
+    except BatchError as error:
+        raise PayloadError(str(error)) from error
 
 
-def _commands_together(blob: bytes, batch: Batch | None) -> Sequence[Arguments]:
-    """Return the commands of a large batch if they are executed as one, otherwise none."""
-    if batch is None and TOGETHER not in blob[:_HEAD_BYTES]:
-        return ()
-    commands = _commands(blob) if batch is None else batch.commands
-    return commands if commands and commands[0][0] == TOGETHER else ()
-
-
-def _commands(blob: bytes) -> Sequence[Arguments]:
+def _commands(blob: object) -> Sequence[Arguments]:
     """Unpack what the leader checked before it proposed it; a failure here is not a client's."""
     try:
         return unpack_commands(blob)

@@ -53,6 +53,18 @@ class ServedMachine:
         """Evaluate reads: `query` is (commands, now_ms), the result one value for each command."""
         raise NotImplementedError
 
+    def look_up_some(self, commands: Sequence[Arguments], now_ms: int) -> list[Any]:
+        """Do as `lookup` for the first commands: one at least, and all if there is time."""
+        return self.lookup((commands, now_ms))
+
+    def is_late(self) -> bool:
+        """Tell whether further commands should wait for the next turn of the event loop."""
+        return False
+
+    def takes_pieces(self) -> bool:
+        """Tell whether all replicas can apply a batch that comes in pieces."""
+        return False
+
     def take_counts(self) -> tuple[int, int, int]:
         """Return how many keys were found, not found and expired since this was last asked."""
         return 0, 0, 0

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Generator, Iterable, Iterator
 from typing import Final
 
+from rafter_core.long_bytes import Assembly
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.rdb.checksum import crc64
 from rafter_kv.rdb.errors import RdbError
@@ -25,6 +26,8 @@ INFLATED_BYTES_MAX: Final = 256 << 20
 """What the compressed strings of a payload may become together. All replicas must agree on it."""
 
 _FOOTER_BYTES: Final = 10
+_STRING_HEAD_BYTES: Final = 6
+"""The type and the length of a long string."""
 _CHECKED_BYTES: Final = 256 << 10
 _PIECES_PER_SLICE: Final = 16
 """Pieces of a stream, of some kilobytes each, at most 64."""
@@ -108,6 +111,12 @@ def load_in_slices(payload: bytes, part_bytes: int) -> Generator[int, None, Iter
         yield STEPS_PER_SLICE
     if checksum != int.from_bytes(payload[-8:], "little"):
         raise FooterError("its checksum is wrong")
-    source = Source(payload[:body_bytes], inflated_bytes_max=INFLATED_BYTES_MAX)
+    source = Source(payload, size_bytes=body_bytes, inflated_bytes_max=INFLATED_BYTES_MAX)
     kind = source.take_byte()
+    length = body_bytes - _STRING_HEAD_BYTES
+    is_long = kind == ValueType.STRING and length > _CHECKED_BYTES
+    if is_long and payload[1:_STRING_HEAD_BYTES] == write_length(length):  # and not compressed
+        assembly = Assembly(length)
+        yield from assembly.adding(checked[_STRING_HEAD_BYTES:body_bytes])
+        return iter([assembly.whole()])
     return read_value(kind, source, part_bytes)

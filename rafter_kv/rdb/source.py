@@ -13,8 +13,8 @@ _PIECE_BYTES: Final = 1 << 20
 class Source:
     """Bytes in order, each taken once. Only what was really there takes memory.
 
-    `data` comes first, then what `file` has. `size_bytes` is the length of both if it is known:
-    then a length that goes beyond it is refused before anything is read. `inflated_bytes_max`
+    `data` comes first, then what `file` has. `size_bytes` is how much of both is there to be taken,
+    if that is known: then a length that goes beyond it is refused at once. `inflated_bytes_max`
     bounds what compressed strings become, all together.
     """
 
@@ -30,7 +30,8 @@ class Source:
         self._file = file
         self._passed_bytes = 0
         self._checksum = 0
-        self._size_bytes = len(data) if file is None else size_bytes
+        self._size_bytes = len(data) if file is None and size_bytes is None else size_bytes
+        self._end = len(data) if size_bytes is None else min(len(data), size_bytes)
         self._inflatable_bytes = inflated_bytes_max
 
     @property
@@ -41,7 +42,7 @@ class Source:
     def take(self, size: int) -> bytes:
         """Take `size` bytes; raise RdbError if there are fewer."""
         end = self._at + size
-        if end > len(self._data):
+        if end > self._end:
             self._fill(size)
             end = size
         data = self._data[self._at : end]
@@ -50,7 +51,7 @@ class Source:
 
     def take_byte(self) -> int:
         """Take one byte as a number of 0 to 255; raise RdbError if there is none."""
-        if self._at == len(self._data):
+        if self._at == self._end:
             self._fill(1)
         value = self._data[self._at]
         self._at += 1
@@ -96,4 +97,4 @@ class Source:
             count += len(piece)
         self._checksum = self.checksum()
         self._passed_bytes += self._at
-        self._data, self._at = b"".join(pieces), 0
+        self._data, self._at, self._end = b"".join(pieces), 0, count

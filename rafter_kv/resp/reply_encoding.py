@@ -14,6 +14,9 @@ from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, OK, PAIRS, SET, Por
 RESULT_BYTES_LARGE: Final = 16 * 1024
 """Results from this size on count towards the budget of one `encode_into`."""
 
+VALUE_BYTES: Final = 256
+"""What each value of an array counts towards that budget: to copy so many bytes takes as long."""
+
 STRING_BYTES_MAX: Final = 512 * 1024
 """Longer strings are encoded in parts of this length: a copy of 16 MiB would take too long."""
 
@@ -86,11 +89,16 @@ def encode_into(
         else:
             encoded = _encode_other(value, protocol)
             append(encoded)
-            if len(encoded) > RESULT_BYTES_LARGE:
-                budget_bytes -= len(encoded)
+            budget_bytes -= _weight(value, encoded)
         if budget_bytes <= 0:
             break
     return done, budget_bytes
+
+
+def _weight(value: object, encoded: bytes) -> int:
+    """Return what a result counts towards the budget."""
+    size = len(encoded) if len(encoded) > RESULT_BYTES_LARGE else 0
+    return size + VALUE_BYTES * len(value) if isinstance(value, list) else size
 
 
 def _string_chunks(value: bytes) -> Iterator[bytes]:

@@ -52,7 +52,15 @@ class RequestParser:
     tells whether the next read continues a request that has begun.
     """
 
-    __slots__ = ("_feed_reader", "_gets", "_has_data", "_limits", "_slow", "is_mid_request")
+    __slots__ = (
+        "_feed_reader",
+        "_gets",
+        "_has_data",
+        "_limits",
+        "_slow",
+        "is_mid_request",
+        "resumed_bytes",
+    )
 
     _feed_reader: Callable[[bytes], None]
     _gets: Callable[[], object]
@@ -62,6 +70,8 @@ class RequestParser:
         self._limits = limits or ParserLimits()
         self._slow = SlowParser(self._limits)
         self.is_mid_request = False
+        self.resumed_bytes = 0
+        """No argument is longer of the latest request that took several calls of `feed`."""
         self._renew_reader()
 
     @property
@@ -79,6 +89,7 @@ class RequestParser:
         commands: list[list[bytes]] = []
         if self.is_mid_request:
             data = self._slow.feed(data, commands, only_first=True)
+            self.resumed_bytes = self._slow.longest_bytes
             self.is_mid_request = not self._slow.is_idle
         if data:
             found, rest = _split(data) if _IS_COMPILED else self._read(data)

@@ -10,6 +10,7 @@ processInlineBuffer and processMultibulkBuffer of Redis 7.2.4 (src/networking.c)
 import re
 from typing import Final, NamedTuple
 
+from rafter_core.long_bytes import PIECE_BYTES, Assembly
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.resp.request_splitter import split_arguments
 
@@ -77,10 +78,12 @@ class SlowParser:
         "_bulk_bytes",
         "_is_refused",
         "_limits",
+        "_long",
         "_offset",
         "_remaining",
         "_retained_bytes",
         "_skip_bytes",
+        "longest_bytes",
     )
 
     def __init__(self, limits: ParserLimits) -> None:
@@ -91,8 +94,11 @@ class SlowParser:
         self._remaining = 0  # arguments still missing of the request that has begun
         self._bulk_bytes = -1  # length of the argument being read; -1: its header comes next
         self._skip_bytes = 0  # of an argument that is thrown away
+        self._long: Assembly | None = None  # the argument being read, once much of it is there
         self._retained_bytes = 0
         self._is_refused = False
+        self.longest_bytes = 0
+        """No argument of the latest request is longer."""
 
     @property
     def is_idle(self) -> bool:
@@ -178,6 +184,7 @@ class SlowParser:
         count = _integer(line)
         if count is None or count > ARGUMENTS_MAX:
             raise _WireError("invalid multibulk length")
+        self.longest_bytes = 0
         self._remaining = max(count, 0)  # as in Redis, "*0" and "*-1" ask for nothing
         return True
 
@@ -194,6 +201,7 @@ class SlowParser:
         if length is None or not 0 <= length <= self._limits.bulk_bytes_max:
             raise _WireError("invalid bulk length")
         self._bulk_bytes = length
+        self.longest_bytes = max(self.longest_bytes, length)
         if length > self._limits.argument_bytes_max:
             self._skip_bytes = length + 2
             self._is_refused = True
@@ -211,6 +219,7 @@ class SlowParser:
             data, self._arguments, self._remaining - 1, self._limits.argument_bytes_max
         )
         self._offset += end
+        self.longest_bytes = max(self.longest_bytes, end)
         taken = self._arguments[count:]
         self._remaining -= len(taken)
         self._retained_bytes += sum(map(len, taken)) + len(taken) * ARGUMENT_OVERHEAD_BYTES
@@ -224,10 +233,16 @@ class SlowParser:
             if self._skip_bytes:
                 return False
         else:
-            end = offset + length
+            long = self._long
+            end = offset + (length if long is None else long.missing_bytes)
             if end + 2 > len(buffer):
+                self._keep_part(min(end, len(buffer)))
                 return False
-            if not self._is_refused:
+            if long is not None:
+                self._keep_part(end)
+                self._arguments.append(long.whole())
+                self._long = None
+            elif not self._is_refused:
                 self._arguments.append(bytes(memoryview(buffer)[offset:end]))
                 self._retained_bytes += length
             # Redis does not look at the two bytes behind a bulk either.
@@ -238,6 +253,16 @@ class SlowParser:
             limit = self._limits.query_buffer_bytes_max
             raise _WireError(f"request exceeds the query buffer limit of {limit} bytes")
         return True
+
+    def _keep_part(self, end: int) -> None:
+        """Move the bytes up to `end` to where a long argument stays: it is never copied whole."""
+        if self._long is None:
+            if end - self._offset < PIECE_BYTES or self._is_refused:
+                return
+            self._long = Assembly(self._bulk_bytes)
+        self._long.add(memoryview(self._buffer)[self._offset : end])
+        self._retained_bytes += end - self._offset
+        self._offset = end
 
     def _read_inline(self) -> list[bytes] | None:
         buffer, offset = self._buffer, self._offset
@@ -250,6 +275,7 @@ class SlowParser:
         if end > offset and buffer[end - 1] == 13:
             end -= 1
         line = bytes(buffer[offset:end])
+        self.longest_bytes = len(line)
         if _HTTP_REQUEST.fullmatch(line):
             return RefusedCommand("")
         arguments = split_inline(line)

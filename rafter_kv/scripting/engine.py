@@ -227,10 +227,7 @@ class ScriptEngine(ScriptHost):
 
         ended = interpreter.library
         ended.close()
-        long_run = LongRun(
-            partial(_run_long, ended, self.steps_max, context, program, keys, arguments)
-        )
-        return LongCommand(_from_the_next_turn(long_run))
+        return LongCommand(_run_long(ended, self.steps_max, context, program, keys, arguments))
 
     def _execute_script(self, store: ScriptStore, arguments: Arguments) -> Result:
         match arguments[0]:
@@ -255,13 +252,13 @@ class ScriptEngine(ScriptHost):
         return self._functions
 
 
+def prepare_interpreter() -> None:
+    """Have an interpreter ready for the next script. To make one takes a turn of the event loop."""
+    _idle.append(_take_interpreter())
+
+
 def _take_interpreter() -> Interpreter:
     return _idle.pop() if _idle else Interpreter(SHORT_STEPS_MAX, SHORT_BYTES_MAX)
-
-
-def _from_the_next_turn(long_run: LongRun) -> Generator[int, None, Result]:
-    yield STEPS_PER_TURN  # for its first run, as a short script
-    return (yield from long_run.in_slices())
 
 
 def _run_long(
@@ -271,17 +268,35 @@ def _run_long(
     program: Program,
     keys: list[bytes],
     arguments: list[bytes],
-    pause: Callable[[int], None],
-) -> Result:
+) -> Generator[int, None, Result]:
     """Run a script again that was ended, as it takes longer than a short one."""
+    yield STEPS_PER_TURN  # for its first run, as a short script
+    prepare_interpreter()  # instead of the one that this has used up
+    yield STEPS_PER_TURN
     interpreter = Interpreter(steps_max, BYTES_MAX)
     interpreter.collect_always()
     interpreter.library.replay(ended)
+    try:
+        yield STEPS_PER_TURN
+        run = partial(_run_with_pauses, interpreter, context, program, keys, arguments)
+        return (yield from LongRun(run).in_slices())
+    finally:
+        interpreter.library.close()
+
+
+def _run_with_pauses(
+    interpreter: Interpreter,
+    context: ScriptContext,
+    program: Program,
+    keys: list[bytes],
+    arguments: list[bytes],
+    pause: Callable[[int], None],
+) -> Result:
     interpreter.library.pause = pause
     try:
         return _run_in(interpreter, context, program, keys, arguments)
     finally:
-        interpreter.library.close()
+        interpreter.library.pause = None  # it leads back to the interpreter
 
 
 def _run_in(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from importlib.resources import files
 from itertools import chain
 from typing import Final, NamedTuple
@@ -103,11 +103,12 @@ class Interpreter:
             b"memory_is_short": partial(_memory_is_short, library),
             b"constants": self._lua.table_from(CONSTANTS),
         }
-        texts = {name.encode(): _source(name) for name in _LIBRARIES}
+        codes = _compiled_sandbox()
+        texts = {name.encode(): codes[name] for name in _LIBRARIES}
         load = self._lua.execute(
             b"return function(text, ...) return loadstring(text, '=[C]')(...) end"
         )
-        entry = load(_source("sandbox"), self._lua.table_from(host), self._lua.table_from(texts))
+        entry = load(codes["sandbox"], self._lua.table_from(host), self._lua.table_from(texts))
         self._run: Callable[..., LuaValue] = entry[b"run"]
         self._run_with: Callable[..., LuaValue] = entry[b"run_with"]
         self._call: Callable[..., LuaValue] = entry[b"call"]
@@ -249,8 +250,14 @@ def _take(taken: list[LuaValue], *values: LuaValue) -> None:
     taken += values
 
 
-def _source(name: str) -> bytes:
-    return _SOURCES.joinpath(f"{name}.lua").read_bytes()
+@cache
+def _compiled_sandbox() -> dict[str, bytes]:
+    """Return the Lua code of the sandbox and its libraries: to parse it takes milliseconds."""
+    dump = lua51.LuaRuntime(encoding=None).execute(
+        b"return function(text) return string.dump(loadstring(text, '=[C]')) end"
+    )
+    names = ("sandbox", *_LIBRARIES)
+    return {name: dump(_SOURCES.joinpath(f"{name}.lua").read_bytes()) for name in names}
 
 
 def _refuse_attribute(_object: object, _name: object, _is_setting: bool) -> object:

@@ -13,8 +13,8 @@ from typing import Final
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.results import Result
 
-SLICE_STEPS: Final = 250_000
-"""Steps of a script between two turns of the event loop: a millisecond or two."""
+SLICE_STEPS: Final = 125_000
+"""Steps of a script between two turns of the event loop: up to a millisecond."""
 
 
 class Abandoned(Exception):

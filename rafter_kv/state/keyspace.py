@@ -245,7 +245,6 @@ class KeySpace:
         "expired",
         "frozen",
         "hits",
-        "large_changes",
         "let_go",
         "live_bytes_max",
         "misses",
@@ -265,8 +264,6 @@ class KeySpace:
         self.deadlines = Deadlines(BUCKET_COUNT)
         self.frozen: FrozenKeys | None = None
         self.hits = self.misses = self.expired = 0
-        self.large_changes = 0
-        """Counts the changes of collections of more than LARGE_BYTES; no part of the state."""
         # Takes the parts of what was removed at once: to free a million keys takes long.
         self.let_go: Callable[[list[Sized]], None] = _free
         self.databases: Siblings
@@ -576,8 +573,6 @@ class KeySpace:
         size_bytes = value.size_bytes
         self.used_bytes += size_bytes - value.counted_bytes
         value.counted_bytes = size_bytes
-        if size_bytes > LARGE_BYTES:
-            self.large_changes += 1
         if self.awaited and key in self.awaited:
             self.touched[key] = None
 

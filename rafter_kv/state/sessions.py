@@ -131,9 +131,7 @@ class Sessions:
             return self._admit_unknown(identity, sequence, acknowledged_below, now_ms)
         session.last_stamp_ms = now_ms
         self._sessions.move_to_end(identity)
-        dropped = session.acknowledge(acknowledged_below)
-        if dropped:
-            self.let_go([*dropped])
+        self._acknowledge(session, acknowledged_below)
         if sequence > session.last_sequence + 1:
             return BatchStatus.GAP, None
         if sequence <= session.last_sequence:
@@ -145,6 +143,11 @@ class Sessions:
             return BatchStatus.REFUSED, None
         return BatchStatus.RUN, session
 
+    def _acknowledge(self, session: Session, below: int) -> None:
+        dropped = session.acknowledge(below)
+        if dropped:
+            self.let_go([*dropped])
+
     def evict(self, now_ms: int) -> int:
         """Forget sessions idle for too long, a bounded number at a time; return how many."""
         sessions = self._sessions
@@ -154,7 +157,8 @@ class Sessions:
             identity = next(iter(sessions))
             if sessions[identity].last_stamp_ms + IDLE_MILLISECONDS_MAX >= now_ms:
                 return evicted
-            del sessions[identity]
+            session = sessions.pop(identity)
+            self._acknowledge(session, session.last_sequence + 1)
             self._forgotten[identity] = None
             if len(self._forgotten) > FORGOTTEN_MAX:
                 self._forgotten.popitem(last=False)

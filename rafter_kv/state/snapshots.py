@@ -1,8 +1,6 @@
 """The image of a key-value group: a stream of checksummed frames, readable in any pieces.
 
-Every frame is `length u64 · checksum u64 · body`, little endian; the checksum is xxh3_64 of the
-body, seeded with the frame's number, so that frames cannot be lost, repeated or swapped. A body
-is msgpack `[kind, …]`:
+The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
 
 - HEADER `[0, "rafter-kv", format version, stamp_ms]`, first;
 - SESSION `[1, identity, last_sequence, acknowledged_below, last_stamp_ms, [results, …]]`, in
@@ -15,28 +13,35 @@ is msgpack `[kind, …]`:
 - TRANSACTION `[8, record]`, one of `Transactions.records`;
 - SCRIPTS `[9, [source, …]]` in the order in which they are forgotten, and LIBRARIES
   `[10, [name, source, …]]`, of functions;
+- PIECE `[11, piece]`, of a batch that is still to come (`rafter_kv.machine.batch`), in order;
 - END `[3, sessions, keys, deadlines]`, the counts, last.
 
 Format versions: 1 (strings in database 0), 2 (any value in any database, and scripts). An image has
 the oldest version that can hold it. A build reads every older version and refuses newer ones.
-
-An image is made and read beside an event loop, which waits whenever a single step of the
-interpreter takes long. So nothing here handles more than some CHUNK_BYTES at once: a value that is
-larger has a frame of its own, which is put together and taken apart piece by piece.
 """
 
-import io
-import struct
 from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
 from typing import Any, Final
 
 import msgpack
-from xxhash import xxh3_64, xxh3_64_intdigest
+from xxhash import xxh3_64_intdigest
 
-from rafter_kv.results import LongList
+from rafter_core.long_bytes import bytes_header, views_of
+from rafter_kv.results import in_parts
 from rafter_kv.state.databases import DATABASES, Databases
 from rafter_kv.state.giving_way import give_way
+from rafter_kv.state.image_frames import (
+    CHUNK_BYTES,
+    Body,
+    SnapshotError,
+    bodies_in,
+    body_of,
+    chunks_of,
+    finish_beside,
+    free_frame,
+    unpacked,
+)
 from rafter_kv.state.keyspace import BUCKET_COUNT, Value
 from rafter_kv.state.removed import dropped, free
 from rafter_kv.state.scripts import ScriptStore, script_name
@@ -49,22 +54,9 @@ from rafter_kv.values.packed_collection import PackedCollection, pack
 
 FORMAT_NAME: Final = "rafter-kv"
 FORMAT_VERSION: Final = 2
-CHUNK_BYTES: Final = 256 << 10
-"""Bytes in one chunk of the stream, at most."""
-
-_PREFIX: Final = struct.Struct("<QQ")
-_LARGE_FRAME_BYTES: Final = 2 * CHUNK_BYTES
-"""Longer frames may be of one large value."""
-_MAPPED_BYTES: Final = 33 << 20
-"""glibc always maps blocks of this size, so they are zero without being written."""
-_BIN_32: Final = struct.Struct(">BI")
-_BIN_32_MARK: Final = 0xC6
 _ARRAY_OF_2, _ARRAY_OF_3, _ARRAY_OF_6 = b"\x92", b"\x93", b"\x96"
 _FIELDS: Final = 3
 """Of a key in a frame: key, value and deadline."""
-
-Body = Sequence[bytes | memoryview]
-"""The body of a frame in pieces, none of them much longer than a chunk."""
 
 
 class FrameKind(IntEnum):
@@ -81,10 +73,7 @@ class FrameKind(IntEnum):
     TRANSACTION = 8
     SCRIPTS = 9
     LIBRARIES = 10
-
-
-class SnapshotError(Exception):
-    """An image is corrupt, cut short, or in a format that this build cannot read."""
+    PIECE = 11
 
 
 class PreparedSnapshot:
@@ -92,9 +81,9 @@ class PreparedSnapshot:
 
     __slots__ = (
         "_forgotten",
+        "_owed",
         "_scripts",
-        "_sessions",
-        "_transactions",
+        "_session_count",
         "databases",
         "stamp_ms",
     )
@@ -106,30 +95,28 @@ class PreparedSnapshot:
         stamp_ms: int,
         transactions: Transactions | None = None,
         names_forgotten: bool = False,
+        pieces: Sequence[bytes] = (),
     ) -> None:
         """With `names_forgotten` the image may need format 2 for the forgotten sessions alone."""
         self.databases = [(number, keys.freeze()) for number, keys in databases.numbered()]
         self.stamp_ms = stamp_ms
         self._forgotten = sessions.forgotten if names_forgotten else []
         self._scripts = script_frames(databases.scripts)
-        # Packed at once: few and small, one for each router that is about.
-        self._sessions = [session_body(identity, session) for identity, session in sessions.items()]
-        self._transactions = [] if transactions is None else transaction_bodies(transactions)
+        self._session_count = len(sessions)
+        self._owed = owed_frames(sessions, transactions or Transactions(), pieces)
 
     def bodies(self) -> Iterator[Body]:
         """Yield the bodies of all frames."""
-        is_plain = not (self._forgotten or self._transactions or self._scripts) and all(
+        has_others = len(self._owed) > self._session_count
+        is_plain = not (self._forgotten or has_others or self._scripts) and all(
             not keys.collection_count and not (number and keys.key_count)
             for number, keys in self.databases
         )
         version = 1 if is_plain else FORMAT_VERSION
         yield [msgpack.packb([FrameKind.HEADER, FORMAT_NAME, version, self.stamp_ms])]
-        for session in self._sessions:
-            yield [session]
+        yield from map(body_of, self._owed)
         if self._forgotten:
             yield [msgpack.packb([FrameKind.FORGOTTEN, self._forgotten])]
-        for transaction in self._transactions:
-            yield [transaction]
         for kind, sources in self._scripts:
             yield [msgpack.packb([kind, sources])]
         keys_count = expires_count = 0
@@ -147,32 +134,29 @@ class PreparedSnapshot:
                 free(large)
             keys_count += keys.key_count
             expires_count += keys.expires_count
-        counts = len(self._sessions), keys_count, expires_count
+        counts = self._session_count, keys_count, expires_count
         yield [msgpack.packb([FrameKind.END, *counts])]
 
     def close(self) -> None:
         """Let go of the state. Closing twice is harmless."""
         for _, keys in self.databases:
             keys.close()
+        owed, self._owed = self._owed, []
+        while owed:
+            free_frame(owed.pop())
 
 
-def session_body(identity: int, session: Session) -> bytes:
-    """Return a session in the form in which images hold it and digests are made of it."""
-    words = identity, session.last_sequence, session.acknowledged_below, session.last_stamp_ms
-    results = [session.results[sequence] for sequence in sorted(session.results)]
-    body: bytes = msgpack.packb([FrameKind.SESSION, *words, results], default=_whole)
-    return body
-
-
-def _whole(result: Any) -> Any:  # noqa: ANN401 - as msgpack has it
-    """Return a long result of a write as the list that shorter ones are."""
-    assert isinstance(result, LongList), f"a session keeps {result!r}"
-    return result.again().whole()
-
-
-def transaction_bodies(transactions: Transactions) -> list[bytes]:
-    """Return transactions in the form in which images hold them and digests are made of them."""
-    return [msgpack.packb([FrameKind.TRANSACTION, record]) for record in transactions.records()]
+def owed_frames(
+    sessions: Sessions, transactions: Transactions, pieces: Sequence[bytes]
+) -> list[list[Any]]:
+    """Return the frames of what is under way, whose values later entries do not change."""
+    frames: list[list[Any]] = []
+    for identity, session in sessions.items():
+        words = identity, session.last_sequence, session.acknowledged_below, session.last_stamp_ms
+        results = [session.results[sequence] for sequence in sorted(session.results)]
+        frames.append([FrameKind.SESSION, *words, results])
+    frames += [[FrameKind.TRANSACTION, record] for record in transactions.records()]
+    return frames + [[FrameKind.PIECE, piece] for piece in pieces]
 
 
 def script_frames(scripts: ScriptStore) -> list[tuple[int, list[bytes]]]:
@@ -203,15 +187,7 @@ def collection_digest(value: Collection, seed: int) -> int:
 
 def write_image(prepared: PreparedSnapshot) -> Iterator[bytes]:
     """Yield the image in chunks of up to CHUNK_BYTES."""
-    buffered = bytearray()
-    for number, body in enumerate(prepared.bodies()):
-        buffered += _PREFIX.pack(sum(map(len, body)), _checksum(body, number))
-        for piece in body:
-            buffered += piece
-            while len(buffered) >= CHUNK_BYTES:
-                yield bytes(buffered[:CHUNK_BYTES])
-                del buffered[:CHUNK_BYTES]
-    yield bytes(buffered)
+    return chunks_of(prepared.bodies())
 
 
 def read_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
@@ -220,9 +196,9 @@ def read_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
     Raises SnapshotError if the image is not whole and sound, perhaps after some frames.
     """
     kind = None
-    for number, body in enumerate(_bodies(chunks)):
+    for number, body in enumerate(bodies_in(chunks)):
         try:
-            frame = _unpacked(body)
+            frame = unpacked(body)
             kind = frame[0]
         except (ValueError, TypeError, LookupError, msgpack.UnpackException) as error:
             raise SnapshotError(f"frame {number} is malformed: {error}") from error
@@ -239,6 +215,7 @@ class ImageReader:
         self._keyspace = self.databases.first
         self.sessions = Sessions()
         self.transactions = Transactions()
+        self.pieces: list[bytes] = []
         self.stamp_ms = 0
         self._frames = 0
         # The key, value and deadline whose parts are coming.
@@ -247,11 +224,11 @@ class ImageReader:
 
     def read(self, chunks: Iterable[bytes]) -> None:
         """Read a whole image. Raises SnapshotError if it is not whole and sound."""
-        for body in _bodies(chunks):
+        for body in bodies_in(chunks):
             if self._is_complete:
                 raise SnapshotError("something follows the end of the image")
             try:
-                kind, *fields = _unpacked(body)
+                kind, *fields = unpacked(body)
                 self._take(kind, fields)
             except (ValueError, TypeError, msgpack.UnpackException) as error:
                 raise SnapshotError(f"frame {self._frames} is malformed: {error}") from error
@@ -283,6 +260,8 @@ class ImageReader:
             self._take_scripts(*fields)
         elif kind == FrameKind.LIBRARIES:
             self._take_libraries(*fields)
+        elif kind == FrameKind.PIECE:
+            self._take_piece(*fields)
         elif kind == FrameKind.END:
             self._take_end(*fields)
         else:
@@ -308,9 +287,14 @@ class ImageReader:
         if acknowledged_below + len(results) != last_sequence + 1:
             raise SnapshotError(f"session {identity} lacks results")
         session = Session(acknowledged_below - 1, acknowledged_below, last_stamp_ms)
-        for sequence, result in enumerate(results, acknowledged_below):
-            session.record(sequence, result)
+        for sequence, of_batch in enumerate(results, acknowledged_below):
+            session.record(sequence, [finish_beside(in_parts(result)) for result in of_batch])
         self.sessions.restore(identity, session)
+
+    def _take_piece(self, piece: object) -> None:
+        if type(piece) is not bytes:
+            raise SnapshotError("a piece of a batch is bytes")
+        self.pieces.append(piece)
 
     def _take_keys(self, items: list[Any]) -> None:
         for key, value, deadline_ms in zip(
@@ -380,7 +364,7 @@ def _keys_bodies(values: dict[bytes, Value], deadlines: dict[bytes, int]) -> Ite
             yield from _collection_bodies(key, value, deadlines.get(key))
             continue
         if len(value) > CHUNK_BYTES:
-            yield _large_body(key, _pieces(value), deadlines.get(key))
+            yield _large_body(key, views_of(value), deadlines.get(key))
             continue
         items += (key, value, deadlines.get(key))
         size += len(key) + len(value)
@@ -408,99 +392,11 @@ def _collection_bodies(key: bytes, value: Collection, deadline_ms: int | None) -
         give_way()
 
 
-def _pieces(value: bytes) -> Body:
-    view = memoryview(value)
-    return [view[start : start + CHUNK_BYTES] for start in range(0, len(value), CHUNK_BYTES)]
-
-
 def _large_body(key: bytes, pieces: Body, deadline_ms: int | None) -> Body:
     """Pack `[KEYS, [key, value, deadline]]` without a copy of the value, which is in pieces."""
     return [
         _ARRAY_OF_2 + msgpack.packb(FrameKind.KEYS) + _ARRAY_OF_3 + msgpack.packb(key),
-        _BIN_32.pack(_BIN_32_MARK, sum(map(len, pieces))),
+        bytes_header(sum(map(len, pieces))),
         *pieces,
         msgpack.packb(deadline_ms),
     ]
-
-
-def _checksum(body: Body, number: int) -> int:
-    checksum = xxh3_64(seed=number)
-    for piece in body:
-        checksum.update(piece)
-    return checksum.intdigest()
-
-
-def _bodies(chunks: Iterable[bytes]) -> Iterator[Body]:
-    """Cut a stream into the bodies of its frames, each checked against its checksum."""
-    stream = _Stream(chunks)
-    number = 0
-    while prefix := b"".join(stream.take(_PREFIX.size)):
-        if len(prefix) < _PREFIX.size:
-            raise SnapshotError(f"frame {number} is cut short")
-        length, checksum = _PREFIX.unpack(prefix)
-        body = stream.take(length)
-        if sum(map(len, body)) < length:
-            raise SnapshotError(f"frame {number} is cut short")
-        if _checksum(body, number) != checksum:
-            raise SnapshotError(f"frame {number} does not match its checksum")
-        yield body
-        number += 1
-
-
-class _Stream:
-    """Bytes that come in chunks."""
-
-    __slots__ = ("_chunks", "_rest")
-
-    def __init__(self, chunks: Iterable[bytes | memoryview]) -> None:
-        self._chunks = iter(chunks)
-        self._rest = memoryview(b"")
-
-    def take(self, length: int) -> list[memoryview]:
-        """Return the next bytes as pieces of the chunks; fewer than that at the end."""
-        pieces = []
-        while length:
-            if not self._rest:
-                chunk = next(self._chunks, None)
-                if chunk is None:
-                    break
-                self._rest = memoryview(chunk)
-            piece, self._rest = self._rest[:length], self._rest[length:]
-            length -= len(piece)
-            pieces.append(piece)
-        return pieces
-
-
-def _unpacked(body: Body) -> Any:  # noqa: ANN401 - judged by who asked for it
-    """Decode a body. Raises what msgpack raises, and TypeError and ValueError."""
-    if sum(map(len, body)) > _LARGE_FRAME_BYTES:
-        items = _unpacked_large(body)
-        if items is not None:
-            return [FrameKind.KEYS, items]
-    return msgpack.unpackb(body[0] if len(body) == 1 else b"".join(body))
-
-
-def _unpacked_large(body: Body) -> list[Any] | None:
-    """Decode the items that `_large_body` has packed; None for anything else."""
-    head = msgpack.Unpacker()
-    head.feed(b"".join(_Stream(body).take(CHUNK_BYTES)))
-    try:
-        if (head.read_array_header(), head.unpack()) != (2, FrameKind.KEYS):
-            return None
-        if head.read_array_header() != _FIELDS:
-            return None
-        key = head.unpack()
-    except (ValueError, msgpack.UnpackException):
-        return None
-    rest = _Stream(body)
-    rest.take(head.tell())
-    mark, length = _BIN_32.unpack(b"".join(rest.take(_BIN_32.size)))
-    if mark != _BIN_32_MARK or length > sum(map(len, body)):
-        return None
-    # Large enough from the beginning: to grow it would copy all of it again and again. It hands out
-    # what it holds as it is.
-    value = io.BytesIO(bytes(max(length, _MAPPED_BYTES)))
-    for piece in rest.take(length):
-        value.write(piece)
-    value.truncate()
-    return [key, value.getvalue(), msgpack.unpackb(b"".join(rest.take(CHUNK_BYTES)))]

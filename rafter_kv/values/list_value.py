@@ -189,7 +189,7 @@ class ListValue(Collection):
                 left = (*pair[0], *pair[1])
             if left:
                 kept.append(tuple(left))
-            if number % _SEARCHED_PER_SLICE == 0:
+            if found or number % _SEARCHED_PER_SLICE == 0:
                 yield STEPS_PER_SLICE
         self._chunks = (kept if from_left else kept[::-1]) or [[]]
         removed = count - rest

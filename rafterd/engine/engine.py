@@ -41,7 +41,7 @@ from rafter_core.slices import Slices, Work
 from rafter_storage.errors import CorruptionError
 from rafter_storage.group_state import GroupChange
 from rafter_storage.segment_manager import SegmentManager
-from rafterd.engine.environment import Buggify, MakeFlusher, never
+from rafterd.engine.environment import Buggify, MakeFlusher, elapsed_seconds, never
 from rafterd.engine.farewells import Farewells
 from rafterd.engine.flusher import Job, make_flusher
 from rafterd.engine.interfaces import EngineOwner, RoundScheduler, SnapshotHandler
@@ -52,6 +52,9 @@ from rafterd.placement import node_of, shard_of_group
 from rafterd.words import Counter
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
+
+APPLY_SECONDS: Final = 0.002
+"""How long the state machines execute commands within a round. The rest is done in slices."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -71,13 +74,15 @@ class Engine(RoundScheduler):
         on_fatal: Callable[[BaseException], None],
         make_flusher: MakeFlusher = make_flusher,
         buggify: Buggify = never,
+        now_seconds: Callable[[], float] = elapsed_seconds,
     ) -> None:
         """Begin without groups. `snapshots` must be set before the first round."""
         self.snapshots: SnapshotHandler
         self.replicas: dict[int, Replica] = {}
         # Those to which something has happened since `release_sleeping`, and all that do not sleep.
         self.active: list[Replica] = []
-        self.slices = Slices(loop.call_soon, self._stop_for)
+        self.slices = Slices(loop.call_soon, self._stop_for, now_seconds)
+        self._buggify = buggify
         self._loop = loop
         self._owner = owner
         self._store = store
@@ -347,6 +352,7 @@ class Engine(RoundScheduler):
         self._is_flush_ahead = True
         try:
             self._owner.begin_round()
+            self.slices.give_time(0.0 if self._buggify("engine.no_time") else APPLY_SECONDS)
             dirty = self._dirty
             self._dirty = []
             for replica in dirty:

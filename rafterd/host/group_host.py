@@ -29,13 +29,14 @@ from rafterd.leaders.leadership import Leadership
 from rafterd.leaders.peer_watch import PeerWatch
 from rafterd.routing.clock import Clock
 from rafterd.routing.group_service import GroupService
+from rafterd.routing.inbound import InboundRequests
 from rafterd.routing.key_waits import ClientKeyWaits
 from rafterd.routing.lanes import RouterLanes
 from rafterd.routing.reply_sender import ReplySender
 from rafterd.routing.requests import (
     ReplyStatus,
+    Request,
     decode_reply,
-    decode_request,
     not_executed,
 )
 from rafterd.routing.router import Router
@@ -68,7 +69,6 @@ class GroupHost(EngineOwner):
         """Build the parts. Raises StorageError if the snapshots cannot be read."""
         self._surroundings = surroundings
         self._owner = owner
-        self._check_commands = check_commands
         self.on_fatal = surroundings.on_fatal
         self.store = surroundings.store
         self._config = config = surroundings.config
@@ -94,6 +94,9 @@ class GroupHost(EngineOwner):
             Path(config.node.data_dir), config.snapshot, [*neighbours], environment.files
         )
         self.engine = self._make_engine()
+        self._inbound = InboundRequests(
+            self._submit, self.engine.slices, check_commands, config.peer.node_bytes_max
+        )
         self.leadership = self._make_leadership()
         self.snapshots = self._make_snapshots(len(neighbours))
         self.router = self._make_router(members)
@@ -147,6 +150,7 @@ class GroupHost(EngineOwner):
             on_fatal=self.on_fatal,
             make_flusher=self._surroundings.environment.make_flusher,
             buggify=self._surroundings.environment.buggify,
+            now_seconds=self._surroundings.environment.elapsed_seconds,
         )
 
     def _make_leadership(self) -> Leadership:
@@ -271,6 +275,7 @@ class GroupHost(EngineOwner):
             self._reply_sender,
             call_waiter,
             self._config.client.request_timeout_seconds,
+            self._surroundings.environment.buggify,
         )
 
     def group_condemned(self, replica: Replica, error: CorruptionError) -> None:
@@ -372,17 +377,18 @@ class GroupHost(EngineOwner):
             self.on_fatal(error)
 
     def _receive_requests(self, node: int, shard: int, items: list[Any]) -> None:
-        for item in items:
-            request = decode_request(item, (node, shard), self._check_commands)
-            service = self.services.get(request.batch.group)
-            if service is not None:
-                service.submit(request)
-                continue
-            leader, term = 0, 0
-            if 1 <= request.batch.group <= self._shared.groups:
-                leader, term = self._shared.route(request.batch.group)
-            reply = not_executed(request, ReplyStatus.NOT_LEADER, leader, term)
-            self._reply_sender.write(request, reply)
+        self._inbound.receive(node, shard, items)
+
+    def _submit(self, request: Request) -> None:
+        service = self.services.get(request.batch.group)
+        if service is not None:
+            service.submit(request)
+            return
+        leader, term = 0, 0
+        if 1 <= request.batch.group <= self._shared.groups:
+            leader, term = self._shared.route(request.batch.group)
+        reply = not_executed(request, ReplyStatus.NOT_LEADER, leader, term)
+        self._reply_sender.write(request, reply)
 
     def _receive_replies(self, _node: int, _shard: int, items: list[Any]) -> None:
         for item in items:

@@ -26,8 +26,8 @@ from rafter_core.state_machine import Update
 from rafter_kv.machine.batch import Batch, BatchError, unpack_commands, unpack_payload
 from rafter_kv.machine.machine import BatchOutcome
 from rafter_kv.machine.served_machine import ServedMachine
+from rafter_kv.state.image_frames import SnapshotError
 from rafter_kv.state.sessions import BatchStatus, Session, Sessions
-from rafter_kv.state.snapshots import SnapshotError
 from rafter_storage.errors import CorruptionError, Damage
 from rafterd.library.machine import Capture, DurableMachine, Machine
 from rafterd.library.values import ValueRefused, pack_value, unpack_value

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import chain
 from typing import Final
 
-from rafter_core.long_bytes import LongBytes
+from rafter_core.long_bytes import PIECE_BYTES, LongBytes, array_header
 from rafter_kv.machine.batch import Batch, blob_of, pack_commands
 from rafter_kv.machine.steps import TRANSACTION
 from rafterd.routing.outbound import OutboundBatch, Route
@@ -14,6 +14,30 @@ BATCH_BYTES_MAX: Final = 1 << 20
 READS_UNWEIGHED_MAX: Final = 256
 """Batches with reads of no more commands fit a frame anyway, or their keys are extraordinary."""
 NO_WRITES: Final = pack_commands([])
+_ARGUMENT_BYTES: Final = 32
+"""To pack an argument takes as long as to copy so many bytes."""
+
+
+def pack_unit(route: Route) -> bool:
+    """Pack some more of the oldest commands if they are a long unit of writes.
+
+    Returns whether `form_batch` has little left to do. The route must have units.
+    """
+    first, count = route.units[0]
+    if first or not route.writes[0]:
+        return True
+    begin = end = route.packed_count
+    size_bytes = 0
+    while end < count and size_bytes < PIECE_BYTES:
+        for argument in route.commands[end]:
+            size_bytes += len(argument) + _ARGUMENT_BYTES
+        end += 1
+    if end - begin < count:
+        blob = blob_of(route.commands[begin:end])
+        head, *rest = blob.pieces if isinstance(blob, LongBytes) else [blob]
+        route.packed += (head[len(array_header(end - begin)) :], *rest)
+        route.packed_count = end
+    return end == count
 
 
 def form_batch(route: Route, ticket: int, count_max: int, timeout_seconds: float) -> OutboundBatch:
@@ -36,7 +60,10 @@ def form_batch(route: Route, ticket: int, count_max: int, timeout_seconds: float
         write_positions: list[int] | None
         if write_count == count:
             write_positions = None
-            blob = blob_of(commands)
+            is_packed = route.packed_count == count
+            blob = (
+                LongBytes([array_header(count), *route.packed]) if is_packed else blob_of(commands)
+            )
             size_bytes = len(blob)
         else:
             if write_count == 0:

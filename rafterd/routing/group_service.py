@@ -19,7 +19,8 @@ not have. So reads never use entries that are in flight.
 At most ENTRIES_IN_FLIGHT_MAX entries of a group are unapplied; requests that arrive meanwhile
 become the next, larger entry. If raft drops a proposal while an entry is in flight, since too many
 bytes are uncommitted, its requests keep their place in the queue: if a large batch were refused,
-smaller batches would take its room again and again.
+smaller batches would take its room again and again. A batch that is longer than an entry stays at
+the head of the queue while its pieces are proposed, one in each round.
 """
 
 from collections import deque
@@ -30,18 +31,21 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core import ReadDropped
 from rafter_core.entries import new_tuple
+from rafter_core.long_bytes import PIECE_BYTES
 from rafter_core.slices import STEPS_PER_SLICE, Work, slice_end
-from rafter_kv.machine.batch import Batch, pack_payload, without_growth
+from rafter_kv.machine.batch import Batch, pack_behind_pieces, pack_payload, without_growth
 from rafter_kv.machine.served_machine import ServedMachine
 from rafter_kv.machine.steps import TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times, with_times_of_day
 from rafter_kv.results import CHANGED, PORTION, LongCommand, Portions
 from rafter_kv.state.sessions import BatchStatus
 from rafter_kv.state.transactions import Outcome, hold_seconds
+from rafterd.engine.environment import Buggify, never
 from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.replica import Proposal, Replica, ReplicaListener
 from rafterd.routing.clock import Clock
 from rafterd.routing.entry_keys import EntryKeys
+from rafterd.routing.entry_pieces import PIECES_IN_FLIGHT_MAX, EntryPieces
 from rafterd.routing.group_time import GroupTime
 from rafterd.routing.held_keys import HeldKeys
 from rafterd.routing.requests import Reply, ReplyStatus, ReplyWriter, Request
@@ -167,12 +171,14 @@ class GroupService(ReplicaListener):
     """Serves one group where its replica leads; elsewhere it refuses, and names the leader."""
 
     __slots__ = (
+        "_buggify",
         "_cancel_linger",
         "_counters",
         "_held_keys",
         "_is_settled",
         "_lingering",
         "_machine",
+        "_pieces",
         "_queue",
         "_queued_writes",
         "_read_rounds",
@@ -196,7 +202,9 @@ class GroupService(ReplicaListener):
         replies: ReplyWriter,
         call_waiter: CallWaiter = _call_nobody,
         request_timeout_seconds: float = 4.0,
+        buggify: Buggify = never,
     ) -> None:
+        self._buggify = buggify
         self._replica = replica
         self._machine = machine
         self._held_keys = HeldKeys(machine, request_timeout_seconds)
@@ -207,6 +215,8 @@ class GroupService(ReplicaListener):
         self._replies = replies
         self._queue: deque[Request] = deque()
         self._queued_writes = 0
+        # Of the first write in the queue, if the last entries have pieces of it.
+        self._pieces: EntryPieces | None = None
         # Requests that the next one takes along, and what cancels the timer that does so as well.
         self._lingering: list[Request] = []
         self._cancel_linger: Callable[[], object] = _do_nothing
@@ -380,7 +390,7 @@ class GroupService(ReplicaListener):
             return
         if not self._is_settled:
             return
-        while self._queued_writes and replica.proposals_count < ENTRIES_IN_FLIGHT_MAX:
+        while self._queued_writes and replica.proposals_count < self._entries_max():
             if not self._form_entry():
                 return
         if self._queue and not self._queued_writes:
@@ -415,6 +425,7 @@ class GroupService(ReplicaListener):
         self._queue.clear()
         self._lingering = []
         self._queued_writes = 0
+        self._pieces = None
         for request in waiting:
             self.answer(request, ReplyStatus.NOT_LEADER)
 
@@ -427,6 +438,11 @@ class GroupService(ReplicaListener):
             self._scheduler.mark(self._replica)
 
     # Writes -----------------------------------------------------------------------------------
+
+    def _entries_max(self) -> int:
+        pieces = self._pieces
+        is_whole = pieces is None or pieces.are_proposed
+        return ENTRIES_IN_FLIGHT_MAX if is_whole else PIECES_IN_FLIGHT_MAX
 
     def _form_entry(self) -> bool:
         """Propose one entry from the head of the queue; return False if raft dropped it.
@@ -453,8 +469,13 @@ class GroupService(ReplicaListener):
                     before.append(request)
             else:
                 size_bytes += request.size_bytes
-                if writes and size_bytes > ENTRY_BYTES_MAX:
+                if writes and (size_bytes > ENTRY_BYTES_MAX or self._pieces is not None):
                     break
+                if not writes:
+                    pieces = self._pieces = self._pieces_of(request.batch)
+                    if pieces is not None and not pieces.are_proposed:
+                        self._propose_piece(pieces, taken, now_ms)
+                        return False
                 if request.origin in readers_after:
                     break  # that read must not see this write
                 if not self._may_enter(request, writes, keys, now_ms):
@@ -468,16 +489,44 @@ class GroupService(ReplicaListener):
         if self._propose(before, writes, after, writers, now_ms):
             self._queued_writes -= len(writes)
             return True
+        self._dropped(taken, now_ms)
+        return False
+
+    def _dropped(self, taken: list[Request], now_ms: int) -> None:
+        """Put the requests of an entry that raft has dropped back, or refuse them."""
         if self.in_flight:
-            queue.extendleft(reversed(taken))
-            return False
-        self._queued_writes -= len(writes)
+            self._queue.extendleft(reversed(taken))
+            return
+        self._pieces = None
         self._counters[Counter.PROPOSALS_DROPPED_TOTAL] += 1
         for request in taken:
+            self._queued_writes -= not request.is_read
             self.answer(request, ReplyStatus.NOT_LEADER)
         if not self._held_keys.is_idle:
             self._enqueue(self._held_keys.applied(taken, now_ms))
-        return False
+
+    def _pieces_of(self, batch: Batch) -> EntryPieces | None:
+        """Return the pieces of the batch that is to be proposed next; None if it goes whole."""
+        pieces = self._pieces
+        if pieces is not None and pieces.asked is batch:
+            return pieces
+        size_bytes = len(batch.blob)
+        is_divided = size_bytes > ENTRY_BYTES_MAX or self._buggify("service.small_pieces")
+        if not (is_divided and self._machine.takes_pieces()):
+            return None
+        ahead_ms = self.time.ahead_ms
+        moved = with_group_times(batch, ahead_ms) if ahead_ms else batch
+        return EntryPieces(batch, moved, min(PIECE_BYTES, 1 + size_bytes // 2))
+
+    def _propose_piece(self, pieces: EntryPieces, reads: list[Request], now_ms: int) -> None:
+        """Propose a piece of the batch at the head of the queue; the reads stood before that."""
+        entry = ProposedEntry(self, tuple(self._read_rounds), reads, [], [], set())
+        if self._append(pieces.payload(now_ms), entry):
+            pieces.advance()
+            # So its router neither gives it up, nor sends it again.
+            self.answer(self._queue[0], ReplyStatus.DONE, [], 0, is_last=False)
+        else:
+            self._dropped([*reads, self._queue.popleft()], now_ms)
 
     def _may_enter(
         self, request: Request, writes: list[Request], keys: EntryKeys, now_ms: int
@@ -507,10 +556,20 @@ class GroupService(ReplicaListener):
         now_ms: int,
     ) -> bool:
         entry = ProposedEntry(self, tuple(self._read_rounds), before, writes, after, writers)
-        ahead_ms = self.time.ahead_ms
-        if ahead_ms:
-            entry.batches = [with_group_times(batch, ahead_ms) for batch in entry.batches]
-        payload = pack_payload(now_ms, entry.batches)
+        pieces, ahead_ms = self._pieces, self.time.ahead_ms
+        if pieces is not None and entry.batches == [pieces.asked]:
+            entry.batches = [pieces.batch]
+            payload = pack_behind_pieces(now_ms, pieces.batch)
+        else:
+            if ahead_ms:
+                entry.batches = [with_group_times(batch, ahead_ms) for batch in entry.batches]
+            payload = pack_payload(now_ms, entry.batches)
+        if not self._append(payload, entry):
+            return False
+        self._pieces = None
+        return True
+
+    def _append(self, payload: bytes, entry: ProposedEntry) -> bool:
         if not self._replica.propose(payload, entry):
             return False
         self._scheduler.mark(self._replica)
@@ -556,43 +615,47 @@ class GroupService(ReplicaListener):
         The first read that takes long and all behind it are evaluated in slices; until then no
         entry is applied.
         """
-        if self._replica.slow_reads:
-            self._replica.add_slow_read(self._read_in_slices(requests))
+        machine, replica = self._machine, self._replica
+        if replica.slow_reads:
+            replica.add_slow_read(self._read_in_slices(requests))
             return
         now_ms = self._now_ms()
-        lookup = self._machine.lookup
         for position, request in enumerate(requests):
             commands = request.batch.commands
-            if len(commands) > 1 and sum(map(len, commands)) > READ_ARGUMENTS_MAX:
-                self._replica.add_slow_read(self._read_in_slices(requests[position:]))
+            is_long = len(commands) > 1 and sum(map(len, commands)) > READ_ARGUMENTS_MAX
+            if is_long or (position and machine.is_late()):
+                replica.add_slow_read(self._read_in_slices(requests[position:]))
                 return
-            results = lookup((commands, now_ms))
-            if self.take_long_results():
-                self._replica.add_slow_read(self._answer_portions(request, results))
-                if position + 1 < len(requests):
-                    self._replica.add_slow_read(self._read_in_slices(requests[position + 1 :]))
+            results = machine.look_up_some(commands, now_ms)
+            count = len(results)
+            if self.take_long_results() or count < len(commands):
+                is_last = count == len(commands)
+                replica.add_slow_read(self._answer_portions(request, results, 0, is_last))
+                replica.add_slow_read(self._read_rest(request, count, now_ms))
+                replica.add_slow_read(self._read_in_slices(requests[position + 1 :]))
                 return
             self.answer(request, ReplyStatus.DONE, results)
         self.count_keys()
 
     def _read_in_slices(self, requests: list[Request]) -> Work:
-        """Evaluate reads, and answer each in as many pieces as it takes slices."""
-        now_ms = self._now_ms()
         for request in requests:
-            commands = request.batch.commands
-            begin = 0
-            while begin < len(commands):
-                end, steps = slice_end(commands, begin)
-                results = self._machine.lookup((commands[begin:end], now_ms))
-                is_last = end == len(commands)
-                if self.take_long_results():
-                    yield from self._answer_portions(request, results, begin, is_last)
-                else:
-                    self.answer(request, ReplyStatus.DONE, results, begin, is_last)
-                begin = end
-                yield steps
-            self._machine.let_go(commands)
+            yield from self._read_rest(request, 0, self._now_ms())
+            self._machine.let_go(request.batch.commands)
         self.count_keys()
+
+    def _read_rest(self, request: Request, begin: int, now_ms: int) -> Work:
+        """Evaluate the reads of a batch from a position on, and send a piece for each slice."""
+        commands = request.batch.commands
+        while begin < len(commands):
+            end, steps = slice_end(commands, begin)
+            results = self._machine.look_up_some(commands[begin:end], now_ms)
+            is_last = begin + len(results) == len(commands)
+            if self.take_long_results():
+                yield from self._answer_portions(request, results, begin, is_last)
+            else:
+                self.answer(request, ReplyStatus.DONE, results, begin, is_last)
+            begin += len(results)
+            yield steps
 
     # Replies ----------------------------------------------------------------------------------
 

@@ -133,6 +133,8 @@ class Route:
         "next_member",
         "others",
         "outstanding",
+        "packed",
+        "packed_count",
         "positions",
         "sequence",
         "session",
@@ -152,6 +154,9 @@ class Route:
         self.writes: list[bool] = []
         self.units: list[tuple[int, int]] = []
         """(first, count): commands among these that are a batch of their own."""
+        self.packed: list[bytes] = []
+        """The blob of the oldest `packed_count` commands, if these are of a long unit."""
+        self.packed_count = 0
         self.waiting_since_seconds = 0.0
         """When the first of the commands came, or a tick earlier."""
         self.arrivals: list[tuple[int, float]] = []
@@ -233,6 +238,7 @@ class Route:
         """Remove and return the oldest `count` waiting commands with their places."""
         arrivals = self.arrivals
         if self.units:
+            self.packed, self.packed_count = [], 0
             self.units = [(first - count, size) for first, size in self.units if first >= count]
         if count >= len(self.commands):
             taken = self.commands, self.slots, self.positions, self.writes

@@ -6,12 +6,13 @@ channels REQUEST and REPLY, decoded here strictly: a malformed item is an error 
 never reaches a state machine.
 """
 
+from collections.abc import Generator
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
-from rafter_kv.machine.batch import Batch, BatchError, CheckCommands, refuse_all
+from rafter_kv.machine.batch import Batch, BatchError, CheckCommands, batch_in_slices, refuse_all
 from rafter_transport.payload import PayloadError
 
 REQUEST_FIELDS: Final = 2
@@ -142,15 +143,35 @@ def decode_request(
     `check` refuses commands that the state machines do not expect; by default it is that of the
     key-value machine. Raises PayloadError for what `encode_request` would not have written.
     """
-    if type(item) is not list or len(item) < REQUEST_FIELDS:
-        raise PayloadError("a request is an array that begins with ticket and attempt")
-    ticket, attempt = item[:REQUEST_FIELDS]
-    if type(ticket) is not int or type(attempt) is not int or ticket < 0 or attempt < 0:
-        raise PayloadError("a request's ticket and attempt are integers of at least 0")
     try:
-        batch = Batch.from_wire(item[REQUEST_FIELDS:], check)
+        return _request(item, Batch.from_wire(_batch_fields(item), check), origin)
     except BatchError as error:
         raise PayloadError(f"a request's batch is malformed: {error}") from error
+
+
+def decode_in_slices(
+    item: Any,  # noqa: ANN401 - from the wire
+    origin: tuple[int, int],
+    check: CheckCommands | None = None,
+) -> Generator[int, None, Request]:
+    """Do as `decode_request`, in slices."""
+    try:
+        batch = yield from batch_in_slices(_batch_fields(item), check)
+    except BatchError as error:
+        raise PayloadError(f"a request's batch is malformed: {error}") from error
+    return _request(item, batch, origin)
+
+
+def _batch_fields(item: object) -> list[Any]:
+    if not isinstance(item, list) or len(item) < REQUEST_FIELDS:
+        raise PayloadError("a request is an array that begins with ticket and attempt")
+    return item[REQUEST_FIELDS:]
+
+
+def _request(item: list[Any], batch: Batch, origin: tuple[int, int]) -> Request:
+    ticket, attempt = item[0], item[1]
+    if type(ticket) is not int or type(attempt) is not int or ticket < 0 or attempt < 0:
+        raise PayloadError("a request's ticket and attempt are integers of at least 0")
     if not batch.commands:
         raise PayloadError("a request has at least one command")
     return Request(batch, ticket, attempt, origin)

@@ -41,7 +41,7 @@ from rafterd.engine.environment import Buggify, never
 from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.placement import shard_of_group
-from rafterd.routing.batch_forming import BATCH_COMMANDS_MAX, form_batch
+from rafterd.routing.batch_forming import BATCH_COMMANDS_MAX, form_batch, pack_unit
 from rafterd.routing.group_service import GroupService
 from rafterd.routing.leader_lookup import LeaderLookup
 from rafterd.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
@@ -234,6 +234,10 @@ class Router:
                 )
                 and self._leaders.find(route)
             ):
+                if route.units and not pack_unit(route):
+                    if not route.is_dirty:
+                        self._mark(route)
+                    break
                 self._form(route)
                 self._send_waiting(route)
 

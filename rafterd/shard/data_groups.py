@@ -61,7 +61,8 @@ class DataGroups:
         """Let a state machine use what the shard has for all of them."""
         machine.free_with(self._host.engine.slices.let_go)
         machine.may_stop = True
-        machine.names_forgotten = self._has_new_images
+        machine.slices = self._host.engine.slices
+        machine.has_new_formats = self._has_new_formats
         classes = self._config.client.notify_keyspace_events
         events = KeyEvents(classes, self._messages.tell) if classes else None
         machine.watch_with(KeyWatch(events, self._messages.caches))
@@ -78,7 +79,7 @@ class DataGroups:
         if service is not None and machine.scripts.is_heard:
             self._images.keep(group, name, machine, service.time.ahead_ms)
 
-    def _has_new_images(self) -> bool:
+    def _has_new_formats(self) -> bool:
         return self._shared.feature_level > 0
 
     def follow(self, groups: list[int]) -> None:

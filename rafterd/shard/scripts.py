@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rafter_core.log_event import LogEvent
+from rafter_kv.scripting.engine import ScriptEngine, prepare_interpreter
 from rafter_kv.slots import owned_slots
-
-if TYPE_CHECKING:
-    from rafter_kv.scripting.engine import ScriptEngine
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -22,6 +20,7 @@ def connect_scripts(
     scripts: ScriptEngine, group: int, groups: int, publish: Callable[[bytes, bytes], None]
 ) -> None:
     """Connect the scripts of one of so many groups. `publish` takes a channel and a message."""
+    prepare_interpreter()
     scripts.owns_slot = owned_slots(group, groups)
     scripts.publish = publish
     scripts.log = lambda level, text: logger.log(

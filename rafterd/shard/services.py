@@ -94,7 +94,7 @@ class ShardServices:
         self._load_exchange = self._make_load_exchange() if boot.shard == 0 else None
         self._map = self._make_map(environment)
         # Not the slices of the engine: many client commands must not delay the groups.
-        slices = Slices(loop.call_soon, on_fatal)
+        slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
         self._status = self._make_status(slices)
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
         self._memory = self._make_memory()

@@ -161,3 +161,24 @@ def test_a_single_old_node_with_data_has_the_level_from_its_first_start(
             node.kill()
     finally:
         cluster.stop()
+
+
+def test_an_old_node_gets_long_values_whole_from_a_new_one(
+    tmp_path: Path, old_version: Path
+) -> None:
+    cluster = Cluster(tmp_path, 2, groups=2)
+    try:
+        for node, packages in zip(cluster, (old_version, None), strict=True):
+            node.start(packages=packages)
+        for node in cluster:
+            node.wait_ready()
+        wait_for(lambda: {*map(cluster.leader_of, (1, 2))} == {1, 2}, "each leads a group")
+        for node in cluster:
+            value = bytes([node.node]) * (2 << 20)
+            with connect(node.client_port) as client:
+                for key in ("a", "b"):
+                    assert client.set(key, value)
+                    assert client.append(key, "x") == len(value) + 1
+                    assert client.get(key) == value + b"x"
+    finally:
+        cluster.stop()

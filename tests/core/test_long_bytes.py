@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+import tracemalloc
 from typing import Any
 
 import msgpack
 import pytest
 
-from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, pack_array
+from rafter_core.long_bytes import (
+    LONG_BYTES_MIN,
+    PIECE_BYTES,
+    Assembly,
+    LongBytes,
+    PieceReader,
+    array_header,
+    pack_array,
+)
 
 LONG = bytes(LONG_BYTES_MIN)
 SHORT = LONG[:-1]
@@ -44,3 +53,36 @@ def test_bytes_in_pieces_are_packed_as_whole_ones() -> None:
     packed = pack_array([1, [2, inner]], msgpack.packb)
     assert isinstance(inner, LongBytes)
     assert packed.whole() == msgpack.packb([1, [2, inner.whole()]])
+
+
+@pytest.mark.parametrize("length", [0, 1, 5 * PIECE_BYTES + 3])
+def test_a_string_is_assembled_in_slices_and_in_its_own_memory(length: int) -> None:
+    data = (b"0123456" * length)[:length]
+    tracemalloc.start()
+    try:
+        assembly = Assembly(length)
+        slices = [*assembly.adding(data)]
+        whole = assembly.whole()
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert whole == data
+    assert len(slices) == -(-length // PIECE_BYTES)
+    assert peak_bytes < length + PIECE_BYTES
+
+
+@pytest.mark.parametrize("added", [b"", b"abc", b"abcde"])
+def test_memory_that_was_not_written_is_never_handed_out(added: bytes) -> None:
+    assembly = Assembly(4)
+    assembly.add(added)
+    with pytest.raises(ValueError, match="its length"):
+        assembly.whole()
+
+
+def test_pieces_are_read_across_their_borders_and_a_look_takes_nothing() -> None:
+    reader = PieceReader([b"ab", b"", b"cde", memoryview(b"fg")])
+    assert reader.peek(4) == b"abcd"
+    assert b"".join(reader.take(3)) == b"abc"
+    assert reader.peek(9) == b"defg"
+    assert b"".join(reader.take(9)) == b"defg"
+    assert reader.take(1) == []

@@ -7,7 +7,14 @@ import itertools
 import weakref
 from collections.abc import Callable
 
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Slices, Work, slice_end
+from rafter_core.slices import (
+    STEPS_PER_SLICE,
+    STEPS_PER_TURN,
+    TURN_SECONDS,
+    Slices,
+    Work,
+    slice_end,
+)
 
 
 class Loop:
@@ -131,3 +138,13 @@ def test_a_slice_ends_behind_the_command_that_fills_it() -> None:
     assert slice_end(commands, STEPS_PER_SLICE - 1) == (STEPS_PER_SLICE, 2)
     large = [b"DEL"] * (3 * STEPS_PER_SLICE)
     assert slice_end([large, large], 0) == (1, len(large))
+
+
+def test_a_turn_ends_when_its_time_is_over_but_does_a_slice_in_any_case() -> None:
+    loop, done = Loop(), list[str]()
+    loop.slices = Slices(loop._call_soon, loop.errors.append, lambda: 2 * TURN_SECONDS * len(done))
+    loop.begin("a", 3, done)
+    counts = [len(done)]
+    while loop.turn():
+        counts.append(len(done))
+    assert counts[:3] == [1, 2, 3]

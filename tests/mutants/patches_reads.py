@@ -94,8 +94,8 @@ MUTANTS = (
         (
             Change(
                 "rafter_kv.state.snapshots:PreparedSnapshot.__init__",
-                "for identity, session in sessions.items()",
-                "for identity, session in ()",
+                "self._session_count = len(sessions)",
+                "sessions = Sessions(); self._session_count = 0",
             ),
         ),
         Sim(("node crash", "snapshot storm", "partition")),

@@ -169,7 +169,7 @@ def test_a_lane_is_read_as_it_was_written_even_if_it_is_unknown() -> None:
     ("changes", "code"),
     [
         ({}, None),
-        ({"version_min": 6, "version_max": 7}, "version"),
+        ({"version_min": VERSION_MAX + 1, "version_max": VERSION_MAX + 2}, "version"),
         ({"version_min": 5, "version_max": 7}, None),
         ({"version_min": 3, "version_max": 3}, None),
         ({"cluster_id": 5}, "cluster"),

@@ -36,7 +36,7 @@ def test_frames_keep_to_the_limit_and_each_channel_to_its_order(
     taken: list[tuple[Channel, bytes]] = []
     for channel, item in posts:
         packed = pack_item(item)
-        if outbox.fits(packed):
+        if outbox.fits(len(packed)):
             outbox.add(channel, packed)
             taken.append((channel, item))
     assert outbox.pending_bytes == sum(len(pack_item(item)) for _, item in taken)

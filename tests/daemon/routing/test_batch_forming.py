@@ -152,3 +152,18 @@ def test_a_command_above_the_limit_travels_alone() -> None:
         large = b"v" * (BATCH_BYTES_MAX + 1)
         bench.router.submit(GROUP, [b"SET", b"k", large], True, slot, position)
     assert [len(s.commands) for s in bench.round()] == [1, 1]
+
+
+@pytest.mark.parametrize("last", [b"short", bytes(1 << 20)], ids=len)
+def test_a_long_unit_is_packed_in_several_rounds_and_keeps_its_place(last: bytes) -> None:
+    bench = leading()
+    part = [b"SADD", b"k", *[b"%d" % number for number in range(254)]]
+    parts = [*[part] * 200, [b"SADD", b"k", last]]
+    gather = Gather(bench.connection.slot(), 0, len(parts), combine_sum, is_write=True)
+    bench.router.submit_together(GROUP, parts, True, gather, 0)
+    bench.submit("SET b 1")
+    ticket = bench.router.newest_ticket
+    for _ in range(5):
+        bench.router.form_batches()
+    assert bench.router.newest_ticket == ticket
+    assert [each.commands for each in bench.round()] == [parts, [[b"SET", b"b", b"1"]]]

@@ -23,6 +23,7 @@ from rafterd.routing.waiting_list import WaiterId
 from rafterd.shared import SharedState
 from rafterd.words import Counter
 from tests.daemon.fakes import FakeScheduler
+from tests.kv.machine.test_machine import slices_late_after
 
 A, B = (2, 0), (3, 0)
 """The places of two routers."""
@@ -722,3 +723,26 @@ def test_keys_that_are_read_and_those_that_expire_are_counted_with_their_answers
         Counter.KEYSPACE_HITS_TOTAL, Counter.KEYSPACE_MISSES_TOTAL, Counter.EXPIRED_KEYS_TOTAL,
     )  # fmt: skip
     assert [bench.shared.get(0, counter) for counter in counted] == [2, 1, 1]
+
+
+def test_reads_go_on_in_the_next_turn_when_the_time_is_over_and_see_the_same_moment() -> None:
+    bench = Bench().lead()
+    bench.write("SET k v PX 1000")
+    bench.machine.slices = slices_late_after(3)
+    bench.put("many", [[b"STRLEN", b"k"]] * 10, [], sequence=0)
+    bench.put("next", [[b"STRLEN", b"k"]], [], sequence=0)
+    bench.turn()
+    take_reply = bench.take_reply
+
+    def take_later(request: Request, reply: Reply) -> None:
+        bench.now_seconds += 10
+        take_reply(request, reply)
+
+    bench.take_reply = take_later  # type: ignore[method-assign]
+    bench.echo()
+    pieces = [(name, reply.start, reply.results, reply.is_last) for name, reply in bench.answers]
+    assert pieces == [
+        ("many", 0, [1, 1, 1], False),
+        *[("many", start, [1], start == 9) for start in range(3, 10)],
+        ("next", 0, [0], True),
+    ]

@@ -31,6 +31,7 @@ from rafter_kv.machine.steps import (
     WATCH,
 )
 from rafter_kv.results import OUT_OF_MEMORY
+from rafter_transport.payload import pack_item, unpack
 
 SET = [b"SET", b"k", b"v"]
 GET = [b"GET", b"k"]
@@ -76,7 +77,7 @@ def test_long_arguments_are_copied_first_for_the_entry() -> None:
     long, short = Batch(1, 5, 1, 1, commands, None, blob), Batch(1, 6, 1, 1, [SET])
     items = [5, 1, 1, pack_commands(commands), 6, 1, 1, pack_commands([SET])]
     assert pack_payload(9, [long, short]) == msgpack.packb([9, items])
-    assert Batch.from_wire(long.to_wire()).blob == pack_commands(commands)
+    assert Batch.from_wire(unpack(pack_item(long.to_wire()))).blob == pack_commands(commands)
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ import threading
 from collections.abc import Sequence, Sized
 from contextlib import suppress
 from functools import partial
+from itertools import count
 from typing import cast
 
 import msgpack
@@ -11,21 +12,20 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, TURN_SECONDS, Slices
 from rafter_core.state_machine import StateMachine, Update
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.batch import Batch, PayloadError, pack_payload
 from rafter_kv.machine.machine import (
     DUE_KEYS_PER_UPDATE_MAX,
-    LARGE_CHANGES_PER_TURN,
     BatchOutcome,
     KeyValueMachine,
 )
 from rafter_kv.results import OK, Result
 from rafter_kv.state import sessions as sessions_module
+from rafter_kv.state.image_frames import SnapshotError
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.sessions import IDLE_MILLISECONDS_MAX, BatchStatus
-from rafter_kv.state.snapshots import SnapshotError
 from tests.garbage import key_spaces, uncollected
 
 
@@ -68,6 +68,14 @@ def read(machine: KeyValueMachine, now_ms: int, *lines: bytes) -> list[Result]:
 
 def image(machine: KeyValueMachine) -> bytes:
     return b"".join(machine.save_snapshot(machine.prepare_snapshot()))
+
+
+def slices_late_after(commands: int) -> Slices:
+    """Return slices whose clock goes on with each look, so that a turn has so many commands."""
+    looks = count()
+    slices = Slices(print, print, lambda: next(looks) * TURN_SECONDS / (commands - 0.5))
+    slices.give_time()
+    return slices
 
 
 def restored(machine: KeyValueMachine) -> KeyValueMachine:
@@ -208,7 +216,7 @@ def test_an_image_names_forgotten_sessions_where_all_nodes_can_read_that(
     names_forgotten: bool,
 ) -> None:
     machine, log = KeyValueMachine(), Log()
-    machine.names_forgotten = lambda: names_forgotten
+    machine.has_new_formats = lambda: names_forgotten
     write(machine, log, 1, b"SET a 1")
     apply(machine, log.entry(IDLE_MILLISECONDS_MAX + 2))
     assert machine.forgets(1, 0)
@@ -324,7 +332,7 @@ def test_a_discarded_state_is_freed_in_parts_and_its_image_stays_whole() -> None
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
-def test_many_writes_to_a_large_value_are_applied_in_slices(is_leader: bool) -> None:
+def test_an_entry_goes_on_in_the_next_turn_when_the_time_is_over(is_leader: bool) -> None:
     machines, log = (KeyValueMachine(), KeyValueMachine()), Log()
     filling = log.entry(1, log.batch(b"RPUSH l" + b" element" * 30_000))
     lines = [b"LSET l %d x" % (29 * number) for number in range(1000)]
@@ -333,9 +341,14 @@ def test_many_writes_to_a_large_value_are_applied_in_slices(is_leader: bool) -> 
         apply(machine, filling)
     whole, sliced = machines
     sliced.may_stop = True
+    slices = sliced.slices = slices_late_after(100)
     assert sliced.update([update]) == []
-    slices = [*sliced.update_in_slices(update)]
-    assert slices.count(STEPS_PER_TURN) == 1000 // LARGE_CHANGES_PER_TURN
+    pauses = 0
+    for steps in sliced.update_in_slices(update):
+        if steps == STEPS_PER_TURN:
+            pauses += 1
+            slices.give_time()
+    assert pauses == 1000 // 100
     assert apply(whole, update)[0].results == [OK] * 1000
     assert sliced.hash() == whole.hash()
 

@@ -7,6 +7,7 @@ from rafter_kv.resp.marked_values import LongReply, SetReply, Verbatim
 from rafter_kv.resp.reply_encoding import (
     RESULT_BYTES_LARGE,
     STRING_BYTES_MAX,
+    VALUE_BYTES,
     encode,
     encode_into,
     error_text,
@@ -100,3 +101,9 @@ def test_a_very_long_string_is_encoded_in_parts() -> None:
         assert len(b"".join(parts)) < STRING_BYTES_MAX + 100
         whole += b"".join(parts)
     assert whole == encode(1, 2) + encode(text, 2) + encode(b"end", 2)
+
+
+def test_a_pipeline_of_arrays_of_short_values_is_not_encoded_at_once() -> None:
+    results, parts = [[b"member"] * 500] * 100, list[bytes]()
+    done, _ = encode_into(parts, results, 0, 2, 2000 * VALUE_BYTES)
+    assert done == len(parts) == 4

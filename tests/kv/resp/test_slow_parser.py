@@ -1,3 +1,5 @@
+import tracemalloc
+
 import pytest
 
 from rafter_kv.resp.marked_values import RefusedCommand
@@ -141,3 +143,40 @@ def test_inline_requests_are_split_like_a_shell_line(
     line: bytes, arguments: list[bytes] | None
 ) -> None:
     assert split_inline(line) == arguments
+
+
+@pytest.mark.parametrize("step", [65_536, 300_001, (1 << 20) + 18, (1 << 20) + 19])
+def test_a_long_argument_is_the_same_however_the_stream_is_cut(step: int) -> None:
+    value = bytes(range(256)) * 4096
+    data = b"*2\r\n$0\r\n\r\n$%d\r\n%b\r\n" % (len(value), value)
+    assert parse(2 * data + b"PING\r\n", step=step) == [[b"", value], [b"", value], [b"PING"]]
+
+
+def test_a_long_argument_is_not_copied_when_its_end_comes() -> None:
+    parser, commands = SlowParser(ParserLimits()), list[list[bytes]]()
+    piece = bytes(1 << 16)
+    tracemalloc.start()
+    try:
+        for data in (b"*1\r\n$%d\r\n" % (4 << 20), *[piece] * 64):
+            parser.feed(data, commands, only_first=False)
+        assert parser.retained_bytes >= 4 << 20
+        parser.feed(b"\r\n", commands, only_first=False)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert commands == [[piece * 64]]
+    assert peak_bytes < 5 << 20
+
+
+@pytest.mark.parametrize("step", [7, 4096])
+def test_it_knows_how_long_the_arguments_of_a_request_are_at_most(step: int) -> None:
+    many = b"$1\r\nx\r\n" * 5000
+    parser = SlowParser(ParserLimits())
+    for data, least, most in (
+        (b"*10001\r\n%b$9000\r\n%b\r\n%b" % (many, bytes(9000), many), 9000, 9000),
+        (b"*5000\r\n" + many, 1, 2 * 4096),
+        (b"GET %b\r\n" % (b"k" * 9000), 9000, 9004),
+    ):
+        for start in range(0, len(data), step):
+            parser.feed(data[start : start + step], [], only_first=False)
+        assert least <= parser.longest_bytes <= most

@@ -9,15 +9,14 @@ from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
 from rafter_kv.state.databases import Databases
+from rafter_kv.state.image_frames import CHUNK_BYTES, SnapshotError
 from rafter_kv.state.key_walk import keys_of
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.sessions import Sessions
 from rafter_kv.state.snapshots import (
-    CHUNK_BYTES,
     FrameKind,
     ImageReader,
     PreparedSnapshot,
-    SnapshotError,
     read_frames,
     write_image,
 )
@@ -208,7 +207,8 @@ def test_a_damaged_image_is_refused(data: st.DataObject) -> None:
         ([[FrameKind.HEADER, "other", 1, 99], END], "no image of a key-value group"),
         ([[FrameKind.HEADER, "rafter-kv", 3, 99], END], "format 3, this build reads up to 2"),
         ([[FrameKind.HEADER, "rafter-kv", 1], END], "malformed"),
-        ([HEADER, [11], END], "unknown kind 11"),
+        ([HEADER, [12], END], "unknown kind 12"),
+        ([HEADER, [FrameKind.PIECE, 5], END], "a piece of a batch is bytes"),
         ([HEADER, 5, END], "malformed"),
         ([HEADER, [FrameKind.KEYS, [b"k", b"v"]], END], "malformed"),
         ([HEADER, [FrameKind.KEYS, [b"k", 5, None]], END], "keys and values are bytes"),

@@ -1,0 +1,76 @@
+"""Strings of megabytes are copied in slices: into blocks for a change, and out of them for GET."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from typing import Final
+
+from rafter_core.long_bytes import PIECE_BYTES
+from rafter_core.slices import STEPS_PER_TURN
+from rafter_kv.command_spec import Operation
+from rafter_kv.results import Arguments, LongCommand, Result, joining
+from rafter_kv.state.keyspace import KeySpace, Text
+from rafter_kv.values.long_string import LongString
+
+AT_ONCE_BYTES_MAX: Final = 1 << 20
+
+
+def whole_text(value: Text | None) -> Result:
+    """Return a string as the result of a read."""
+    if value is None or isinstance(value, bytes):
+        return value
+    if len(value) <= AT_ONCE_BYTES_MAX:
+        return value.whole()
+    return LongCommand(_joined([*value.blocks()]))
+
+
+def _joined(blocks: list[bytes]) -> Generator[int, None, Result]:
+    return (yield from joining(blocks))
+
+
+def is_undivided(value: Text | None) -> bool:
+    """Tell whether the first change of a part of a string would take long."""
+    return isinstance(value, bytes) and len(value) > AT_ONCE_BYTES_MAX
+
+
+def after_dividing(
+    operation: Operation, keyspace: KeySpace, arguments: Arguments, now_ms: int
+) -> Result:
+    """Put the string of the first key, which `is_undivided`, into blocks; then run a command."""
+    return LongCommand(_divide(operation, keyspace, arguments, now_ms))
+
+
+def _divide(
+    operation: Operation, keyspace: KeySpace, arguments: Arguments, now_ms: int
+) -> Generator[int, None, Result]:
+    text = LongString()
+    yield from _write(text, 0, keyspace.take_string(arguments[1], now_ms) or b"")
+    keyspace.renew(arguments[1], text)
+    result = operation(keyspace, arguments, now_ms)
+    if isinstance(result, LongCommand):
+        return (yield from result.executed())
+    return result
+
+
+def write_part(
+    keyspace: KeySpace, key: bytes, value: Text | None, begin: int, patch: bytes
+) -> Result:
+    """Do as `KeySpace.write_part`, in slices if the patch is long."""
+    if len(patch) <= AT_ONCE_BYTES_MAX:
+        return keyspace.write_part(key, value, begin, patch)
+    return LongCommand(_write_part(keyspace, key, value, begin, patch))
+
+
+def _write_part(
+    keyspace: KeySpace, key: bytes, value: Text | None, begin: int, patch: bytes
+) -> Generator[int, None, Result]:
+    text = value.fork() if isinstance(value, LongString) else LongString(value or b"")
+    yield from _write(text, begin, patch)
+    keyspace.replace(key, text)
+    return len(text)
+
+
+def _write(text: LongString, begin: int, patch: bytes) -> Generator[int, None, None]:
+    for at in range(0, len(patch), PIECE_BYTES):
+        text.write(begin + at, patch[at : at + PIECE_BYTES])
+        yield STEPS_PER_TURN

@@ -1,0 +1,386 @@
+"""The state of a key-value group, and all that is done with it between two entries.
+
+That is reads, counts, images and digests. `KeyValueMachine` adds the applying of entries.
+"""
+
+import secrets
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence, Sized
+from typing import Any, Final
+
+from mypy_extensions import mypyc_attr
+from xxhash import xxh3_64_intdigest
+
+from rafter_core.slices import Slices
+from rafter_kv.data_commands.long_strings import whole_text
+from rafter_kv.data_commands.table import READ_OPERATIONS
+from rafter_kv.machine.served_machine import ServedMachine
+from rafter_kv.machine.steps import TOGETHER, WATCH
+from rafter_kv.results import (
+    CHANGED,
+    OK,
+    Arguments,
+    CommandError,
+    Portions,
+    Result,
+)
+from rafter_kv.scripting.engine import ScriptEngine
+from rafter_kv.state.databases import Databases, without_mark
+from rafter_kv.state.image_frames import body_of, checksum
+from rafter_kv.state.keyspace import KeySpace, type_name
+from rafter_kv.state.removed import free
+from rafter_kv.state.sessions import Sessions
+from rafter_kv.state.snapshots import (
+    ImageReader,
+    PreparedSnapshot,
+    collection_digest,
+    owed_frames,
+    script_frames,
+    write_image,
+)
+from rafter_kv.state.transactions import Hold, Outcome, Transactions
+from rafter_kv.state.watched_keys import WatchedKeys
+from rafter_kv.values.collection import Collection
+
+_HASH_MASK: Final = (1 << 64) - 1
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class MachineState(ServedMachine):
+    """Keys, scripts, sessions and transactions of one replica."""
+
+    def __init__(self) -> None:
+        self._databases = Databases()
+        self.scripts = ScriptEngine()
+        self._databases.script_host = self.scripts
+        self.has_new_formats: Callable[[], bool] = _never
+        """Whether all nodes read images that name forgotten sessions, and batches in pieces."""
+        self.slices: Slices | None = None
+        """Those of the event loop, which tell when the time of a turn is over."""
+        self._sessions = Sessions()
+        self._transactions = Transactions()
+        self._stamp_ms = 0
+        # Of a blob whose batch is still to come: see `rafter_kv.machine.batch`.
+        self._pieces: list[bytes] = []
+        # By database, the numbers of keys and of deadlines.
+        self._counts: dict[int, tuple[int, int]] = {}
+        # The databases that these are of, None once they may have changed.
+        self._counted: Databases | None = None
+        self._watched_keys = WatchedKeys(secrets.randbits(64))
+
+    @property
+    def stamp_ms(self) -> int:
+        """The log's time: the latest stamp of an applied entry. It never goes back."""
+        return self._stamp_ms
+
+    @property
+    def key_count(self) -> int:
+        """The number of keys. Some 40 µs after a change, nothing if there was none."""
+        return sum(keys for keys, _ in self.database_counts.values())
+
+    @property
+    def expires_count(self) -> int:
+        """The number of keys that have a deadline. Takes as long as `key_count`."""
+        return sum(expires for _, expires in self.database_counts.values())
+
+    @property
+    def database_counts(self) -> dict[int, tuple[int, int]]:
+        """By database, the numbers of keys and of deadlines. Takes as long as `key_count`."""
+        databases = self._databases
+        if self._counted is not databases:
+            self._counts = {
+                number: (keyspace.key_count, keyspace.expires_count)
+                for number, keyspace in databases.numbered()
+            }
+            self._counted = databases
+        return self._counts
+
+    @property
+    def used_bytes(self) -> int:
+        """The memory that keys, values and deadlines take, nearly."""
+        return sum([keyspace.used_bytes for keyspace in self._databases.used()])
+
+    @property
+    def session_count(self) -> int:
+        """Count the sessions that are remembered."""
+        return len(self._sessions)
+
+    @property
+    def next_deadline_ms(self) -> int | None:
+        """The earliest deadline of a key that is not removed yet; None without deadlines.
+
+        When it has passed and nothing is being written, the leader proposes an entry without
+        batches: its stamp is what removes the keys, on all replicas alike.
+        """
+        used = self._databases.used()
+        if len(used) == 1:
+            return used[0].deadlines.next_ms()
+        times = [keyspace.deadlines.next_ms() for keyspace in used]
+        return min([time for time in times if time is not None], default=None)
+
+    def forgets(self, session: int, now_ms: int) -> bool:
+        """Tell whether a session was forgotten lately, or is before a batch with this stamp runs.
+
+        Its first batch must not be proposed again: it would run as that of a new session. This is
+        for a leader to ask; what it answers is no part of the state.
+        """
+        return self._sessions.forgets(session, now_ms)
+
+    def rest(self, live_bytes_max: int) -> bool:
+        """Let what is no longer used take less memory, some at a time; tell if there may be more.
+
+        To be called about ten times a second. `live_bytes_max` is what small collections may take
+        that are in use, or a share of all data if that is more. Changes nothing of the state.
+        """
+        used = self._databases.used()
+        for keyspace in used:
+            keyspace.live_bytes_max = live_bytes_max // len(used)
+        left = [keyspace.rest() for keyspace in used]
+        return any(left)
+
+    def free_with(self, let_go: Callable[[list[Sized]], None]) -> None:
+        """Hand the parts of what is large to `let_go`, which drops one after the other."""
+        self._databases.free_with(let_go)
+        self._sessions.let_go = let_go
+
+    def await_key(self, database: int, key: bytes) -> None:
+        """Watch a key for commands that wait for it. No part of the state; for a leader."""
+        self._databases.open(database).awaited.add(key)
+
+    def forget_key(self, database: int, key: bytes) -> None:
+        """Watch a key no longer."""
+        self._databases.open(database).awaited.discard(key)
+
+    def take_touched(self) -> list[tuple[int, bytes]]:
+        """Return the watched keys whose members have changed since this was last asked."""
+        touched: list[tuple[int, bytes]] = []
+        for number, keyspace in self._databases.numbered():
+            if keyspace.touched:
+                touched += [(number, key) for key in keyspace.touched]
+                keyspace.touched = {}
+        return touched
+
+    def kind_of_key(self, database: int, key: bytes) -> tuple[str, int]:
+        """Return the type of a key's value and the number of its members; "" without the key."""
+        value = self._databases.find(database).look_at(key, self._stamp_ms)
+        return ("", 0) if value is None else (type_name(value), len(value))
+
+    def has_news(self, database: int, key: bytes, seen: bytes) -> bool:
+        """Return whether a stream has later entries than the id `seen`."""
+        value = self._databases.find(database).look_at(key, self._stamp_ms)
+        return isinstance(value, Collection) and value.has_news(seen)
+
+    def are_unchanged(self, watched: Sequence[bytes], now_ms: int) -> bool:
+        """See `ServedMachine`."""
+        now_ms = max(now_ms, self._stamp_ms)
+        return self._watched_keys.are_unchanged(self._databases, watched, now_ms)
+
+    def is_late(self) -> bool:
+        """See `ServedMachine`."""
+        slices = self.slices
+        return slices is not None and slices.is_late()
+
+    def takes_pieces(self) -> bool:
+        """See `ServedMachine`."""
+        return self.has_new_formats()
+
+    def let_go_of_source(self, result: Portions) -> None:
+        """Free what a long result was made from, if its key has gone meanwhile."""
+        for source in result.take_sources():
+            if isinstance(source, Collection) and source.is_dropped:
+                self._databases.let_go([source])
+
+    def let_go(self, commands: Sequence[Arguments]) -> None:
+        """Free the commands of a large batch in parts, when they are no longer used."""
+        self._databases.let_go([*commands])
+
+    def lookup(self, query: object) -> list[Result]:
+        """Evaluate reads: query is (commands, now_ms), the result one value per command.
+
+        Keys that are past their deadline at `now_ms`, or at the log's time if that is later,
+        are hidden. Raises ValueError for a command that is not a read.
+        """
+        assert isinstance(query, tuple), "a query is (commands, now_ms)"
+        commands, now_ms = query
+        return self._look_up(commands, now_ms, False)
+
+    def look_up_some(self, commands: Sequence[Arguments], now_ms: int) -> list[Any]:
+        """See `ServedMachine`."""
+        return self._look_up(commands, now_ms, True)
+
+    def _look_up(self, commands: Sequence[Arguments], now_ms: int, may_stop: bool) -> list[Result]:
+        now_ms = max(now_ms, self._stamp_ms)
+        results: list[Result] = []
+        for marked in commands:
+            command, keyspace = marked, self._databases.first
+            if marked[0][:1] == b"@":
+                database, command = without_mark(marked)
+                keyspace = self._databases.find(database)
+            name = command[0]
+            try:
+                if name == b"GET":
+                    text = keyspace.read_text(command[1], now_ms)
+                    if text is None or isinstance(text, bytes):
+                        results.append(text)
+                        continue
+                    result = whole_text(text)
+                else:
+                    operation = READ_OPERATIONS.get(name)
+                    if operation is None:
+                        results.append(self._look_for_transaction(marked, now_ms))
+                        continue
+                    result = operation(keyspace, command, now_ms)
+            except CommandError as error:
+                result = error.line
+            if isinstance(result, Portions):
+                self.has_long_results = True
+            results.append(result)
+            if may_stop and self.is_late():
+                break
+        return results
+
+    def _look_for_transaction(self, marked: Arguments, now_ms: int) -> Result:
+        database, command = without_mark(marked)
+        name, *rest = command
+        if name == TOGETHER:
+            return OK if self.are_unchanged(rest, now_ms) else CHANGED
+        if name == WATCH:
+            return [*self._watched_keys.watch(self._databases.open(database), rest)]
+        raise ValueError(f"{name!r} is not a read")
+
+    @property
+    def holds(self) -> Mapping[int, Hold]:
+        """See `ServedMachine`."""
+        return self._transactions.holds
+
+    @property
+    def outcomes(self) -> Mapping[int, Outcome]:
+        """See `ServedMachine`."""
+        return self._transactions.outcomes
+
+    def take_counts(self) -> tuple[int, int, int]:
+        """Return how many keys were found, not found and expired since this was last asked.
+
+        Entries without a context count nothing: another replica led, or it was long ago.
+        """
+        hits = misses = expired = 0
+        for keyspace in self._databases.counted():
+            hits += keyspace.hits
+            misses += keyspace.misses
+            expired += keyspace.expired
+            keyspace.hits = keyspace.misses = keyspace.expired = 0
+        return hits, misses, expired
+
+    def prepare_snapshot(self) -> PreparedSnapshot:
+        """Hold the state still for one image. Updates go on; what they change is copied first.
+
+        Takes no time that grows with the number of keys. One at a time: an earlier one that is
+        still open is given up, and reading on in it raises. `save_snapshot` closes it.
+        """
+        return PreparedSnapshot(
+            self._databases,
+            self._sessions,
+            self._stamp_ms,
+            self._transactions,
+            self.has_new_formats(),
+            self._pieces,
+        )
+
+    def keep_images_with(self, keep: Callable[[bytes], None]) -> None:
+        """Have `keep` called with the name of a backup at the moment that this is to be of.
+
+        It is called while an entry is applied, and may call `prepare_image`.
+        """
+        self._databases.keep_image = keep
+
+    def mark_with(self, mark: Callable[[bytes], None]) -> None:
+        """Have `mark` called with the name of each mark in the log, as `keep` above."""
+        self._databases.mark = mark
+
+    def prepare_image(self) -> PreparedSnapshot:
+        """Do as `prepare_snapshot` for keys and scripts alone, without what clients are owed."""
+        return PreparedSnapshot(self._databases, Sessions(), self._stamp_ms)
+
+    def save_snapshot(self, prepared: object) -> Generator[bytes, None, None]:
+        """Yield the image in chunks. May run on another thread than the updates.
+
+        When the iterator ends or is closed, `prepared` is closed with it. Raises RuntimeError
+        if the state was prepared anew meanwhile.
+        """
+        assert isinstance(prepared, PreparedSnapshot), "that was not prepared here"
+        try:
+            yield from write_image(prepared)
+        finally:
+            prepared.close()
+
+    def recover_from_snapshot(self, chunks: Iterable[bytes]) -> None:
+        """Replace the state by that of an image. On SnapshotError it is left as it was.
+
+        May run on another thread than the rest: counts and look-ups see the old state or the new.
+        An image that is being made is given up, as by `prepare_snapshot`.
+        """
+        reader = ImageReader()
+        try:
+            reader.read(chunks)
+        except BaseException:
+            reader.databases.free_with(free)
+            reader.databases.discard()
+            raise
+        reader.databases.free_with(self._databases.let_go)
+        reader.sessions.let_go = self._sessions.let_go
+        reader.databases.script_host = self.scripts
+        reader.databases.keep_image = self._databases.keep_image
+        reader.databases.mark = self._databases.mark
+        parts = [part for keyspace in self._databases.used() for part in keyspace.release()]
+        self._databases.close(reader.databases)
+        self._databases, self._sessions = reader.databases, reader.sessions
+        self._counted = None
+        self._transactions, self._pieces = reader.transactions, reader.pieces
+        self._stamp_ms = reader.stamp_ms
+        # One by one: to free millions of values at once would stop all other threads. A look-up
+        # that is under way keeps what it still needs.
+        free(parts)
+
+    def close(self) -> None:
+        """Do nothing: to free millions of keys takes long, and the process ends."""
+
+    def discard(self) -> None:
+        """Free the state in slices, when its replica is gone and the process goes on.
+
+        Call it between two entries, and nothing afterwards. An image in the making stays whole.
+        """
+        self._databases.discard()
+        self.scripts.changed = None
+
+    def hash(self) -> int:
+        """Digest keys, values, deadlines, sessions with their results, and the log's time.
+
+        Equal on all replicas that applied the same entries, however they came by them. Walks all
+        keys (about a second for a million): for tests and for checks on demand.
+        """
+        digest = xxh3_64_intdigest(b"%d" % self._stamp_ms)
+        for database, keyspace in self._databases.numbered():
+            digest += _digest(keyspace, database)
+        for frame in owed_frames(self._sessions, self._transactions, self._pieces):
+            digest += checksum(body_of(frame), 0)
+        for kind, sources in script_frames(self._databases.scripts):
+            digest += xxh3_64_intdigest(b"\0".join(sources), seed=kind)
+        return digest & _HASH_MASK
+
+
+def _never() -> bool:
+    return False
+
+
+def _digest(keyspace: KeySpace, database: int) -> int:
+    deadlines = keyspace.deadlines.by_bucket
+    digest = 0
+    for number, bucket in enumerate(keyspace.buckets):
+        for key, value in bucket.items():
+            seed = xxh3_64_intdigest(
+                key, seed=(deadlines[number].get(key, 0) + (database << 56)) & _HASH_MASK
+            )
+            if isinstance(value, bytes):
+                digest += xxh3_64_intdigest(value, seed=seed)
+            else:
+                digest += collection_digest(value, seed)
+    return digest

@@ -1,0 +1,140 @@
+"""The frames of an image: checksummed, and readable in any pieces.
+
+Every frame is `length u64 · checksum u64 · body`, little endian; the checksum is xxh3_64 of the
+body, seeded with the frame's number, so that frames cannot be lost, repeated or swapped.
+
+An image is made and read beside an event loop, which waits whenever a single step of the
+interpreter takes long. So nothing here handles more than some CHUNK_BYTES at once: a longer frame
+is put together and taken apart piece by piece.
+"""
+
+import struct
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from typing import Any, Final, TypeVar
+
+import msgpack
+import msgspec
+from xxhash import xxh3_64
+
+from rafter_core.long_bytes import (
+    LONG_BYTES_MIN,
+    Piece,
+    PieceReader,
+    array_header,
+    bytes_header,
+    views_of,
+)
+from rafter_core.long_unpacking import unpacking
+from rafter_kv.results import LongList
+from rafter_kv.state.giving_way import give_way
+from rafter_kv.state.removed import free
+
+CHUNK_BYTES: Final = 256 << 10
+"""Bytes in one chunk of the stream, at most."""
+
+_PREFIX: Final = struct.Struct("<QQ")
+_LARGE_FRAME_BYTES: Final = 2 * CHUNK_BYTES
+_encode: Final = msgspec.msgpack.Encoder().encode
+
+Body = Sequence[Piece]
+"""The body of a frame in pieces, none of them much longer than a chunk."""
+Value = TypeVar("Value")
+
+
+class SnapshotError(Exception):
+    """An image is corrupt, cut short, or in a format that this build cannot read."""
+
+
+def body_of(frame: list[Any]) -> Body:
+    """Pack a frame of any size. A `LongList` in it becomes the list that it stands for."""
+    pieces: list[Piece] = []
+    short = bytearray()
+    _pack(frame, pieces, short)
+    return [*pieces, bytes(short)]
+
+
+def _pack(item: object, pieces: list[Piece], short: bytearray) -> None:
+    """Add an item to `short`, which follows `pieces`."""
+    if isinstance(item, list | LongList):
+        parts = item.parts() if isinstance(item, LongList) else [item]
+        short += array_header(sum(map(len, parts)))
+        for part in parts:
+            give_way()
+            for each in part:
+                _pack(each, pieces, short)
+    elif isinstance(item, bytes) and len(item) >= LONG_BYTES_MIN:
+        pieces.append(bytes(short) + bytes_header(len(item)))
+        pieces += views_of(item)
+        short.clear()
+    else:
+        short += _encode(item)
+        if len(short) >= CHUNK_BYTES:
+            pieces.append(bytes(short))
+            short.clear()
+
+
+def free_frame(frame: list[Any]) -> None:
+    """Free the long results in a frame part by part: it may be the last to hold them."""
+    batches = frame.pop()
+    if isinstance(batches, list):
+        lists = [results for results in batches if isinstance(results, list)]
+        found = [each for results in lists for each in results if isinstance(each, LongList)]
+        del batches, lists
+        free(found)
+
+
+def chunks_of(bodies: Iterable[Body]) -> Iterator[bytes]:
+    """Yield the frames with these bodies in chunks of up to CHUNK_BYTES."""
+    buffered = bytearray()
+    for number, body in enumerate(bodies):
+        buffered += _PREFIX.pack(sum(map(len, body)), checksum(body, number))
+        for piece in body:
+            buffered += piece
+            while len(buffered) >= CHUNK_BYTES:
+                yield bytes(buffered[:CHUNK_BYTES])
+                del buffered[:CHUNK_BYTES]
+    yield bytes(buffered)
+
+
+def checksum(body: Body, number: int) -> int:
+    """Return the checksum of the frame with this number."""
+    digest = xxh3_64(seed=number)
+    for piece in body:
+        digest.update(piece)
+        give_way()
+    return digest.intdigest()
+
+
+def bodies_in(chunks: Iterable[bytes]) -> Iterator[Body]:
+    """Cut a stream into the bodies of its frames, each checked. Raises SnapshotError."""
+    reader = PieceReader(chunks)
+    number = 0
+    while prefix := b"".join(reader.take(_PREFIX.size)):
+        if len(prefix) < _PREFIX.size:
+            raise SnapshotError(f"frame {number} is cut short")
+        length, expected = _PREFIX.unpack(prefix)
+        body = reader.take(length)
+        if sum(map(len, body)) < length:
+            raise SnapshotError(f"frame {number} is cut short")
+        if checksum(body, number) != expected:
+            raise SnapshotError(f"frame {number} does not match its checksum")
+        yield body
+        number += 1
+
+
+def unpacked(body: Body) -> Any:  # noqa: ANN401 - judged by who asked for it
+    """Decode a body. Raises what msgpack raises, and TypeError and ValueError."""
+    if sum(map(len, body)) > _LARGE_FRAME_BYTES:
+        return finish_beside(unpacking(body, use_list=True))
+    return msgpack.unpackb(body[0] if len(body) == 1 else b"".join(body))
+
+
+def finish_beside(work: Generator[int, None, Value]) -> Value:
+    """Do work in one go, on another thread than the event loop's, which may run between slices."""
+    while True:
+        try:
+            next(work)
+        except StopIteration as end:
+            value: Value = end.value
+            return value
+        give_way()

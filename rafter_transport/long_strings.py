@@ -1,0 +1,112 @@
+"""Byte strings of megabytes travel ahead of their item, in pieces: neither end copies them whole.
+
+Each piece is a frame with one item `[length of the string, piece]` on the channel PIECES. The item
+that the strings belong to has a frame of its own behind them, and in the place of each string the
+empty extension type 1.
+"""
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+import msgspec
+
+from rafter_core.long_bytes import PIECE_BYTES, Assembly, LongBytes, PieceReader
+from rafter_transport.framing import Budget
+from rafter_transport.payload import PayloadError, pack_item
+
+PIECES: Final = 127
+"""The channel of pieces. It is no `Channel`: the exchanger alone uses it."""
+WHOLE_BYTES_MAX: Final = 1280 << 10
+"""Strings up to this length stay in their item: full entries and batches of many commands do."""
+
+_PLACE_TYPE: Final = 1
+_PLACE: Final = msgspec.msgpack.Ext(_PLACE_TYPE, b"")
+
+
+def has_long_strings(item: object) -> bool:
+    """Tell whether an item has strings that should travel ahead of it."""
+    if not isinstance(item, list):
+        return isinstance(item, bytes | LongBytes) and len(item) > WHOLE_BYTES_MAX
+    for each in item:
+        if isinstance(each, bytes):
+            if len(each) > WHOLE_BYTES_MAX:
+                return True
+        elif not isinstance(each, int | str) and has_long_strings(each):
+            return True
+    return False
+
+
+def without_long_strings(item: object, strings: list[LongBytes]) -> object:
+    """Return an item with places for its long strings, and add these to `strings` in order."""
+    if not has_long_strings(item):
+        return item
+    if isinstance(item, list):
+        return [without_long_strings(each, strings) for each in item]
+    assert isinstance(item, bytes | LongBytes), "nothing else is long"
+    strings.append(LongBytes([item]) if isinstance(item, bytes) else item)
+    return _PLACE
+
+
+def frames_ahead(strings: list[LongBytes]) -> Iterator[bytes]:
+    """Yield the frames that carry strings; each is made when it is asked for."""
+    for string in strings:
+        reader = PieceReader(string.pieces)
+        for _ in range(0, len(string), PIECE_BYTES):
+            piece = b"".join(reader.take(PIECE_BYTES))
+            yield pack_item([[PIECES, [[len(string), piece]]]])
+
+
+class ArrivingStrings:
+    """The strings that have come over one link ahead of their item.
+
+    Together they are no longer than `bytes_max`, and count against `budget` until `clear`.
+    """
+
+    __slots__ = ("_assembly", "_budget", "_bytes_max", "_complete", "_held_bytes")
+
+    def __init__(self, bytes_max: int, budget: Budget) -> None:
+        self._bytes_max = bytes_max
+        self._budget = budget
+        self._held_bytes = 0
+        self._assembly: Assembly | None = None
+        self._complete: list[bytes] = []
+
+    def take_pieces(self, items: list[Any]) -> None:
+        """Take the items of the channel PIECES. Raises PayloadError."""
+        for item in items:
+            if type(item) is not list or [*map(type, item)] != [int, bytes]:
+                raise PayloadError("a piece is an array of a length and bytes")
+            length, piece = item
+            assembly = self._assembly or self._begin(length)
+            if len(piece) > assembly.missing_bytes:
+                raise PayloadError("a piece goes beyond the end of its string")
+            assembly.add(piece)
+            self._assembly = assembly if assembly.missing_bytes else None
+            if not assembly.missing_bytes:
+                self._complete.append(assembly.whole())
+
+    def _begin(self, length: int) -> Assembly:
+        budget = self._budget
+        room = min(self._bytes_max - self._held_bytes, budget.bytes_max - budget.held_bytes)
+        if not WHOLE_BYTES_MAX < length <= room:
+            raise PayloadError(f"a string of {length} bytes comes in pieces, with room for {room}")
+        self._held_bytes += length
+        budget.held_bytes += length
+        return Assembly(length)
+
+    def fill_place(self, code: int, data: bytes) -> bytes:
+        """Return the next string: a hook for msgpack's extension types. Raises ValueError."""
+        if code != _PLACE_TYPE or data or not self._complete:
+            raise ValueError(f"extension type {code} stands for no string")
+        string = self._complete.pop(0)
+        self._release(len(string))
+        return string
+
+    def clear(self) -> None:
+        """Drop everything: the link is lost."""
+        self._assembly, self._complete = None, []
+        self._release(self._held_bytes)
+
+    def _release(self, length: int) -> None:
+        self._held_bytes -= length
+        self._budget.held_bytes -= length

@@ -1,0 +1,43 @@
+"""A batch of megabytes goes into the log in several entries: see `rafter_kv.machine.batch`.
+
+One entry would be copied whole many times on its way to the replicas, each time for milliseconds.
+"""
+
+from typing import Final
+
+from rafter_core.long_bytes import LongBytes, PieceReader
+from rafter_kv.machine.batch import Batch, pack_piece
+
+PIECES_IN_FLIGHT_MAX: Final = 8
+"""Together they are as long as the full entries that may be in flight."""
+
+
+class EntryPieces:
+    """How far a leader is with the pieces of one batch.
+
+    `asked` is the batch of the request, and `batch` what the leader proposes for it.
+    """
+
+    __slots__ = ("_offset", "_piece_bytes", "_reader", "asked", "batch")
+
+    def __init__(self, asked: Batch, batch: Batch, piece_bytes: int) -> None:
+        self.asked = asked
+        self.batch = batch
+        blob = batch.blob
+        self._reader = PieceReader(blob.pieces if isinstance(blob, LongBytes) else [blob])
+        self._piece_bytes = piece_bytes
+        self._offset = 0
+
+    @property
+    def are_proposed(self) -> bool:
+        """Whether all pieces are in the log: the entry of the batch itself is next."""
+        return self._offset >= len(self.batch.blob)
+
+    def payload(self, stamp_ms: int) -> bytes:
+        """Return the payload of the entry with the next piece."""
+        return pack_piece(stamp_ms, self._offset, self._reader.peek(self._piece_bytes))
+
+    def advance(self) -> None:
+        """Take note that this entry was proposed."""
+        self._reader.take(self._piece_bytes)
+        self._offset += self._piece_bytes

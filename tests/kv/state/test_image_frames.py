@@ -1,0 +1,53 @@
+"""Frames of any size are packed and decoded in pieces."""
+
+from collections.abc import Sized
+from typing import Any
+
+import msgpack
+import pytest
+
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.results import BY_KEY, MAP, SET, LongList, finish, in_parts, kept_bytes
+from rafter_kv.state.image_frames import CHUNK_BYTES, bodies_in, body_of, chunks_of, unpacked
+from rafter_kv.state.sessions import IDLE_MILLISECONDS_MAX, Sessions
+
+MEMBERS = [b"member %d" % number for number in range(50_000)]
+LONG_RESULTS = [
+    MEMBERS,
+    [SET, *MEMBERS],
+    [b"key", MEMBERS],
+    [BY_KEY, b"one", MEMBERS, b"other", [MAP, b"inner", MEMBERS]],
+]
+
+
+def kept(result: Any) -> Any:
+    return finish(in_parts(msgpack.unpackb(msgpack.packb(result))))
+
+
+@pytest.mark.parametrize(
+    "result", [*LONG_RESULTS, bytes(5 * CHUNK_BYTES), [None, -1, 0.5, "+OK", [], True]], ids=len
+)
+def test_a_body_is_that_of_msgpack_in_short_pieces(result: Any) -> None:
+    body = body_of([1, [[kept(result)]]])
+    assert b"".join(body) == msgpack.packb([1, [[result]]])
+    assert max(map(len, body)) < CHUNK_BYTES + 100
+    assert [*map(unpacked, bodies_in(chunks_of([body])))] == [[1, [[result]]]]
+
+
+@pytest.mark.parametrize("result", LONG_RESULTS, ids=len)
+def test_a_long_result_from_an_image_is_in_parts_and_weighs_the_same(result: Any) -> None:
+    found = kept(result)
+    assert isinstance(found, LongList)
+    assert max(map(len, found.pieces())) <= STEPS_PER_SLICE
+    assert kept_bytes([found]) == kept_bytes([result])
+    assert found.whole() == result
+
+
+def test_the_long_results_of_a_session_that_is_forgotten_are_freed_in_parts() -> None:
+    sessions, freed, result = Sessions(), list[Sized](), kept(MEMBERS)
+    sessions.let_go = freed.extend
+    _, session = sessions.admit(1, 1, 1, 0)
+    assert session is not None
+    session.record(1, [result])
+    sessions.evict(IDLE_MILLISECONDS_MAX + 1)
+    assert freed == [result]
