@@ -11,9 +11,10 @@ The connection is held until such a command is submitted, so that later commands
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import accumulate
 from typing import TYPE_CHECKING, Final, cast
 
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Work
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Slices, Work
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.front_end.reply_slot import Combine, Gather, Replies, combine_sum, deliver
 from rafter_kv.resp.marked_values import LongReply, value_bytes
@@ -79,13 +80,29 @@ def _divide(
             return
     else:
         combine = _COMBINES.get(spec.routing) or _Interleaving(parts, owners, slot.protocol)
-        counts = [len(of_group) for of_group in parts.values()]
-        gather = PartsOfCommand(slot, position, counts, combine, spec.is_write)
+        gather = PartsOfCommand(
+            slot, position, [*parts.values()], combine, spec.is_write, front_end.slices
+        )
         first = 0
         for group, of_group in parts.items():
             front_end.submit_together(group, of_group, spec.is_write, gather, first)
             first += len(of_group)
+        end_dividing(front_end, command, slot)
+        return
     slot.connection.release()
+
+
+def end_dividing(front_end: Groups, command: list[bytes], slot: ReplySlot) -> None:
+    """Let the connection go on, and empty a command in slices whose parts were submitted."""
+    if not slot.connection.is_transaction:  # which keeps its commands
+        front_end.slices.begin(_emptying(command))
+    slot.connection.release()
+
+
+def _emptying(command: list[bytes]) -> Work:
+    while command:
+        del command[-16 * STEPS_PER_SLICE :]  # the parts still have the arguments
+        yield STEPS_PER_SLICE
 
 
 def _is_divisible(slot: Replies, name: bytes) -> bool:
@@ -96,17 +113,27 @@ def _is_divisible(slot: Replies, name: bytes) -> bool:
 class PartsOfCommand(Gather):
     """The parts of a divided command. Those of one group are executed together, or not at all."""
 
-    __slots__ = ("_counts",)
+    __slots__ = ("_parts", "_slices")
 
     def __init__(
-        self, parent: ReplySlot, position: int, counts: list[int], combine: Combine, is_write: bool
+        self,
+        parent: ReplySlot,
+        position: int,
+        parts: list[list[list[bytes]]],
+        combine: Combine,
+        is_write: bool,
+        slices: Slices,
     ) -> None:
-        super().__init__(parent, position, sum(counts), combine, is_write)
-        self._counts = counts
+        """`parts` are by group; `slices` free them in the end."""
+        super().__init__(parent, position, sum(map(len, parts)), combine, is_write)
+        self._parts = parts
+        self._slices = slices
 
     def complete(self) -> None:
         """As for any command, errors are told by group."""
-        firsts = [sum(self._counts[:number]) for number in range(len(self._counts))]
+        parts, self._parts = self._parts, []
+        self._slices.let_go([part for of_group in parts for part in of_group])
+        firsts = [0, *accumulate(map(len, parts[:-1]))]
         of_groups = [self.replies[first] for first in firsts]
         if any(map(is_error, of_groups)):
             self.replies = of_groups

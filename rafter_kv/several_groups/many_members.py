@@ -16,6 +16,7 @@ from rafter_kv.results import CommandError, Result
 from rafter_kv.several_groups.large_commands import (
     ARGUMENTS_PER_PART_MAX,
     PartsOfCommand,
+    end_dividing,
 )
 from rafter_kv.slots import slot_of
 
@@ -72,9 +73,9 @@ def _divide(
             parts.append(head + members)
             yield size if division.check is None else 4 * size
     combine = _COMBINES.get(division.joining) or _Joining(slot.protocol)
-    gather = PartsOfCommand(slot, position, [len(parts)], combine, spec.is_write)
+    gather = PartsOfCommand(slot, position, [parts], combine, spec.is_write, front_end.slices)
     front_end.submit_together(group, parts, spec.is_write, gather, 0)
-    slot.connection.release()
+    end_dividing(front_end, command, slot)
 
 
 def _find_wrong(division: Division, members: list[bytes]) -> list[bytes] | None:

@@ -10,7 +10,8 @@ from collections.abc import Iterator, Sized
 from typing import Any, Final
 
 PART_BYTES: Final = 256 << 10
-PART_ITEMS: Final = 4096
+PART_ITEMS: Final = 1280
+"""Few, since the event loop waits while a part is made; a collection that is packed fits one."""
 """A part of an image ends behind the member that makes it as large as one of these."""
 
 

@@ -182,3 +182,20 @@ def test_an_old_node_gets_long_values_whole_from_a_new_one(
                     assert client.get(key) == value + b"x"
     finally:
         cluster.stop()
+
+
+def test_data_open_whose_log_has_a_long_batch_in_one_entry(tmp_path: Path) -> None:
+    """The snapshot has the first hash, the list and a long result; the log has the rest."""
+    limits = {"storage": "segment_bytes = 4194304", "client": "value_bytes_max = 2097152"}
+    cluster = Cluster(tmp_path, 1, groups=2, extra=limits)
+    with tarfile.open(Path(__file__).with_name("data-2fb380e.tar.xz")) as archive:
+        archive.extractall(cluster[1].data_directory, filter="data")
+    try:
+        cluster.start()
+        with connect(cluster[1].client_port) as client:
+            fields = {b"%d" % number: b"value" for number in range(2500)}
+            assert client.hgetall("{a}hash") == client.hgetall("{b}hash") == fields
+            assert client.lrange("{a}list", 0, -1) == [b"same"] * 3000
+            assert client.get("{a}text") == b"x" * (3 << 19)
+    finally:
+        cluster.stop()

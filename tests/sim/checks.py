@@ -244,7 +244,15 @@ class Checks:
     def applied(
         self, node: int, group: int, updates: list[Update], machine: KeyValueMachine
     ) -> None:
-        """Look at entries that a state machine has just applied."""
+        """Look at entries that a state machine has just applied, and at its state."""
+        self.same_entries(node, group, updates)
+        last = updates[-1].index
+        # Drawn from the index: replicas look at the same places.
+        if xxh3_64_intdigest(b"%d %d" % (group, last)) % 1000 < 1000 * HASH_CHANCE:
+            self.same_state(node, group, last, machine.hash())
+
+    def same_entries(self, node: int, group: int, updates: list[Update]) -> None:
+        """Compare entries that were applied with those of other replicas."""
         for update in updates:
             digest = xxh3_64_intdigest(update.payload)
             earlier = self._applied.setdefault((group, update.index), digest)
@@ -253,10 +261,6 @@ class Checks:
                     f"group {group}: node {node} applied another entry at index {update.index}"
                 )
         self.applied_total += len(updates)
-        last = updates[-1].index
-        # Drawn from the index: replicas look at the same places.
-        if xxh3_64_intdigest(b"%d %d" % (group, last)) % 1000 < 1000 * HASH_CHANCE:
-            self.same_state(node, group, last, machine.hash())
 
     def same_state(self, node: int, group: int, index: int, digest: int) -> None:
         """Compare the state of a machine at an index with that of others there."""

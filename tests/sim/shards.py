@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Generator
 from typing import Any, TypeVar
 
 from rafter_core import Membership, Message, StateMachine
 from rafter_core.state_machine import Update
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_storage.errors import CorruptionError
 from rafter_transport.handshake import LEVEL_VERSION
 from rafterd.boot import ShardBoot
@@ -90,8 +90,16 @@ class WatchedMachine(KeyValueMachine):
         for keyspace in self._databases.used():
             keyspace.live_bytes_max = LIVE_BYTES_MAX
         results = super().update(updates)
-        self._checks.applied(self._node, self._group, updates, self)
+        if len(results) == len(updates):
+            self._checks.applied(self._node, self._group, updates, self)
+        elif results:
+            self._checks.same_entries(self._node, self._group, updates[: len(results)])
         return results
+
+    def update_in_slices(self, update: Update) -> Generator[int, None, list[BatchOutcome]]:
+        outcomes = yield from super().update_in_slices(update)
+        self._checks.applied(self._node, self._group, [update], self)
+        return outcomes
 
 
 class SimGroups(Groups):

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Callable
+from itertools import pairwise
+
 import pytest
 
-from rafter_core.slices import STEPS_PER_TURN
+from rafter_core.slices import STEPS_PER_TURN, Slices
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.front_end.reply_slot import combine_sum
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import CommandError, Result
-from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
+from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX, PartsOfCommand
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.snapshots import collection_digest
+from tests.daemon.fakes import FakeConnection
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.kv.raw_client import RawClient
 
@@ -159,3 +165,23 @@ def test_commands_behind_one_of_many_members_take_effect_behind_it() -> None:
         client.send(b"SADD k m:1\r\n*%d\r\n$4\r\nSREM\r\n$1\r\nk\r\n%b" % (COUNT + 2, words))
         client.send(b"EXISTS k\r\nSADD k m:1\r\n")
         assert [client.reply() for _ in range(4)] == [b":1\r\n", b":1\r\n", b":0\r\n", b":1\r\n"]
+
+
+def test_the_parts_of_a_command_that_is_answered_are_freed_over_many_turns() -> None:
+    turns: list[Callable[[], None]] = []
+    front_end = FakeFrontEnd(1)
+    front_end.slices = Slices(turns.append, front_end.errors.append)
+    member = bytes(40)
+    slot = FakeConnection().slot()
+    parts = [[b"SADD", b"k", *[member] * 254] for _ in range(100)]
+    gather = PartsOfCommand(slot, 0, [parts], combine_sum, True, front_end.slices)
+    del parts
+    gather.replies = [1] * 100
+    gather.complete()
+    assert slot.replies == [100]
+    counts = [sys.getrefcount(member)]
+    while turns:
+        turns.pop()()
+        counts.append(sys.getrefcount(member))
+    assert counts[0] - counts[-1] > 90 * 254
+    assert max(before - after for before, after in pairwise(counts)) <= STEPS_PER_TURN
