@@ -130,7 +130,7 @@ def freeing(parts: list[Any]) -> Work:
     """
     while parts:
         part = parts.pop()
-        steps = len(part) if isinstance(part, dict | list | tuple) else 1
+        steps = len(part) if isinstance(part, (dict, list, tuple)) else 1
         pieces = getattr(part, "pieces", None)
         if pieces is not None:
             parts += pieces()

@@ -26,12 +26,12 @@ _PLACE: Final = msgspec.msgpack.Ext(_PLACE_TYPE, b"")
 def has_long_strings(item: object) -> bool:
     """Tell whether an item has strings that should travel ahead of it."""
     if not isinstance(item, list):
-        return isinstance(item, bytes | LongBytes) and len(item) > WHOLE_BYTES_MAX
+        return isinstance(item, (bytes, LongBytes)) and len(item) > WHOLE_BYTES_MAX
     for each in item:
         if isinstance(each, bytes):
             if len(each) > WHOLE_BYTES_MAX:
                 return True
-        elif not isinstance(each, int | str) and has_long_strings(each):
+        elif not isinstance(each, (int, str)) and has_long_strings(each):
             return True
     return False
 
@@ -42,7 +42,7 @@ def without_long_strings(item: object, strings: list[LongBytes]) -> object:
         return item
     if isinstance(item, list):
         return [without_long_strings(each, strings) for each in item]
-    assert isinstance(item, bytes | LongBytes), "nothing else is long"
+    assert isinstance(item, (bytes, LongBytes)), "nothing else is long"
     strings.append(LongBytes([item]) if isinstance(item, bytes) else item)
     return _PLACE
 

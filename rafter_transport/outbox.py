@@ -1,13 +1,14 @@
 """The outbox of one link: the items posted to a shard since the last flush.
 
 Items are packed when they are posted. So their size is known, and the caller may change the object
-afterwards. Long strings in them are sent piece by piece, over several turns of the loop, and later
-items wait behind them.
+afterwards. Long strings in them are sent piece by piece, over several turns of the loop. Later
+items of their channel wait behind them; others, such as raft's heartbeats, do not.
 """
 
 import asyncio
 from collections import deque
 from collections.abc import Iterator
+from itertools import chain
 from typing import Final
 
 from rafter_core.long_bytes import PIECE_BYTES, LongBytes
@@ -35,14 +36,12 @@ class Outbox:
     """
 
     __slots__ = ("_channels", "_counters", "_frame_bytes", "_frame_bytes_max", "_frames", "_paced",
-                 "_peer", "link", "queued_bytes")  # fmt: skip
+                 "_paced_bytes", "_paced_channels", "_peer", "link", "queued_bytes")  # fmt: skip
 
     def __init__(
         self, link: Link, frame_bytes_max: int, counters: Counters, peer: PeerCounters
     ) -> None:
         self.link = link
-        # Frames that go before `_frames`, some in each turn of the loop.
-        self._paced: deque[Iterator[bytes]] = deque()
         self._peer = peer
         self.queued_bytes = 0
         self._frame_bytes_max = frame_bytes_max
@@ -50,11 +49,15 @@ class Outbox:
         self._frames: list[bytes] = []
         self._channels: dict[int, list[bytes]] = {}
         self._frame_bytes = PAYLOAD_OVERHEAD_BYTES
+        # Pieces and what waits behind them: the frames of each item, and what the item counts.
+        self._paced: deque[tuple[Iterator[bytes], int]] = deque()
+        self._paced_bytes = 0
+        self._paced_channels: set[int] = set()
 
     @property
     def pending_bytes(self) -> int:
         """Bytes posted or sent to this shard that the operating system has not taken yet."""
-        return self.queued_bytes + self.link.pending_bytes
+        return self.queued_bytes + self._paced_bytes + self.link.pending_bytes
 
     def fits(self, size: int) -> bool:
         """Whether a frame can hold an item of so many bytes, its long strings included."""
@@ -62,6 +65,9 @@ class Outbox:
 
     def add(self, channel: int, packed: bytes) -> None:
         """Add one packed item to the current frame, or to a new frame if that is full."""
+        if self._paced and channel in self._paced_channels:
+            self._pace(channel, packed, [])
+            return
         size = len(packed)
         if self._frame_bytes + CHANNEL_OVERHEAD_BYTES + size > self._frame_bytes_max:
             self._finish_frame()
@@ -78,37 +84,18 @@ class Outbox:
         self, channel: int, packed: bytes, strings: list[LongBytes], loop: asyncio.AbstractEventLoop
     ) -> None:
         """Add an item and the long strings that were taken out of it. It needs no flush."""
+        self.flush()
         if not self._paced:
+            self._paced_channels.clear()
             loop.call_soon(self._send_paced, loop)
-        self._pace_frames()
-        self._paced.append(frames_ahead(strings))
-        self.queued_bytes += sum(map(len, strings))
-        self.add(channel, packed)
-        self._pace_frames()
+        self._paced_channels.add(channel)
+        self._pace(channel, packed, strings)
 
-    def flush(self) -> None:
-        """Send everything, unless it waits behind pieces: in one frame, if the limit allows."""
-        if self._paced:
-            return
-        if self._channels:
-            self._finish_frame()
-        frames = self._frames
-        if frames:
-            self._frames = []
-            self.queued_bytes = 0
-            self._send(frames)
-
-    def flush_all(self) -> None:
-        """Send everything now, pieces too."""
-        self._pace_frames()
-        while self._paced:
-            self._send([*self._paced.popleft()])
-        self.queued_bytes = 0
-
-    def _pace_frames(self) -> None:
-        self._finish_frame()
-        self._paced.append(iter(self._frames))
-        self._frames = []
+    def _pace(self, channel: int, packed: bytes, strings: list[LongBytes]) -> None:
+        size = len(packed) + sum(map(len, strings))
+        frames = chain(frames_ahead(strings), [join_payload({channel: [packed]})])
+        self._paced.append((frames, size))
+        self._paced_bytes += size
 
     def _send_paced(self, loop: asyncio.AbstractEventLoop) -> None:
         """Send about one piece. More would wait in the link, which writes all it can at once."""
@@ -117,18 +104,37 @@ class Outbox:
             return
         sent_bytes = 0
         while self._paced and sent_bytes < PIECE_BYTES:
-            frame = next(self._paced[0], None)
-            if frame is None:
-                self._paced.popleft()
-            else:
-                sent_bytes += len(frame)
-                self._send([frame])
+            sent_bytes += self._send_next()
         if self._paced:
-            # Frames are a little longer than their items, and 0 would say that nothing waits.
-            self.queued_bytes = max(1, self.queued_bytes - sent_bytes)
             loop.call_soon(self._send_paced, loop)
-        else:
-            self.flush_all()
+
+    def _send_next(self) -> int:
+        """Send the next paced frame, or forget an item that has none left; return the length."""
+        frames, size = self._paced[0]
+        frame = next(frames, None)
+        if frame is None:
+            self._paced.popleft()
+            self._paced_bytes -= size
+            return 0
+        self._send([frame])
+        return len(frame)
+
+    def flush_all(self) -> None:
+        """Send everything now, pieces too."""
+        self.flush()
+        while self._paced:
+            self._send_next()
+
+    def flush(self) -> None:
+        """Send what is not behind pieces: in one frame, or in more if the limit requires it."""
+        if self._channels:
+            self._finish_frame()
+        frames = self._frames
+        if not frames:
+            return
+        self._frames = []
+        self.queued_bytes = 0
+        self._send(frames)
 
     def _send(self, frames: list[bytes]) -> None:
         sent_bytes = 0
@@ -142,6 +148,7 @@ class Outbox:
     def clear(self) -> None:
         """Drop everything: the link is lost."""
         self._paced.clear()
+        self._paced_bytes = 0
         self._frames = []
         self._channels = {}
         self._frame_bytes = PAYLOAD_OVERHEAD_BYTES

@@ -4,9 +4,8 @@ from typing import Final, NamedTuple
 
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.bitmaps import parse_bit_offset
-from rafter_kv.data_commands.long_strings import after_dividing, is_undivided
+from rafter_kv.data_commands.long_strings import after_dividing, is_undivided, part_of
 from rafter_kv.data_commands.rows import GROW, READ_FAST, Row
-from rafter_kv.data_commands.strings import part_of
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, CommandError, Result
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Text
 

@@ -5,9 +5,8 @@ from typing import Final
 
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.long_strings import after_dividing, is_undivided
+from rafter_kv.data_commands.long_strings import after_dividing, is_undivided, part_of
 from rafter_kv.data_commands.rows import GROW, PER_BYTE, READ, READ_FAST, Row
-from rafter_kv.data_commands.strings import part_of
 from rafter_kv.results import (
     NOT_AN_INTEGER,
     SYNTAX_ERROR,

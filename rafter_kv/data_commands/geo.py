@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from typing import Final, NamedTuple
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, freeing
 from rafter_kv.command_spec import Division, Routing
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.doubles import parse_double
@@ -291,7 +291,11 @@ class _Search:
             yield STEPS_PER_SLICE
         if order:
             parts = yield from _by_distance(parts, order == b"DESC")
-        return _first_of(parts, self._count) if self._count else parts
+        if not self._count:
+            return parts
+        first = _first_of(parts, self._count)
+        yield from freeing(parts)
+        return first
 
     def _shape(self) -> Shape:
         center, functions = self._center, self._functions
@@ -345,12 +349,13 @@ def _by_distance(
     """Sort by the distance alone: equal ones keep their order, in either direction."""
     place = 0
     keyed: list[list[tuple[float, int, _Found]]] = []
-    for found in parts:
+    for found in taken(parts):
         keyed.append([])
         for each in found:
             place += 1
             length = -each.distance if is_descending else each.distance
             keyed[-1].append((length, place, each))
+        yield len(found)
     ordered = yield from sort_in_slices(keyed)
     result: list[list[_Found]] = []
     for items in taken(ordered):

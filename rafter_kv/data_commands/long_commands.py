@@ -24,7 +24,7 @@ MEMBERS_AT_ONCE_MAX: Final = 1024
 COPIES_AT_ONCE_MAX: Final = 16
 """Buckets that forks share and a change copies."""
 _PICK_STEPS: Final = 4
-_FIRST_PICK_STEPS: Final = 64
+_FIRST_PICK_STEPS: Final = 48
 """To choose a member by chance, and the first of a bucket, whose members are listed for it."""
 
 Item = TypeVar("Item")
@@ -158,17 +158,20 @@ def pairs_in_parts(table: Table, parts: Iterator[list[bytes]]) -> Iterator[list[
 
 
 def _shuffled(table: Table, count: int, below: Callable[[int], int]) -> Iterator[list[bytes]]:
-    members: list[bytes] = []
+    # Short lists, all of one length but the last: one long list would be copied as it grows.
+    parts: list[list[bytes]] = []
     for part in slices_of(table.members()):
-        members += part
+        parts.append(part)
         yield []
-    size = len(members)
+    size = len(table)
     for begin in range(0, count, STEPS_PER_SLICE):
-        end = min(begin + STEPS_PER_SLICE, count)
-        for at in range(begin, end):
-            other = at + below(size - at)
-            members[at], members[other] = members[other], members[at]
-        yield members[begin:end]
-    while members:
-        del members[-4 * STEPS_PER_SLICE :]
+        part = parts[begin // STEPS_PER_SLICE]
+        length = min(STEPS_PER_SLICE, count - begin)
+        for at in range(length):
+            other = begin + at + below(size - begin - at)
+            others, place = parts[other // STEPS_PER_SLICE], other % STEPS_PER_SLICE
+            part[at], others[place] = others[place], part[at]
+        yield part[:length]
+    while parts:
+        del parts[-4:]
         yield []

@@ -1,14 +1,14 @@
-"""Strings of megabytes are copied in slices: into blocks for a change, and out of them for GET."""
+"""Strings of megabytes are copied in slices: into blocks for a change, and out for a read."""
 
 from __future__ import annotations
 
 from collections.abc import Generator
 from typing import Final
 
-from rafter_core.long_bytes import PIECE_BYTES
+from rafter_core.long_bytes import PIECE_BYTES, Assembly
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.command_spec import Operation
-from rafter_kv.results import Arguments, LongCommand, Result, joining
+from rafter_kv.results import Arguments, LongCommand, Result
 from rafter_kv.state.keyspace import KeySpace, Text
 from rafter_kv.values.long_string import LongString
 
@@ -19,13 +19,28 @@ def whole_text(value: Text | None) -> Result:
     """Return a string as the result of a read."""
     if value is None or isinstance(value, bytes):
         return value
-    if len(value) <= AT_ONCE_BYTES_MAX:
-        return value.whole()
-    return LongCommand(_joined([*value.blocks()]))
+    return text_between(value, 0, len(value))
 
 
-def _joined(blocks: list[bytes]) -> Generator[int, None, Result]:
-    return (yield from joining(blocks))
+def text_between(value: Text, begin: int, end: int) -> Result:
+    """Return what `part_of` does as the result of a read."""
+    end = min(end, len(value))
+    if end - begin <= AT_ONCE_BYTES_MAX or (isinstance(value, bytes) and end - begin == len(value)):
+        return part_of(value, begin, end)
+    text = value.fork() if isinstance(value, LongString) else value
+    return LongCommand(_copying(text, begin, end))
+
+
+def _copying(value: Text, begin: int, end: int) -> Generator[int, None, Result]:
+    assembly = Assembly(end - begin)
+    for at in range(begin, end, PIECE_BYTES):
+        yield from assembly.adding(part_of(value, at, min(at + PIECE_BYTES, end)))
+    return assembly.whole()
+
+
+def part_of(value: Text, begin: int, end: int) -> bytes:
+    """Return the bytes from `begin` up to `end`, or to the end of the string if it is shorter."""
+    return value.part(begin, end) if isinstance(value, LongString) else value[begin:end]
 
 
 def is_undivided(value: Text | None) -> bool:

@@ -13,6 +13,7 @@ from rafter_kv.data_commands.conditional import is_met
 from rafter_kv.data_commands.long_strings import (
     after_dividing,
     is_undivided,
+    text_between,
     whole_text,
     write_part,
 )
@@ -28,8 +29,7 @@ from rafter_kv.results import (
     Result,
     wrong_arity,
 )
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Text
-from rafter_kv.values.long_string import LongString
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
 
 
 def get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -197,12 +197,7 @@ def getrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return b""
     start = max(start + len(value), 0) if start < 0 else start
     end = max(end + len(value), 0) if end < 0 else end
-    return part_of(value, start, end + 1)
-
-
-def part_of(value: Text, begin: int, end: int) -> bytes:
-    """Return the bytes from `begin` up to `end`, or to the end of the string if it is shorter."""
-    return value.part(begin, end) if isinstance(value, LongString) else value[begin:end]
+    return text_between(value, start, end + 1)
 
 
 def setrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:

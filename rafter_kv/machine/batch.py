@@ -276,7 +276,7 @@ def unpack_commands(blob: object) -> list[tuple[bytes, ...]]:
 
 def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
     """Do as `unpack_commands` in slices, also for a blob in pieces."""
-    if not isinstance(blob, bytes | LongBytes):
+    if not isinstance(blob, (bytes, LongBytes)):
         raise BatchError("a blob is bytes")
     pieces = blob.pieces if isinstance(blob, LongBytes) else [blob]
     try:

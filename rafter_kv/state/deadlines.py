@@ -79,13 +79,19 @@ class Deadlines:
         first = self._first()
         return None if first is None else first[0]
 
-    def clear(self) -> None:
-        """Forget all deadlines."""
-        for number in range(len(self._heaps)):
-            # Others, since frozen keys may hold on to what was there, or its owner free it later.
-            self.by_bucket[number] = {}
-            self._heaps[number] = []
+    def clear(self, is_frozen: bool = False) -> list[Sized]:
+        """Forget all deadlines; return the parts that are to be freed, which stay as they are.
+
+        Empty buckets are used on, unless frozen keys hold on to them.
+        """
+        parts: list[Sized] = []
+        for number, heap in enumerate(self._heaps):
+            if heap or is_frozen:
+                parts += (self.by_bucket[number], heap)
+                self.by_bucket[number] = {}
+                self._heaps[number] = []
         self._due_buckets.clear()
+        return parts
 
     def parts(self) -> list[Sized]:
         """Return what it is made of, so that it can be freed part by part."""

@@ -55,7 +55,7 @@ def body_of(frame: list[Any]) -> Body:
 
 def _pack(item: object, pieces: list[Piece], short: bytearray) -> None:
     """Add an item to `short`, which follows `pieces`."""
-    if isinstance(item, list | LongList):
+    if isinstance(item, (list, LongList)):
         parts = item.parts() if isinstance(item, LongList) else [item]
         short += array_header(sum(map(len, parts)))
         for part in parts:

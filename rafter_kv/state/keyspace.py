@@ -679,14 +679,11 @@ class KeySpace:
             for key, number in self.watched.items()
             if key not in self.buckets[bucket_of(key)]
         }
-        parts: list[Sized] = [*self.deadlines.parts()]
-        if self.collection_count:
-            parts += map(RemovedValues, self.buckets)
-        else:
-            parts += self.buckets
-        for number in range(BUCKET_COUNT):
-            self.buckets[number] = {}
-        self.deadlines.clear()
+        parts = self.deadlines.clear(frozen is not None)
+        for number, bucket in enumerate(self.buckets):
+            if bucket or frozen is not None:  # these hold on to empty buckets too
+                self.buckets[number] = {}
+                parts.append(RemovedValues(bucket) if self.collection_count else bucket)
         self.used_bytes = self.collection_count = 0
         self._live.clear()
         self.note(FLUSHED, b"")

@@ -25,7 +25,7 @@ def sort_in_slices(parts: list[list[Any]]) -> Generator[int, None, list[list[Any
         items = sorted(chain.from_iterable(parts))
         yield STEPS_PER_SLICE
         return [items] if items else []
-    borders = _borders(parts, count)
+    borders = yield from _borders(parts, count)
     # By place: what is below the first border, equal to it, between it and the second, and so on.
     places: list[list[list[Any]]] = [[[]] for _ in range(2 * len(borders) + 1)]
     parts.reverse()
@@ -48,7 +48,7 @@ def sort_in_slices(parts: list[list[Any]]) -> Generator[int, None, list[list[Any
     return result
 
 
-def _borders(parts: list[list[Any]], count: int) -> list[Any]:
+def _borders(parts: list[list[Any]], count: int) -> Generator[int, None, list[Any]]:
     """Return some different items, in order, that divide all into about equal numbers."""
     wanted = min(_BORDERS_MAX, 2 * count // SORTED_AT_ONCE_MAX)
     step = max(1, count // (_SAMPLES_PER_BORDER * wanted))
@@ -57,7 +57,9 @@ def _borders(parts: list[list[Any]], count: int) -> list[Any]:
     for part in parts:
         samples += part[-passed % step :: step]
         passed += len(part)
+        yield 1
     samples.sort()
+    yield len(samples) // 2
     borders: list[Any] = []
     for item in samples[_SAMPLES_PER_BORDER // 2 :: _SAMPLES_PER_BORDER]:
         if not borders or borders[-1] != item:

@@ -54,7 +54,7 @@ def test_items_arrive_whole_and_in_order_and_older_nodes_get_no_pieces(
             await second.recorder.until(lambda: len(second.recorder.of(Channel.REPLY)) == 5)
             assert second.recorder.of(Channel.REPLY) == [1, [2, [LONG, b"x"], OTHER], 3, LONG, 4]
             frames = second.exchanger.counters.frames_received_total
-            assert frames > 3 * PIECES_OF_LONG if version == PIECES_VERSION else frames == 1
+            assert (frames > 3 * PIECES_OF_LONG) if version == PIECES_VERSION else (frames == 1)
             await eventually(lambda: not first.exchanger.has_pending(2, 0))
             first.send(2, 0, Channel.REPLY, 5)
             await second.recorder.until(lambda: len(second.recorder.of(Channel.REPLY)) == 6)
@@ -81,6 +81,21 @@ def test_pieces_leave_one_in_a_turn_and_not_while_the_link_is_full(loop_kind: st
         link.pending_bytes = 0
         await eventually(lambda: not outbox.pending_bytes)
         assert len(link.sent) == PIECES_OF_LONG + 1
+
+    run(loop_kind, main())
+
+
+@every_loop
+def test_other_channels_do_not_wait_behind_pieces(loop_kind: str) -> None:
+    async def main() -> None:
+        nodes = addresses(1, 2)
+        async with Peer(make_hello(1), nodes) as first, Peer(make_hello(2), nodes) as second:
+            await first.until_up(2)
+            first.send(2, 0, Channel.REPLY, LONG, 1)
+            await eventually(lambda: first.exchanger.counters.frames_sent_total > 0)
+            first.send(2, 0, Channel.RAFT, 2)
+            await second.recorder.until(lambda: len(second.recorder.items) == 3)
+            assert [items for *_, items in second.recorder.items] == [[2], [LONG], [1]]
 
     run(loop_kind, main())
 

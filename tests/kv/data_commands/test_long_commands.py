@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence, Sized
+from itertools import pairwise
 from typing import cast
 
 import pytest
@@ -303,3 +304,12 @@ def test_a_long_array_of_a_transaction_stays_in_pieces_and_as_it_was_read(line: 
     assert isinstance(outcome.results[1], LongList)
     assert outcome.results[1].whole() == expected
     assert kept_bytes(outcome.results[1:2]) == kept_bytes([expected])
+
+
+def test_no_slice_of_a_search_for_the_nearest_makes_or_frees_much() -> None:
+    replica = Replica("g1")
+    command = b"GEOSEARCH g1 FROMLONLAT 0 0 BYRADIUS 30000 km ASC COUNT 10".split()
+    (result,) = replica.machine.lookup(([command], 0))
+    assert isinstance(result, Portions)
+    blocks = [sys.getallocatedblocks() for _ in result.in_slices()] + [sys.getallocatedblocks()]
+    assert max(abs(after - before) for before, after in pairwise(blocks)) < MEMBERS

@@ -49,3 +49,11 @@ def test_a_long_string_is_restored_in_slices() -> None:
     assert replica.run((b"RESTORE", b"to", b"0", payload)) == ["+OK"]
     assert len(replica.slices) >= 2 * (SIZE // PIECE_BYTES)
     assert replica.run((b"GET", b"to")) == [LONG]
+
+
+@pytest.mark.parametrize("is_divided", [False, True])
+def test_a_long_part_is_read_in_slices(is_divided: bool) -> None:
+    replica = Replica()
+    replica.run((b"APPEND" if is_divided else b"SET", b"k", LONG))
+    assert replica.run((b"GETRANGE", b"k", b"3", b"-2")) == [LONG[3:-1]]
+    assert len(replica.slices) >= SIZE // PIECE_BYTES

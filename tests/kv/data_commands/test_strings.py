@@ -3,14 +3,15 @@
 import pytest
 
 from rafter_kv.data_commands.table import OPERATIONS
-from rafter_kv.results import NOT_AN_INTEGER, STRING_TOO_LONG, CommandError, Result
+from rafter_kv.results import NOT_AN_INTEGER, STRING_TOO_LONG, CommandError, LongCommand, Result
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import KEY_BYTES, VALUE_BYTES_MAX, KeySpace
 
 
 def run(keyspace: KeySpace, line: bytes, now_ms: int = 0) -> Result:
     arguments = line.split(b" ")
-    return OPERATIONS[arguments[0]](keyspace, arguments, now_ms)
+    result = OPERATIONS[arguments[0]](keyspace, arguments, now_ms)
+    return result.whole() if isinstance(result, LongCommand) else result
 
 
 def test_an_expiry_counts_from_the_time_of_the_log() -> None:

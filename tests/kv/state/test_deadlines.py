@@ -76,7 +76,7 @@ def test_discarding_frees_what_a_bucket_held() -> None:
 def test_clear_leaves_nothing_due() -> None:
     deadlines = Deadlines(BUCKETS)
     deadlines.set(1, b"key", 5)
-    deadlines.clear()
+    assert [len(part) for part in deadlines.clear()] == [1, 1]
     assert deadlines.due_bucket(10) is None
     assert len(deadlines) == 0
 
@@ -87,3 +87,12 @@ def test_its_parts_are_all_that_grows_with_the_deadlines() -> None:
     for number in range(4):
         deadlines.set(number, b"k%d" % number, number)
     assert [len(part) for part in deadlines.parts()] == [1] * 8
+
+
+def test_a_deadline_that_was_discarded_before_all_were_hides_no_later_one() -> None:
+    deadlines = Deadlines(BUCKETS)
+    deadlines.set(1, b"key", 5)
+    deadlines.discard(1, b"key")
+    deadlines.clear()
+    deadlines.set(1, b"key", 9)
+    assert deadlines.next_ms() == 9

@@ -1,4 +1,4 @@
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from typing import Any
 
 import pytest
@@ -367,3 +367,19 @@ def test_frozen_keys_do_not_see_what_is_changed_after_it_was_unpacked() -> None:
     (seen,) = [bucket[b"h0"] for bucket in copies if b"h0" in bucket]
     assert isinstance(seen, HashValue)
     assert seen.get(b"f") == b"0"
+
+
+def test_to_remove_all_keys_takes_time_for_the_buckets_that_have_any() -> None:
+    keyspace, parts = filled(3), list[Sized]()
+    keyspace.let_go = parts.extend
+    keyspace.clear()
+    assert (len(parts), keyspace.key_count) == (3, 0)
+
+
+def test_frozen_keys_get_nothing_that_comes_into_an_empty_bucket_after_all_were_removed() -> None:
+    keyspace = KeySpace()
+    frozen = keyspace.freeze()
+    keyspace.clear()
+    keyspace.put(b"k", b"v")
+    keyspace.set_deadline(b"k", 5)
+    assert frozen.bucket(bucket_of(b"k")) == ({}, {})
