@@ -395,12 +395,7 @@ class Router:
         results = reply.results
         if reply.start or not reply.is_last:
             if outbound.take_portion(reply) or not (results or reply.is_last):
-                # It is on its way: a long reply or command may take more time than others have. The
-                # other groups do not wait for its end.
-                self.newest_answered = max(self.newest_answered, outbound.ticket)
-                now_seconds = self._now_seconds()
-                outbound.sent_seconds = now_seconds
-                outbound.deadline_seconds = now_seconds + self._request_timeout_seconds
+                self._prolong(outbound)
                 return
             if not reply.start:
                 outbound.results = []
@@ -408,6 +403,7 @@ class Router:
                 return  # a piece of an incomplete reply; that of another attempt starts at 0
             outbound.results.extend(results)
             if not reply.is_last:
+                self._prolong(outbound)
                 return
             results = outbound.whole_results()
         if len(results) != len(outbound.slots):
@@ -428,6 +424,13 @@ class Router:
             ]
             self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.poisoned)
         self._finish(outbound, results)
+
+    def _prolong(self, outbound: OutboundBatch) -> None:
+        """Wait anew for a reply that is on its way. The other groups do not wait for its end."""
+        self.newest_answered = max(self.newest_answered, outbound.ticket)
+        now_seconds = self._now_seconds()
+        outbound.sent_seconds = now_seconds
+        outbound.deadline_seconds = now_seconds + self._request_timeout_seconds
 
     def _finish(self, outbound: OutboundBatch, results: list[Any]) -> None:
         """Hand the results to the slots and make room for the route's next batch."""

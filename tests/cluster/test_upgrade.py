@@ -163,23 +163,24 @@ def test_a_single_old_node_with_data_has_the_level_from_its_first_start(
         cluster.stop()
 
 
+@pytest.mark.parametrize("follower", [1, 2])
 def test_an_old_node_gets_long_values_whole_from_a_new_one(
-    tmp_path: Path, old_version: Path
+    tmp_path: Path, old_version: Path, follower: int
 ) -> None:
-    cluster = Cluster(tmp_path, 2, groups=2)
+    patient = {"raft": 'first_leader = "none"\nelection_timeout_ticks = 1000'}
+    options = {follower: patient, 3 - follower: {"raft": 'first_leader = "self"'}}
+    cluster = Cluster(tmp_path, 2, groups=1, extra_of_node=options)
     try:
         for node, packages in zip(cluster, (old_version, None), strict=True):
             node.start(packages=packages)
         for node in cluster:
             node.wait_ready()
-        wait_for(lambda: {*map(cluster.leader_of, (1, 2))} == {1, 2}, "each leads a group")
-        for node in cluster:
-            value = bytes([node.node]) * (2 << 20)
-            with connect(node.client_port) as client:
-                for key in ("a", "b"):
-                    assert client.set(key, value)
-                    assert client.append(key, "x") == len(value) + 1
-                    assert client.get(key) == value + b"x"
+        assert cluster.leader_of(1) == 3 - follower
+        value = b"v" * (2 << 20)
+        with connect(cluster[follower].client_port) as client:
+            assert client.set("k", value)
+            assert client.append("k", "x") == len(value) + 1
+            assert client.get("k") == value + b"x"
     finally:
         cluster.stop()
 

@@ -46,7 +46,7 @@ REFUSALS: list[tuple[str, str, dict[str, Any]]] = [
         {"node_id": 9},
     ),
     ("own-node", "as this one is: each node needs a node.id of its own", {"node_id": 1}),
-    ("version", "no common version: the peer speaks 6 to 7", {"version_min": 6, "version_max": 7}),
+    ("version", "no common version: the peer speaks 8 to 9", {"version_min": 8, "version_max": 9}),
     ("incarnation", "or a second node has node.id = 2; an emptied node", {"incarnation": 5}),
 ]
 

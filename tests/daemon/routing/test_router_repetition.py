@@ -354,6 +354,17 @@ def test_a_result_in_portions_is_one_reply_and_has_as_long_as_it_takes() -> None
     assert members.take() == b"*12\r\n$1\r\n0\r\n"
 
 
+def test_a_reply_is_not_asked_for_again_while_its_pieces_come() -> None:
+    bench = leading()
+    slot = bench.send(*["GET large"] * 13)
+    request = only(bench.taken()).request
+    for position in range(12):
+        bench.piece(request, position, [b"v"], is_last=False)
+        assert not bench.tick(TIMEOUT_SECONDS / 8)
+    bench.piece(request, 12, [b"v"], is_last=True)
+    assert slot.replies == [b"v"] * 13
+
+
 def test_a_command_has_as_long_as_it_takes_while_its_group_says_that_it_goes_on() -> None:
     bench = leading()
     slot = bench.send("INCR n")
