@@ -403,6 +403,8 @@ class _Across:
         for group in self._holding:
             self._free(group)
         if outcome == HELD or (outcome == ABORTED and self._tries * self._seconds < _TRIES_MAX):
+            if outcome == ABORTED and self._joint is not None:
+                self._seconds *= 2  # many keys take longer than their bytes say
             self.begin()
         elif _is_unknown(outcome):  # of a HOLD: it may hold keys for a while, and no more
             self._leave(_NOT_HELD)

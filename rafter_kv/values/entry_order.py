@@ -70,15 +70,12 @@ class EntryOrder:
             entries._index.clear()
         return found
 
-    @staticmethod
-    def of_sorted(parts: list[list[Any]]) -> EntryOrder:
-        """Return one with the entries of many lists, which are in order and not empty."""
-        order = EntryOrder()
-        entries = order._entries
-        entries._lists = parts
-        entries._maxes = [part[-1] for part in parts]
-        entries._len = sum(map(len, parts))
-        return order
+    def append_sorted(self, parts: list[list[Any]]) -> None:
+        """Take lists of entries that are in order, not empty, and behind all that are there."""
+        entries = self._entries
+        entries._lists += parts
+        entries._maxes += [part[-1] for part in parts]
+        entries._len += sum(map(len, parts))
 
     def fork(self) -> EntryOrder:
         """Return an order with the same entries, to be changed instead of this one."""

@@ -125,7 +125,12 @@ class SortedSet(Collection):
                 parts.append(part)
                 yield len(part)
         if len(table) > UNSORTED_MAX:
-            self._order = EntryOrder.of_sorted((yield from sort_in_slices(parts)))
+            parts = yield from sort_in_slices(parts)
+            order = EntryOrder()
+            for begin in range(0, len(parts), STEPS_PER_SLICE):
+                order.append_sorted(parts[begin : begin + STEPS_PER_SLICE])
+                yield min(STEPS_PER_SLICE, len(parts))
+            self._order = order
 
     def remove(self, member: bytes) -> bool:
         """Remove a member; tell whether it was there."""

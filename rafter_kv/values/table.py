@@ -191,6 +191,8 @@ class Table:
                 found += bucket
                 position = begin + (1 << width)
                 continue
+            if 2 * len(found) >= count:
+                break  # to divide a bucket takes longer than all before
             placed = sorted(
                 (place, member) for member in bucket if (place := _place(member)) >= position
             )

@@ -3,6 +3,7 @@
 import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 
 from rafter_kv.version import FEATURE_LEVEL
@@ -107,7 +108,17 @@ class Servers:
             for client in (ours, theirs):
                 for command in END:
                     _reply(client, command)
-        return found
+        return None if found is None or self._lists_a_set(found) else found
+
+    def _lists_a_set(self, difference: Difference) -> bool:
+        """Tell whether SORT returns the members of a set unsorted, in no order that is promised."""
+        *before, last = difference.commands
+        is_unsorted = (b"BY", b"none") in pairwise(last) and b"STORE" not in last
+        if last[0].upper() not in (b"SORT", b"SORT_RO") or not is_unsorted:
+            return False
+        _, theirs = self._clients[difference.protocol]
+        replies = [theirs.command(*command) for command in (*BEGIN, *before, (b"TYPE", last[1]))]
+        return replies[-1] == b"+set\r\n"
 
     def shortened(self, difference: Difference) -> Difference:
         """Leave out each command without which the last one is still answered otherwise."""

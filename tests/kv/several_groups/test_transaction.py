@@ -307,6 +307,17 @@ def test_a_transaction_with_large_values_begins_anew_with_more_time_for_its_keys
     assert not renaming.lanes.executing_bytes
 
 
+def test_joint_commands_that_took_too_long_begin_anew_with_twice_the_time() -> None:
+    renaming, seconds = Renaming(), []
+    lanes = renaming.lanes
+    while not renaming.outcomes:
+        _, number, *_ = renaming.bring(b"value")
+        seconds.append(hold_seconds(int(number)))
+        lanes.numbers += 1  # the next is odd
+        lanes.answer(ABORTED)
+    assert seconds == [1, 2, 4, 8]
+
+
 @pytest.mark.parametrize("value", [NO_ROOM, bytes(101), bytes(99)], ids=["link", "here", "back"])
 def test_a_value_that_is_too_large_to_travel_is_refused_and_not_taken_for_none(
     value: Result,
