@@ -75,6 +75,11 @@ class Assembly:
         return self._file.getvalue()
 
 
+def pieces_of(data: bytes | LongBytes) -> Sequence[bytes]:
+    """Return what bytes consist of, whether they are in pieces or in one."""
+    return data.pieces if isinstance(data, LongBytes) else (data,)
+
+
 def views_of(data: Piece) -> list[memoryview]:
     """Return bytes in pieces of up to PIECE_BYTES, without a copy."""
     view = memoryview(data)
@@ -139,7 +144,7 @@ def pack_array(items: Sequence[Any], pack: Callable[[Any], bytes]) -> LongBytes:
     for item in items:
         if is_long(item):
             short += bytes_header(len(item))
-            parts = item.pieces if isinstance(item, LongBytes) else (item,)
+            parts = pieces_of(item)
         elif isinstance(item, list | tuple) and any(map(is_long, item)):
             parts = pack_array(item, pack).pieces
         else:

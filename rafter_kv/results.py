@@ -34,7 +34,7 @@ The same values travel between shards and nodes by msgpack and lie in the sessio
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Any, Final, TypeAlias, TypeVar
 
 from rafter_core.long_bytes import Assembly
@@ -310,14 +310,19 @@ def joining(pieces: list[bytes]) -> Generator[int, None, bytes]:
     return assembly.whole()
 
 
-def finish(work: Generator[int, None, Value]) -> Value:
-    """Do in one go what would be done in slices, and return what it returns."""
+def finish(work: Generator[int, None, Value], between: Callable[[], None] | None = None) -> Value:
+    """Do in one go what would be done in slices, and return what it returns.
+
+    `between` is called after each slice: a thread beside the event loop gives way there.
+    """
     while True:
         try:
             next(work)
         except StopIteration as end:
             value: Value = end.value
             return value
+        if between is not None:
+            between()
 
 
 class CommandError(Exception):

@@ -8,7 +8,7 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from rafter_core.entries import HardState
-from rafter_core.long_bytes import LongBytes
+from rafter_core.long_bytes import LongBytes, pieces_of
 from rafter_storage.buffer import JOINED_BYTES_MAX, FragmentedBuffer, FragmentPool
 from rafter_storage.errors import DiskFull, InvalidWrite
 from rafter_storage.group_state import RecordDraft
@@ -109,7 +109,7 @@ class WriteJob:
         if isinstance(body, LongBytes) or len(body) > JOINED_BYTES_MAX:
             self._buffer.extend(pieces)
             pieces.clear()
-            for piece in body.pieces if isinstance(body, LongBytes) else (body,):
+            for piece in pieces_of(body):
                 self._buffer.append(piece)
         elif body:
             pieces.append(body)

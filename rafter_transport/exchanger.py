@@ -162,7 +162,7 @@ class Exchanger:
         return outbox is not None and outbox.pending_bytes > 0
 
     def post(self, node: int, shard: int, channel: Channel, item: object) -> bool:
-        """Queue one item for a shard; it leaves with the next `flush`.
+        """Queue one item for a shard; it leaves with the next `flush`, or behind long strings.
 
         Returns False if it was refused: the link is down (a first post to a shard begins to dial
         it), more than `pending_bytes_max` wait for that shard or `node_bytes_max` for its node, or

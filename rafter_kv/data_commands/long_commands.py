@@ -10,13 +10,16 @@ from itertools import chain, islice
 from typing import Any, Final, TypeVar
 
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, freeing
+from rafter_kv.command_spec import Operation
 from rafter_kv.results import (
+    Arguments,
     LongCommand,
     LongList,
     NestedList,
     Result,
     kept_bytes,
 )
+from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.table import BUCKET_MEMBERS_MAX, Picker, Table
 
@@ -43,6 +46,21 @@ def begin(work: Generator[int, None, Result]) -> Result:
             result: Result = end.value
             return result
     return LongCommand(work)
+
+
+def execute_after(
+    preparing: Iterator[int],
+    operation: Operation,
+    keyspace: KeySpace,
+    arguments: Arguments,
+    now_ms: int,
+) -> Generator[int, None, Result]:
+    """Do work in slices that changes no state, and then execute a command, which may be long."""
+    yield from preparing
+    result = operation(keyspace, arguments, now_ms)
+    if isinstance(result, LongCommand):
+        return (yield from result.executed())
+    return result
 
 
 def slices_of(items: Iterable[Item], steps: int = 1) -> Iterator[list[Item]]:

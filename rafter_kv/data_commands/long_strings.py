@@ -8,6 +8,7 @@ from typing import Final
 from rafter_core.long_bytes import PIECE_BYTES, Assembly
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.command_spec import Operation
+from rafter_kv.data_commands.long_commands import execute_after
 from rafter_kv.results import Arguments, LongCommand, Result
 from rafter_kv.state.keyspace import KeySpace, Text
 from rafter_kv.values.long_string import LongString
@@ -52,19 +53,14 @@ def after_dividing(
     operation: Operation, keyspace: KeySpace, arguments: Arguments, now_ms: int
 ) -> Result:
     """Put the string of the first key, which `is_undivided`, into blocks; then run a command."""
-    return LongCommand(_divide(operation, keyspace, arguments, now_ms))
+    dividing = _divide(keyspace, arguments[1], now_ms)
+    return LongCommand(execute_after(dividing, operation, keyspace, arguments, now_ms))
 
 
-def _divide(
-    operation: Operation, keyspace: KeySpace, arguments: Arguments, now_ms: int
-) -> Generator[int, None, Result]:
+def _divide(keyspace: KeySpace, key: bytes, now_ms: int) -> Generator[int, None, None]:
     text = LongString()
-    yield from _write(text, 0, keyspace.take_string(arguments[1], now_ms) or b"")
-    keyspace.renew(arguments[1], text)
-    result = operation(keyspace, arguments, now_ms)
-    if isinstance(result, LongCommand):
-        return (yield from result.executed())
-    return result
+    yield from _write(text, 0, keyspace.take_string(key, now_ms) or b"")
+    keyspace.renew(key, text)
 
 
 def write_part(

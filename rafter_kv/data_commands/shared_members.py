@@ -6,13 +6,14 @@ batch may come to all buckets. So these copies are made in slices, before the co
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
+from itertools import chain
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Operation
 from rafter_kv.data_commands.doubles import parse_double
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
+from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, execute_after
 from rafter_kv.results import Arguments, LongCommand, Result
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.hash_value import HashValue
@@ -42,7 +43,8 @@ def copying_first(operation: Operation) -> Operation:
         if keyspace.has_more_members(arguments[1], MEMBERS_AT_ONCE_MAX):
             copies = _copies(keyspace, arguments, now_ms)
             if next(copies, 0):
-                return LongCommand(_after(copies, operation, keyspace, arguments, now_ms))
+                copies = chain([STEPS_PER_SLICE], copies)  # the first is made
+                return LongCommand(execute_after(copies, operation, keyspace, arguments, now_ms))
         return operation(keyspace, arguments, now_ms)
 
     return execute
@@ -67,18 +69,3 @@ def _copies(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Iterator[i
         for member in arguments[positions]:
             if table.unshare(member):
                 yield STEPS_PER_SLICE
-
-
-def _after(
-    copies: Iterator[int],
-    operation: Operation,
-    keyspace: KeySpace,
-    arguments: Arguments,
-    now_ms: int,
-) -> Generator[int, None, Result]:
-    yield STEPS_PER_SLICE  # for the first copy
-    yield from copies
-    result = operation(keyspace, arguments, now_ms)
-    if isinstance(result, LongCommand):
-        return (yield from result.executed())
-    return result

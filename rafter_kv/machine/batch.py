@@ -18,7 +18,7 @@ import msgpack
 import msgspec
 
 from rafter_core.entries import new_tuple
-from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, pack_array
+from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, pack_array, pieces_of
 from rafter_core.long_unpacking import unpacking
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.scripts import LOGGED_SCRIPTS, LOW_MEMORY
@@ -278,9 +278,8 @@ def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
     """Do as `unpack_commands` in slices, also for a blob in pieces."""
     if not isinstance(blob, (bytes, LongBytes)):
         raise BatchError("a blob is bytes")
-    pieces = blob.pieces if isinstance(blob, LongBytes) else [blob]
     try:
-        commands = yield from unpacking(pieces, use_list=False)
+        commands = yield from unpacking(pieces_of(blob), use_list=False)
     except ValueError as error:
         raise BatchError(f"a blob is not msgpack: {error}") from error
     if type(commands) is not tuple:

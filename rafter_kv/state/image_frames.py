@@ -9,8 +9,8 @@ is put together and taken apart piece by piece.
 """
 
 import struct
-from collections.abc import Generator, Iterable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final
 
 import msgpack
 import msgspec
@@ -25,7 +25,7 @@ from rafter_core.long_bytes import (
     views_of,
 )
 from rafter_core.long_unpacking import unpacking
-from rafter_kv.results import LongList
+from rafter_kv.results import LongList, finish
 from rafter_kv.state.giving_way import give_way
 from rafter_kv.state.removed import free
 
@@ -38,7 +38,6 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 Body = Sequence[Piece]
 """The body of a frame in pieces, none of them much longer than a chunk."""
-Value = TypeVar("Value")
 
 
 class SnapshotError(Exception):
@@ -125,16 +124,5 @@ def bodies_in(chunks: Iterable[bytes]) -> Iterator[Body]:
 def unpacked(body: Body) -> Any:  # noqa: ANN401 - judged by who asked for it
     """Decode a body. Raises what msgpack raises, and TypeError and ValueError."""
     if sum(map(len, body)) > _LARGE_FRAME_BYTES:
-        return finish_beside(unpacking(body, use_list=True))
+        return finish(unpacking(body, use_list=True), give_way)
     return msgpack.unpackb(body[0] if len(body) == 1 else b"".join(body))
-
-
-def finish_beside(work: Generator[int, None, Value]) -> Value:
-    """Do work in one go, on another thread than the event loop's, which may run between slices."""
-    while True:
-        try:
-            next(work)
-        except StopIteration as end:
-            value: Value = end.value
-            return value
-        give_way()

@@ -28,7 +28,7 @@ import msgpack
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.long_bytes import bytes_header, views_of
-from rafter_kv.results import in_parts
+from rafter_kv.results import finish, in_parts
 from rafter_kv.state.databases import DATABASES, Databases
 from rafter_kv.state.giving_way import give_way
 from rafter_kv.state.image_frames import (
@@ -38,7 +38,6 @@ from rafter_kv.state.image_frames import (
     bodies_in,
     body_of,
     chunks_of,
-    finish_beside,
     free_frame,
     unpacked,
 )
@@ -288,7 +287,7 @@ class ImageReader:
             raise SnapshotError(f"session {identity} lacks results")
         session = Session(acknowledged_below - 1, acknowledged_below, last_stamp_ms)
         for sequence, of_batch in enumerate(results, acknowledged_below):
-            session.record(sequence, [finish_beside(in_parts(result)) for result in of_batch])
+            session.record(sequence, [finish(in_parts(result), give_way) for result in of_batch])
         self.sessions.restore(identity, session)
 
     def _take_piece(self, piece: object) -> None:

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 PART_BYTES: Final = 256 << 10
 PART_ITEMS: Final = 1280
-"""Few, since the event loop waits while a part is made; a collection that is packed fits one."""
-"""A part of an image ends behind the member that makes it as large as one of these."""
+"""A part of an image ends behind the member that makes it as large as one of these. The event loop
+waits while a part is made; a collection that is packed has to fit one."""
 
 
 class Collection:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import chain
 from typing import Final
 
-from rafter_core.long_bytes import PIECE_BYTES, LongBytes, array_header
+from rafter_core.long_bytes import PIECE_BYTES, LongBytes, array_header, pieces_of
 from rafter_kv.machine.batch import Batch, blob_of, pack_commands
 from rafter_kv.machine.steps import TRANSACTION
 from rafterd.routing.outbound import OutboundBatch, Route
@@ -33,8 +33,7 @@ def pack_unit(route: Route) -> bool:
             size_bytes += len(argument) + _ARGUMENT_BYTES
         end += 1
     if end - begin < count:
-        blob = blob_of(route.commands[begin:end])
-        head, *rest = blob.pieces if isinstance(blob, LongBytes) else [blob]
+        head, *rest = pieces_of(blob_of(route.commands[begin:end]))
         route.packed += (head[len(array_header(end - begin)) :], *rest)
         route.packed_count = end
     return end == count

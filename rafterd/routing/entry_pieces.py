@@ -5,7 +5,7 @@ One entry would be copied whole many times on its way to the replicas, each time
 
 from typing import Final
 
-from rafter_core.long_bytes import LongBytes, PieceReader
+from rafter_core.long_bytes import PieceReader, pieces_of
 from rafter_kv.machine.batch import Batch, pack_piece
 
 PIECES_IN_FLIGHT_MAX: Final = 8
@@ -23,8 +23,7 @@ class EntryPieces:
     def __init__(self, asked: Batch, batch: Batch, piece_bytes: int) -> None:
         self.asked = asked
         self.batch = batch
-        blob = batch.blob
-        self._reader = PieceReader(blob.pieces if isinstance(blob, LongBytes) else [blob])
+        self._reader = PieceReader(pieces_of(batch.blob))
         self._piece_bytes = piece_bytes
         self._offset = 0
 

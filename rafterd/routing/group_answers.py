@@ -111,7 +111,7 @@ class GroupAnswers(ReplicaListener):
             self._machine.has_long_results = False
         return has_long_results
 
-    def answer_writes(self, requests: list[Request], outcomes: Any) -> None:  # noqa: ANN401
+    def answer_writes(self, requests: list[Request], outcomes: list[Any]) -> None:
         """Answer the requests of an entry that was just applied; long results go in slices."""
         is_long = self._take_long_results()
         for request, outcome in zip(requests, outcomes, strict=True):

@@ -419,7 +419,8 @@ class GroupService(GroupAnswers):
         """Propose one entry from the head of the queue; return False if raft dropped it.
 
         Then its requests are back in the queue if an entry is in flight, at whose end they are
-        tried again. Otherwise they are refused. Also returns False if the first write has to wait.
+        tried again. Otherwise they are refused. Also returns False if the first write has to wait,
+        and after a piece of it: the next follows in another round.
         """
         now_ms, keys = self._now_ms(), EntryKeys()
         taken: list[Request] = []

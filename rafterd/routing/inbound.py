@@ -42,7 +42,10 @@ class InboundRequests:
         self._waiting: dict[tuple[int, int, int], deque[Any]] = {}
 
     def receive(self, node: int, shard: int, items: list[Any]) -> None:
-        """Take the items of a frame. Raises PayloadError if one is malformed or has no room."""
+        """Take the items of a frame. Raises PayloadError if one is malformed or has no room.
+
+        An item that waits, and proves malformed only then, is logged and dropped.
+        """
         for item in items:
             size_bytes = _bytes_of(item)
             if self._waiting or size_bytes > AT_ONCE_BYTES_MAX:

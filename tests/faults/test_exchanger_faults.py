@@ -284,15 +284,16 @@ def test_under_heavy_load_with_resets_the_counts_add_up(loop_kind: str) -> None:
         generator = random.Random(5)
         async with pair() as two:
             counters, received = two.first.exchanger.counters, two.second.exchanger.counters
-            resets = ended = 0
+            resets = late = 0
             while resets < 40:
                 two.post(generator.randrange(1, 200), generator.randbytes(generator.randrange(300)))
                 await asyncio.sleep(0)
                 if two.first.exchanger.is_up(2, 0) and generator.random() < 0.05:
                     resets += 1
                     # The proxy may still have a try that came too late for the handshake.
-                    ended += two.proxy.reset()
-                    assert resets <= ended <= resets + counters.connect_failures_total
+                    count = two.proxy.reset()
+                    assert 1 <= count <= 1 + counters.connect_failures_total - late
+                    late += count - 1
                     await two.until_downs(resets)
             await two.until_through()
             two.check()

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from functools import partial
 from typing import Any
 
 import pytest
@@ -131,13 +132,17 @@ def test_the_room_of_an_unfinished_string_is_free_when_its_link_is_lost(loop_kin
         size = len(LONG) + PIECE_BYTES + 1000
         limits = QUICK._replace(frame_bytes_max=size, pending_bytes_max=size, node_bytes_max=size)
         async with Peer(make_hello(1), addresses(1, 2), limits=limits) as peer:
+            counters = peer.exchanger.counters
+
+            def has_frames(count: int) -> bool:
+                return counters.frames_received_total == count
+
             for count in (1, 2):
                 raw = await RawPeer.dial(peer.port)
                 raw.write(encode_hello(make_hello(2)))
                 await raw.read()
                 raw.write(next(frames_ahead([LongBytes([LONG])])))
-                counters = peer.exchanger.counters
-                await eventually(lambda: counters.frames_received_total == count)  # noqa: B023
+                await eventually(partial(has_frames, count))
                 await raw.close()
                 await eventually(lambda: not peer.exchanger.heard_seconds(2, 0))
             assert counters.bad_frames_total == 0

@@ -725,7 +725,9 @@ def test_keys_that_are_read_and_those_that_expire_are_counted_with_their_answers
     assert [bench.shared.get(0, counter) for counter in counted] == [2, 1, 1]
 
 
-def test_reads_go_on_in_the_next_turn_when_the_time_is_over_and_see_the_same_moment() -> None:
+def test_reads_go_on_in_the_next_turn_when_the_time_is_over_and_see_the_same_moment(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     bench = Bench().lead()
     bench.write("SET k v PX 1000")
     bench.machine.slices = slices_late_after(3)
@@ -738,7 +740,7 @@ def test_reads_go_on_in_the_next_turn_when_the_time_is_over_and_see_the_same_mom
         bench.now_seconds += 10
         take_reply(request, reply)
 
-    bench.take_reply = take_later  # type: ignore[method-assign]
+    monkeypatch.setattr(bench, "take_reply", take_later)
     bench.echo()
     pieces = [(name, reply.start, reply.results, reply.is_last) for name, reply in bench.answers]
     assert pieces == [
