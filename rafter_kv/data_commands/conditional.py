@@ -12,8 +12,8 @@ from xxhash import xxh3_64_hexdigest
 
 from rafter_kv.data_commands.arguments import VALUE_CONDITIONS
 from rafter_kv.data_commands.rows import READ_FAST, WRITE_FAST, Row
-from rafter_kv.results import SYNTAX_ERROR, WRONG_TYPE, Arguments, CommandError, Result
-from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.results import SYNTAX_ERROR, Arguments, CommandError, Result
+from rafter_kv.state.keyspace import KeySpace, joined
 
 _DIGEST_CHARACTERS: Final = 16
 _BAD_DIGEST: Final = "-ERR {} digest must be exactly 16 hexadecimal characters"
@@ -51,7 +51,7 @@ def delifeq(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def delex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]."""
     key, *condition = arguments[1:]
-    value = keyspace.take(key, now_ms)
+    value = joined(keyspace.take(key, now_ms))
     if condition:
         if len(condition) != 2 or condition[0].upper() not in VALUE_CONDITIONS:
             return SYNTAX_ERROR
@@ -64,10 +64,8 @@ def delex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 def digest(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DIGEST key."""
-    value = keyspace.read(arguments[1], now_ms)
-    if value is None:
-        return None
-    return digest_of(value) if isinstance(value, bytes) else WRONG_TYPE
+    value = keyspace.get(arguments[1], now_ms)
+    return None if value is None else digest_of(value)
 
 
 ROWS: Final = (

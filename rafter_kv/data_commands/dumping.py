@@ -31,7 +31,7 @@ from rafter_kv.results import (
     Result,
 )
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Value
-from rafter_kv.values.long_string import LONG_BYTES
+from rafter_kv.values.long_string import LONG_BYTES, LongString
 from rafter_kv.values.stream import Stream
 
 _BUSY_KEY: Final = "-BUSYKEY Target key name already exists."
@@ -54,7 +54,7 @@ def dump_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if isinstance(value, Stream):
         return begin(dump_stream_in_slices(plain_parts_of_stream(value)))
     count = len(value)
-    if count > LONG_BYTES if isinstance(value, bytes) else is_long(value, count):
+    if count > LONG_BYTES if isinstance(value, (bytes, LongString)) else is_long(value, count):
         parts = plain_parts(value)
         if parts is not None:
             return LongCommand(dump_in_slices(count, parts))

@@ -1,8 +1,8 @@
-"""Strings of megabytes are copied in slices: into blocks for a change, and out for a read."""
+"""Strings of megabytes are copied in slices: into blocks for a change, and out for their use."""
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Final
 
 from rafter_core.long_bytes import PIECE_BYTES, Assembly
@@ -14,6 +14,11 @@ from rafter_kv.state.keyspace import KeySpace, Text
 from rafter_kv.values.long_string import LongString
 
 AT_ONCE_BYTES_MAX: Final = 1 << 20
+USING_WHOLE_STRINGS: Final = b"""
+DECR DECRBY DELEX DELIFEQ DIGEST GETDEL GETEX GETSET INCR INCRBY INCRBYFLOAT LCS MGET PFADD PFCOUNT
+PFMERGE
+""".split()
+"""The commands that need the strings of their keys in one piece."""
 
 
 def whole_text(value: Text | None) -> Result:
@@ -32,7 +37,7 @@ def text_between(value: Text, begin: int, end: int) -> Result:
     return LongCommand(_copying(text, begin, end))
 
 
-def _copying(value: Text, begin: int, end: int) -> Generator[int, None, Result]:
+def _copying(value: Text, begin: int, end: int) -> Generator[int, None, bytes]:
     assembly = Assembly(end - begin)
     for at in range(begin, end, PIECE_BYTES):
         yield from assembly.adding(part_of(value, at, min(at + PIECE_BYTES, end)))
@@ -61,6 +66,38 @@ def _divide(keyspace: KeySpace, key: bytes, now_ms: int) -> Generator[int, None,
     text = LongString()
     yield from _write(text, 0, keyspace.take_string(key, now_ms) or b"")
     keyspace.renew(key, text)
+
+
+def joining_first(operation: Operation, keys_of: Callable[[Arguments], list[bytes]]) -> Operation:
+    """Return an operation that does the same, for a command of USING_WHOLE_STRINGS."""
+
+    def execute(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+        if keyspace.divided_count:
+            keys = keys_of(arguments)
+            if any(isinstance(keyspace.look_at(key, now_ms), LongString) for key in keys):
+                return after_joining(keys, operation, keyspace, arguments, now_ms)
+        return operation(keyspace, arguments, now_ms)
+
+    return execute
+
+
+def after_joining(
+    keys: Sequence[bytes],
+    operation: Operation,
+    keyspace: KeySpace,
+    arguments: Arguments,
+    now_ms: int,
+) -> Result:
+    """Put those strings of keys that are in blocks into one piece each; then run a command."""
+    joining = _join(keyspace, keys, now_ms)
+    return LongCommand(execute_after(joining, operation, keyspace, arguments, now_ms))
+
+
+def _join(keyspace: KeySpace, keys: Sequence[bytes], now_ms: int) -> Iterator[int]:
+    for key in keys:
+        value = keyspace.look_at(key, now_ms)
+        if isinstance(value, LongString):
+            keyspace.renew(key, (yield from _copying(value, 0, len(value))))
 
 
 def write_part(

@@ -22,7 +22,7 @@ from rafter_kv.results import (
     Portions,
     Result,
 )
-from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.keyspace import KeySpace, joined
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
@@ -56,6 +56,7 @@ class _Pattern:
             return None
         value = keyspace.read(self._prefix + element + self._suffix, now_ms)
         if not self._field:
+            value = joined(value)
             return value if isinstance(value, bytes) else None
         return value.get(self._field) if isinstance(value, HashValue) else None
 

@@ -12,6 +12,7 @@ from rafter_kv.data_commands.arguments import (
 from rafter_kv.data_commands.conditional import is_met
 from rafter_kv.data_commands.long_strings import (
     after_dividing,
+    after_joining,
     is_undivided,
     text_between,
     whole_text,
@@ -29,7 +30,8 @@ from rafter_kv.results import (
     Result,
     wrong_arity,
 )
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, joined
+from rafter_kv.values.long_string import LongString
 
 
 def get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -61,6 +63,8 @@ def set_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     old = keyspace.take(key, now_ms)
     is_compared = options.condition in VALUE_CONDITIONS
     if (options.returns_old or is_compared) and old is not None and not isinstance(old, bytes):
+        if isinstance(old, LongString):
+            return after_joining((key,), set_, keyspace, arguments, now_ms)
         return WRONG_TYPE
     if is_compared:
         is_set = is_met(options.condition, options.expected, old if type(old) is bytes else None)
@@ -133,7 +137,7 @@ def getex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """MGET key [key ...]. Values that are no strings are answered as if they were not there."""
-    values = [keyspace.read(key, now_ms) for key in arguments[1:]]
+    values = [joined(keyspace.read(key, now_ms)) for key in arguments[1:]]
     return [value if isinstance(value, bytes) else None for value in values]
 
 

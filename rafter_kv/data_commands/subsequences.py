@@ -27,7 +27,7 @@ from rafter_kv.results import (
     NestedList,
     Result,
 )
-from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.keyspace import KeySpace, joined
 
 _CELLS_MAX: Final = 1 << 27
 """Cells of the table, of four bytes, in the 512 MiB that Redis allows for it."""
@@ -78,7 +78,7 @@ def _parse(words: Arguments) -> _Options:
 
 def lcs(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LCS key1 key2 [LEN | IDX] [MINMATCHLEN length] [WITHMATCHLEN]."""
-    first, second = keyspace.read(arguments[1], now_ms), keyspace.read(arguments[2], now_ms)
+    first, second = [joined(keyspace.read(key, now_ms)) for key in arguments[1:3]]
     # Not by truth: a stream may be empty.
     first, second = b"" if first is None else first, b"" if second is None else second
     if not isinstance(first, bytes) or not isinstance(second, bytes):

@@ -32,6 +32,7 @@ from rafter_kv.data_commands import (
     subsequences,
     waiting,
 )
+from rafter_kv.data_commands.long_strings import USING_WHOLE_STRINGS, joining_first
 from rafter_kv.data_commands.rows import (
     ALL_SUCCEEDED,
     BY_SHARD,
@@ -201,6 +202,12 @@ OPERATIONS: Final[dict[bytes, Operation]] = {
     name: spec.operation for name, spec in DATA_COMMANDS.items() if spec.operation is not None
 }
 """Canonical name -> what runs it, for the apply loop."""
+OPERATIONS.update(
+    {
+        name: joining_first(OPERATIONS[name], DATA_COMMANDS[name].keys)
+        for name in USING_WHOLE_STRINGS
+    }
+)
 
 READ_OPERATIONS: Final[dict[bytes, Operation]] = {
     name: operation for name, operation in OPERATIONS.items() if not DATA_COMMANDS[name].is_write

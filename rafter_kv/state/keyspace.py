@@ -11,7 +11,7 @@ Nothing here looks at a clock: each method that depends on the time is told it.
 from __future__ import annotations
 
 from collections.abc import Callable, Sized
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
 from xxhash import xxh3_64_digest
@@ -19,6 +19,7 @@ from xxhash import xxh3_64_digest
 from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.deadlines import Deadlines
+from rafter_kv.state.frozen_keys import FrozenKeys
 from rafter_kv.state.key_changes import (
     CHANGED,
     EXPIRED,
@@ -28,13 +29,12 @@ from rafter_kv.state.key_changes import (
     REMOVED,
     KeyChange,
 )
-from rafter_kv.state.removed import RemovedValues, dropped, free
+from rafter_kv.state.removed import RemovedValues
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.long_string import LONG_BYTES, LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
 
-Item = TypeVar("Item")
 Value: TypeAlias = bytes | Collection
 Text: TypeAlias = bytes | LongString
 """A string, as those see it that use only a part."""
@@ -74,97 +74,20 @@ def type_name(value: Value) -> str:
     return "string" if isinstance(value, bytes) else value.type_name
 
 
-class FrozenKeys:
-    """The keys as they were when it was made, while the key space goes on changing.
-
-    The owner's thread keeps what a key was before its first change. `bucket` may be called from
-    another thread: a live bucket is copied, and what was kept put back into the copy. A change in
-    between is kept before it happens, so it makes no difference. Close it when done.
-
-    Keeping whole buckets would be simpler; but to copy one takes as long as a hundred changes, and
-    a batch may touch all of them.
-    """
-
-    __slots__ = (
-        "_cleared",
-        "_keyspace",
-        "_originals",
-        "collection_count",
-        "expires_count",
-        "key_count",
-    )
-
-    def __init__(self, keyspace: KeySpace) -> None:
-        self._keyspace = keyspace
-        # By bucket, and None once that is read: value and deadline of each key that has changed,
-        # None for what it had not.
-        self._originals: list[dict[bytes, tuple[Value | None, int | None]] | None]
-        self._originals = [{} for _ in range(BUCKET_COUNT)]
-        # The buckets of values and of deadlines that were there when all keys were removed.
-        self._cleared: tuple[list[dict[bytes, Value]], list[dict[bytes, int]]] | None = None
-        self.key_count = keyspace.key_count
-        self.expires_count = keyspace.expires_count
-        self.collection_count = keyspace.collection_count
-
-    def keep(self, number: int, key: bytes) -> None:
-        """Keep a key of bucket `number` as it is before its first change. Owner's thread."""
-        originals = self._originals[number]
-        if originals is not None and key not in originals and self._cleared is None:
-            keyspace = self._keyspace
-            value = keyspace.buckets[number].get(key)
-            originals[key] = value, keyspace.deadlines.by_bucket[number].get(key)
-
-    def keep_all(self) -> None:
-        """Keep the buckets as they are, which are about to be replaced. Owner's thread."""
-        if self._cleared is None:
-            keyspace = self._keyspace
-            self._cleared = [*keyspace.buckets], [*keyspace.deadlines.by_bucket]
-
-    def bucket(self, number: int) -> tuple[dict[bytes, Value], dict[bytes, int]]:
-        """Return the values and deadlines of one bucket as they were; once for each bucket.
-
-        Collections among them stay as they are for as long as the frozen keys are open.
-
-        Raises RuntimeError once it is closed, or given up for a later one.
-        """
-        keyspace = self._keyspace
-        values = keyspace.buckets[number].copy()
-        deadlines = keyspace.deadlines.by_bucket[number].copy()
-        # Only now: whatever was changed in the copies is in here.
-        cleared = self._cleared
-        if cleared is not None:
-            values, deadlines = cleared[0][number].copy(), cleared[1][number].copy()
-        originals = self._originals[number]
-        changed = {} if originals is None else originals.copy()
-        self._originals[number] = None
-        if keyspace.frozen is not self or originals is None:
-            raise RuntimeError("these frozen keys were read, closed, or given up for later ones")
-        for key, (value, deadline_ms) in changed.items():
-            _put_back(values, key, value)
-            _put_back(deadlines, key, deadline_ms)
-        return values, deadlines
-
-    def close(self) -> None:
-        """Let the key space change without keeping anything. Closing twice is harmless."""
-        if self._keyspace.frozen is self:
-            self._keyspace.frozen = None
-        for number in range(BUCKET_COUNT):
-            originals, self._originals[number] = self._originals[number], None
-            if originals:
-                # A copy: the owner's thread may be keeping another key at this moment.
-                large = dropped([value for value, _ in list(originals.values())])
-                del originals
-                free(large)
-        cleared, self._cleared = self._cleared, None
-        if cleared is not None:
-            free([*map(RemovedValues, cleared[0]), *cleared[1]])
+def joined(value: Value | None) -> Value | None:
+    """Return a value as it is, but a `LongString` as a copy in one piece."""
+    return value.whole() if isinstance(value, LongString) else value
 
 
-def _put_back(bucket: dict[bytes, Item], key: bytes, item: Item | None) -> None:
-    if item is None:
-        bucket.pop(key, None)
-    else:
-        bucket[key] = item
+def _text(value: Value | None) -> Text | None:
+    if value is None or isinstance(value, (bytes, LongString)):
+        return value
+    raise CommandError(WRONG_TYPE)
+
+
+def _string(value: Value | None) -> bytes | None:
+    text = _text(value)
+    return text.whole() if isinstance(text, LongString) else text
 
 
 def _free(_parts: list[Sized]) -> None:
@@ -241,6 +164,7 @@ class KeySpace:
         "collection_count",
         "databases",
         "deadlines",
+        "divided_count",
         "entry",
         "expired",
         "frozen",
@@ -260,6 +184,8 @@ class KeySpace:
         """The memory that keys, values and deadlines take, nearly."""
         self.collection_count = 0
         """The number of keys whose value is no string."""
+        self.divided_count = 0
+        """The number of keys whose value is a `LongString`, which may differ between replicas."""
         self.buckets: list[dict[bytes, Value]] = [{} for _ in range(BUCKET_COUNT)]
         self.deadlines = Deadlines(BUCKET_COUNT)
         self.frozen: FrozenKeys | None = None
@@ -344,31 +270,22 @@ class KeySpace:
     def get(self, key: bytes, now_ms: int) -> bytes | None:
         """Return the string of a key that is there at `now_ms`. Changes no key.
 
-        Raises CommandError if the value is no string.
+        Raises CommandError if the value is no string. Copies a `LongString`.
         """
-        value = self.read(key, now_ms)
-        if value is None or isinstance(value, bytes):
-            return value
-        raise CommandError(WRONG_TYPE)
+        return _string(self.read(key, now_ms))
 
     def read(self, key: bytes, now_ms: int) -> Value | None:
         """Return the value of a key, whatever its type, that is there at `now_ms`. For reading."""
         value = self.look_at(key, now_ms)
         self.count_read(value)
-        return value.whole() if isinstance(value, LongString) else value
+        return value
 
     def read_text(self, key: bytes, now_ms: int) -> Text | None:
         """Return a string of which only a part is read: a long one is not copied.
 
         Raises CommandError if the value is no string.
         """
-        value = self.look_at(key, now_ms)
-        self.count_read(value)
-        if isinstance(value, LongString):
-            return value
-        if value is None or isinstance(value, bytes):
-            return value
-        raise CommandError(WRONG_TYPE)
+        return _text(self.read(key, now_ms))
 
     def count_read(self, value: Value | None) -> None:
         """Count one look at a key for its value, which is None if it was not there."""
@@ -486,32 +403,20 @@ class KeySpace:
             if self._remove(key):
                 self.expired += 1
                 self.note(EXPIRED, key)
-        elif isinstance(value, LongString):
-            return value.whole()
         elif isinstance(value, Collection) and (value.epoch != self._epoch or value.readers):
             return self._fork(key, value)
         return value
 
     def take_string(self, key: bytes, now_ms: int) -> bytes | None:
-        """Return a string as `take` does. Raises CommandError if the value is no string."""
-        value = self.take(key, now_ms)
-        if value is None or isinstance(value, bytes):
-            return value
-        raise CommandError(WRONG_TYPE)
+        """Return a string as `get` does, for a write: see `take`."""
+        return _string(self.take(key, now_ms))
 
     def take_text(self, key: bytes, now_ms: int) -> Text | None:
         """Return a string of which only a part is to be written, by `write_part`.
 
         Raises CommandError if the value is no string.
         """
-        value = self.look_at(key, now_ms)
-        if not isinstance(value, LongString):
-            return self.take_string(key, now_ms)
-        if value.epoch == self._epoch:
-            return value
-        fork = self._fork(key, value)
-        assert isinstance(fork, LongString), "a fork is of the same type"
-        return fork
+        return _text(self.take(key, now_ms))
 
     def write_part(self, key: bytes, value: Text | None, begin: int, patch: bytes) -> int:
         """Overwrite a part of what `take_text` returned, and return the length of the string.
@@ -684,7 +589,7 @@ class KeySpace:
             if bucket or frozen is not None:  # these hold on to empty buckets too
                 self.buckets[number] = {}
                 parts.append(RemovedValues(bucket) if self.collection_count else bucket)
-        self.used_bytes = self.collection_count = 0
+        self.used_bytes = self.collection_count = self.divided_count = 0
         self._live.clear()
         self.note(FLUSHED, b"")
         self.watched.update(absent)
@@ -703,7 +608,7 @@ class KeySpace:
             value.counted_bytes = value.size_bytes
             value.is_dropped = False
             self.used_bytes += value.counted_bytes
-            self.collection_count += not isinstance(value, LongString)
+            self._count(value, 1)
             if not isinstance(value, PackedCollection):
                 self._use(key)
             if self.awaited and key in self.awaited:
@@ -716,10 +621,16 @@ class KeySpace:
             self.used_bytes -= len(value)
             return
         self.used_bytes -= value.counted_bytes
-        self.collection_count -= not isinstance(value, LongString)
+        self._count(value, -1)
         value.is_dropped = True
         if value.counted_bytes > LARGE_BYTES:
             self.let_go(value.pieces())
+
+    def _count(self, value: Collection, change: int) -> None:
+        if isinstance(value, LongString):
+            self.divided_count += change
+        else:
+            self.collection_count += change
 
     def _keep(self, number: int, key: bytes) -> None:
         """Let a key be kept as it is before it changes, if there are frozen keys."""

@@ -1,7 +1,7 @@
 """A long string of which parts are overwritten: blocks, so that a change copies one of them.
 
 For clients, images and digests it is the string that it stands for. It lives in memory alone, from
-the first change of a part until the whole value is set.
+the first change of a part until the whole value is set, or used in one piece.
 """
 
 from __future__ import annotations

@@ -1,13 +1,14 @@
 """Strings of megabytes are copied in slices, with the results that short ones have."""
 
 import random
+import tracemalloc
 
 import pytest
 
 from rafter_core.long_bytes import PIECE_BYTES
 from rafter_kv.data_commands.long_strings import AT_ONCE_BYTES_MAX
 from rafter_kv.results import LongCommand, Result
-from tests.kv.data_commands.test_long_commands import Replica
+from tests.kv.data_commands.test_long_commands import Replica, split
 
 LONG = b"\0" + random.Random(1).randbytes(2 * AT_ONCE_BYTES_MAX)
 SIZE = len(LONG)
@@ -57,3 +58,58 @@ def test_a_long_part_is_read_in_slices(is_divided: bool) -> None:
     replica.run((b"APPEND" if is_divided else b"SET", b"k", LONG))
     assert replica.run((b"GETRANGE", b"k", b"3", b"-2")) == [LONG[3:-1]]
     assert len(replica.slices) >= SIZE // PIECE_BYTES
+
+
+WHATEVER_THE_VALUE = """
+EXISTS k|TYPE k|TTL k|EXPIRE k 9|PERSIST k|DEL k|RENAME k to|RENAMENX other k|MOVE k 1|COPY k to
+SETNX k v|MSETNX k v|SET k v NX|SET k v XX KEEPTTL|RESTORE k 0 v|LLEN k|HSET k f v|SORT k
+"""
+ON_THE_WHOLE_VALUE = """
+GETDEL k|GETEX k EX 9|GETSET k v|SET k v GET|SET k v IFEQ v|DELEX k IFNE v|DELIFEQ k v|DIGEST k
+MGET other k none k|INCR k|INCRBYFLOAT k 1|PFADD k v|PFCOUNT k|LCS other k|DUMP k
+"""
+
+
+def one_piece_and_blocks() -> tuple[Replica, Replica]:
+    whole, divided = Replica(), Replica()
+    whole.run((b"SET", b"k", LONG), (b"SET", b"other", b"v"))
+    divided.run((b"APPEND", b"k", LONG), (b"SET", b"other", b"v"))
+    return whole, divided
+
+
+def image(replica: Replica) -> bytes:
+    return b"".join(replica.machine.save_snapshot(replica.machine.prepare_snapshot()))
+
+
+@pytest.mark.parametrize("line", split(WHATEVER_THE_VALUE))
+def test_a_command_that_does_not_need_the_bytes_of_a_string_copies_none(line: str) -> None:
+    whole, divided = one_piece_and_blocks()
+    command = tuple(line.encode().split())
+    tracemalloc.start()
+    try:
+        result = divided.run(command)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < SIZE // 4
+    assert result == whole.run(command)
+    assert image(divided) == image(whole)
+
+
+@pytest.mark.parametrize("line", split(ON_THE_WHOLE_VALUE))
+def test_a_string_in_blocks_is_joined_in_slices_and_does_as_one_in_one_piece(line: str) -> None:
+    whole, divided = one_piece_and_blocks()
+    command = tuple(line.encode().split())
+    assert divided.run(command) == whole.run(command)
+    assert len(divided.slices) >= SIZE // PIECE_BYTES
+    assert image(divided) == image(whole)
+
+
+@pytest.mark.parametrize("line", ["COPY k to", "RENAME k to"])
+def test_a_change_of_a_string_in_blocks_reaches_neither_its_copy_nor_an_image(line: str) -> None:
+    _, replica = one_piece_and_blocks()
+    expected, prepared = image(replica), replica.machine.prepare_snapshot()
+    replica.run(tuple(line.encode().split()), (b"SETRANGE", b"to", b"0", b"x"))
+    assert b"".join(replica.machine.save_snapshot(prepared)) == expected
+    source = LONG if line.startswith("COPY") else None
+    assert replica.run((b"MGET", b"k", b"to")) == [[source, b"x" + LONG[1:]]]

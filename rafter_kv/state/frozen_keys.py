@@ -1,0 +1,105 @@
+"""The keys of a key space at one moment, of which an image is made while commands go on."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, TypeVar
+
+from rafter_kv.state.removed import RemovedValues, dropped, free
+
+if TYPE_CHECKING:
+    from rafter_kv.state.keyspace import KeySpace, Value
+
+Item = TypeVar("Item")
+
+
+class FrozenKeys:
+    """The keys as they were when it was made, while the key space goes on changing.
+
+    The owner's thread keeps what a key was before its first change. `bucket` may be called from
+    another thread: a live bucket is copied, and what was kept put back into the copy. A change in
+    between is kept before it happens, so it makes no difference. Close it when done.
+
+    Keeping whole buckets would be simpler; but to copy one takes as long as a hundred changes, and
+    a batch may touch all of them.
+    """
+
+    __slots__ = (
+        "_cleared",
+        "_keyspace",
+        "_originals",
+        "collection_count",
+        "expires_count",
+        "key_count",
+    )
+
+    def __init__(self, keyspace: KeySpace) -> None:
+        self._keyspace = keyspace
+        # By bucket, and None once that is read: value and deadline of each key that has changed,
+        # None for what it had not.
+        self._originals: list[dict[bytes, tuple[Value | None, int | None]] | None]
+        self._originals = [{} for _ in keyspace.buckets]
+        # The buckets of values and of deadlines that were there when all keys were removed.
+        self._cleared: tuple[list[dict[bytes, Value]], list[dict[bytes, int]]] | None = None
+        self.key_count = keyspace.key_count
+        self.expires_count = keyspace.expires_count
+        self.collection_count = keyspace.collection_count
+
+    def keep(self, number: int, key: bytes) -> None:
+        """Keep a key of bucket `number` as it is before its first change. Owner's thread."""
+        originals = self._originals[number]
+        if originals is not None and key not in originals and self._cleared is None:
+            keyspace = self._keyspace
+            value = keyspace.buckets[number].get(key)
+            originals[key] = value, keyspace.deadlines.by_bucket[number].get(key)
+
+    def keep_all(self) -> None:
+        """Keep the buckets as they are, which are about to be replaced. Owner's thread."""
+        if self._cleared is None:
+            keyspace = self._keyspace
+            self._cleared = [*keyspace.buckets], [*keyspace.deadlines.by_bucket]
+
+    def bucket(self, number: int) -> tuple[dict[bytes, Value], dict[bytes, int]]:
+        """Return the values and deadlines of one bucket as they were; once for each bucket.
+
+        Collections among them stay as they are for as long as the frozen keys are open.
+
+        Raises RuntimeError once it is closed, or given up for a later one.
+        """
+        keyspace = self._keyspace
+        values = keyspace.buckets[number].copy()
+        deadlines = keyspace.deadlines.by_bucket[number].copy()
+        # Only now: whatever was changed in the copies is in here.
+        cleared = self._cleared
+        if cleared is not None:
+            values, deadlines = cleared[0][number].copy(), cleared[1][number].copy()
+        originals = self._originals[number]
+        changed = {} if originals is None else originals.copy()
+        self._originals[number] = None
+        if keyspace.frozen is not self or originals is None:
+            raise RuntimeError("these frozen keys were read, closed, or given up for later ones")
+        for key, (value, deadline_ms) in changed.items():
+            _put_back(values, key, value)
+            _put_back(deadlines, key, deadline_ms)
+        return values, deadlines
+
+    def close(self) -> None:
+        """Let the key space change without keeping anything. Closing twice is harmless."""
+        if self._keyspace.frozen is self:
+            self._keyspace.frozen = None
+        for number in range(len(self._originals)):
+            originals, self._originals[number] = self._originals[number], None
+            if originals:
+                # A copy: the owner's thread may be keeping another key at this moment.
+                large = dropped([value for value, _ in list(originals.values())])
+                del originals
+                free(large)
+        cleared, self._cleared = self._cleared, None
+        if cleared is not None:
+            free([*map(RemovedValues, cleared[0]), *cleared[1]])
+
+
+def _put_back(bucket: dict[bytes, Item], key: bytes, item: Item | None) -> None:
+    if item is None:
+        bucket.pop(key, None)
+    else:
+        bucket[key] = item
