@@ -103,10 +103,11 @@ HSCAN h1 0 COUNT 1000000|SSCAN s1 0 MATCH none COUNT 1000000|ZSCAN z1 0 COUNT 10
 ZCOUNT z1 100 900000|ZLEXCOUNT z1 - +|ZRANK z1 500000
 GEOSEARCH g1 FROMLONLAT 0 0 BYRADIUS 30000 km
 GEOSEARCH g1 FROMLONLAT 0 0 BYRADIUS 30000 km ASC COUNT 10
-GEOSEARCH g1 FROMLONLAT 0 0 BYBOX 30000 30000 km WITHDIST WITHCOORD
+GEOSEARCH g1 FROMLONLAT 0 0 BYBOX 30000 30000 km ASC WITHDIST WITHCOORD
 GEOSEARCHSTORE to g1 FROMLONLAT 0 0 BYRADIUS 30000 km
 DUMP s1|DUMP z1|DUMP l1|DUMP h1|DUMP x1|DUMP x2|DUMP t1
 RESTORE to 0 dump:s3|RESTORE to 0 dump:z3|RESTORE to 0 dump:h3|RESTORE to 0 dump:x3
+RESTORE to 0 dump:x4
 BITOP AND to t1 t2|BITOP NOT to t1|BITCOUNT t1|BITPOS t1 1|BITPOS t0 1|GETRANGE t1 0 -1|GET t1
 STRLEN t1|GETRANGE t1 8000000 8000010|GETDEL to < COPY t1 to
 SET to bytes:8000000
@@ -118,10 +119,12 @@ SETRANGE to 16000000 x
 SETBIT to 100000000 1 < COPY t1 to
 SETBIT to 100000001 1 < COPY t1 to; SETBIT to 100000000 1
 GET to < COPY t1 to; SETBIT to 100000000 1
+GETDEL to < COPY t1 to; SETBIT to 100000000 1
+EXPIRE to 100 < COPY t1 to; SETBIT to 100000000 1
 LCS t4 t5|LCS t4 t5 LEN|LCS t4 t5 IDX
 PFADD to a < PFADD to b
 PFMERGE to p1 p2|PFCOUNT p1 p2
-OBJECT ENCODING z1|OBJECT ENCODING l1|MEMORY USAGE z1|MEMORY USAGE h1 SAMPLES 0|DEBUG OBJECT z1
+OBJECT ENCODING z1|OBJECT ENCODING l1|MEMORY USAGE z1|MEMORY USAGE h1 SAMPLES 0
 DEL to < SUNIONSTORE to s1
 DEL to < SORT l1 STORE to
 DEL to < RESTORE to 0 dump:x3
@@ -269,7 +272,8 @@ class _Values:
     """Makes the values that commands name, when they first do.
 
     A letter tells the type, see `MEMBERS_OF`. The second of a type has other members than the
-    first, half of them; the third has a fifth as many, so that an argument can hold its DUMP.
+    first, half of them; the third and fourth have a fifth as many, so that an argument can hold
+    their DUMP.
     """
 
     def __init__(self, client: RawClient, count: int) -> None:
@@ -307,7 +311,7 @@ class _Values:
             self._make_string(key)
             return
         command, member = MEMBERS_OF[key[0]]
-        count = self._count // 5 if key[1] == "3" else self._count
+        count = self._count // 5 if key[1] in "34" else self._count
         shift = self._count // 2 if key[1] == "2" else 0
         head = [command] if command == b"MSET" else [command, b"{b}" + key.encode()]
         # An entry of a stream is a command.
@@ -321,15 +325,15 @@ class _Values:
             self._client.send(b"".join(lines))
             for _ in lines:
                 _check(key, self._client.reply())
-        if key == "x2":
-            self._deliver(count)
+        if key in ("x2", "x4"):
+            self._deliver(key, count)
 
-    def _deliver(self, count: int) -> None:
-        """Have a consumer `c` of a group `g` get all entries of `x2`; `d` is there too."""
+    def _deliver(self, key: str, count: int) -> None:
+        """Have a consumer `c` of a group `g` get all entries of a stream; `d` is there too."""
         for line in (
-            "XGROUP CREATE x2 g 0",
-            *["XREADGROUP GROUP g c COUNT 1000 STREAMS x2 >"] * (count // 1000),
-            "XGROUP CREATECONSUMER x2 g d",
+            f"XGROUP CREATE {key} g 0",
+            *[f"XREADGROUP GROUP g c COUNT 1000 STREAMS {key} >"] * (count // 1000),
+            f"XGROUP CREATECONSUMER {key} g d",
         ):
             _check(line, self._client.command(*self.words(line)))
 

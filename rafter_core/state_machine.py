@@ -66,7 +66,10 @@ class StateMachine(Protocol):
         ...
 
     def recover_from_snapshot(self, chunks: Iterable[bytes]) -> None:
-        """Replace the whole state by an image. After an exception the machine is only closed."""
+        """Replace the whole state by an image, whose chunks are cut anywhere.
+
+        After an exception the machine is only closed.
+        """
         ...
 
     def close(self) -> None:

@@ -43,7 +43,7 @@ _BAD_DATA: Final = "-ERR Bad data format"
 
 _FREQUENCY_MAX: Final = 255
 _PAYLOAD_AT_ONCE_BYTES: Final = 32 << 10
-_PART_BYTES: Final = 32 << 10
+_PART_BYTES: Final = 16 << 10
 
 
 def dump_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:

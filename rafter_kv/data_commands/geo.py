@@ -43,6 +43,7 @@ _METRES: Final = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 _STEPS_PER_PLACE: Final = 8
 """It takes so much longer to tell whether a place is in a shape than to read a member."""
 _PARTS_AT_ONCE_MAX: Final = 64
+_PLACES_AT_ONCE_MAX: Final = 128
 
 
 class _Found(NamedTuple):
@@ -348,9 +349,10 @@ def _by_distance(
 ) -> Generator[int, None, list[list[_Found]]]:
     """Sort by the distance alone: equal ones keep their order, in either direction."""
     place = 0
-    keyed: list[list[tuple[float, int, _Found]]] = []
+    keyed: list[list[tuple[float, int, _Found]]] = [[]]
     for found in taken(parts):
-        keyed.append([])
+        if len(keyed[-1]) >= STEPS_PER_SLICE:
+            keyed.append([])
         for each in found:
             place += 1
             length = -each.distance if is_descending else each.distance
@@ -359,7 +361,7 @@ def _by_distance(
     ordered = yield from sort_in_slices(keyed)
     result: list[list[_Found]] = []
     for items in taken(ordered):
-        result.append([each for _, _, each in items])
+        result += slices_of([each for _, _, each in items], _STEPS_PER_PLACE)
         yield len(items)
     return result
 
@@ -386,7 +388,7 @@ def search(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 def _reply(wanted: _Search) -> Generator[int, None, Result]:
     parts = yield from wanted.run()
-    if len(parts) > _PARTS_AT_ONCE_MAX:
+    if len(parts) > _PARTS_AT_ONCE_MAX or sum(map(len, parts)) > _PLACES_AT_ONCE_MAX:
         return Portions("", map(wanted.reply, taken(parts)), None)
     return [each for found in parts for each in wanted.reply(found)]
 

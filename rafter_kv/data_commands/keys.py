@@ -1,8 +1,10 @@
 """Operations on keys whatever their values are: DEL, EXISTS, KEYS, SCAN, FLUSHALL."""
 
+from collections.abc import Generator
 from typing import NamedTuple
 
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.long_commands import begin, slices_of
 from rafter_kv.data_commands.patterns import compile_pattern
 from rafter_kv.results import (
     INVALID_CURSOR,
@@ -91,13 +93,18 @@ def scan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     options = scan_options(arguments)
     if isinstance(options, str):
         return options
-    page = scan_keys(keyspace, position, options.keys_count, now_ms)
-    matches = compile_pattern(options.pattern)
-    found: list[Result] = [
-        key
-        for key in page.keys
-        if matches(key) and (not options.type_name or keyspace.is_of(key, options.type_name))
-    ]
+    return begin(_scan(keyspace, position, options, now_ms))
+
+
+def _scan(
+    keyspace: KeySpace, position: int, options: ScanOptions, now_ms: int
+) -> Generator[int, None, Result]:
+    page = yield from scan_keys(keyspace, position, options.keys_count, now_ms)
+    matches, kind = compile_pattern(options.pattern), options.type_name
+    found: list[Result] = []
+    for part in slices_of(page.keys):
+        found += [key for key in part if matches(key) and (not kind or keyspace.is_of(key, kind))]
+        yield len(part) // 2
     return [b"%d" % page.position, found]
 
 

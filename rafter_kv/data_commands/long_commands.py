@@ -27,7 +27,7 @@ MEMBERS_AT_ONCE_MAX: Final = 1024
 COPIES_AT_ONCE_MAX: Final = 16
 """Buckets that forks share and a change copies."""
 _PICK_STEPS: Final = 4
-_FIRST_PICK_STEPS: Final = 32
+_FIRST_PICK_STEPS: Final = 64
 """To choose a member by chance, and the first of a bucket, whose members are listed for it."""
 
 Item = TypeVar("Item")

@@ -31,7 +31,9 @@ def whole_text(value: Text | None) -> Result:
 def text_between(value: Text, begin: int, end: int) -> Result:
     """Return what `part_of` does as the result of a read."""
     end = min(end, len(value))
-    if end - begin <= AT_ONCE_BYTES_MAX or (isinstance(value, bytes) and end - begin == len(value)):
+    if isinstance(value, bytes) and end - begin == len(value):
+        return value  # compiled code would copy it for a slice
+    if end - begin <= AT_ONCE_BYTES_MAX:
         return part_of(value, begin, end)
     text = value.fork() if isinstance(value, LongString) else value
     return LongCommand(_copying(text, begin, end))

@@ -7,6 +7,7 @@ from typing import Final
 
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.packed import unpack_listpack
+from rafter_kv.rdb.pending_columns import PendingColumns
 from rafter_kv.rdb.primitives import read_count, read_integer, read_length, read_string
 from rafter_kv.rdb.source import Source
 from rafter_kv.rdb.types import ValueType
@@ -14,7 +15,6 @@ from rafter_kv.rdb.values import (
     ID_ZERO,
     Consumer,
     ConsumerGroup,
-    PendingEntry,
     StreamData,
     StreamEntry,
     StreamId,
@@ -52,10 +52,11 @@ def read_stream(kind: int, source: Source, part_bytes: int) -> Iterator[StreamDa
             yield StreamData(entries)
             entries, size_bytes = [], 0
     last = StreamData(entries)
-    begin = source.offset
+    size_bytes = 0
     for _ in _read_rest(kind, source, last, count + len(entries), previous, first_id):
-        if source.offset - begin > part_bytes:
-            begin = source.offset
+        size_bytes += _ENTRY_BYTES
+        if size_bytes > part_bytes:
+            size_bytes = 0
             yield StreamData([])
     yield last
 
@@ -92,30 +93,21 @@ def _read_rest(
 
 
 def _read_consumers(kind: int, source: Source, group: ConsumerGroup) -> Iterator[None]:
-    given: dict[StreamId, tuple[int, int]] = {}
+    group.pending = pending = PendingColumns()
     for _ in range(read_count(source)):
-        entry_id = _parse_id(source.take(16))
-        given[entry_id] = (read_integer(source, 8), read_length(source))
+        pending.append(_parse_id(source.take(16)), read_integer(source, 8), read_length(source))
         yield
-    order = sorted(given)
-    owners: dict[StreamId, bytes] = {}
     for _ in range(read_count(source)):
         name = read_string(source)
         seen_ms = read_integer(source, 8)
         active_ms = read_integer(source, 8) if kind == ValueType.STREAM_3 else seen_ms
         group.consumers.append(Consumer(name, seen_ms, active_ms))
+        yield
         for _ in range(read_count(source)):
-            entry_id = _parse_id(source.take(16))
-            if entry_id not in given or entry_id in owners:
-                raise RdbError("a consumer has an entry that its group did not give it")
-            owners[entry_id] = name
+            pending.assign(_parse_id(source.take(16)), name)
             yield
-    if len(owners) != len(given):
+    if not pending.is_assigned:
         raise RdbError("a group has given an entry to no consumer")
-    # They are taken out, so that not all are freed at once.
-    group.pending = [
-        PendingEntry(entry_id, owners.pop(entry_id), *given.pop(entry_id)) for entry_id in order
-    ]
 
 
 def _read_id(source: Source) -> StreamId:

@@ -45,13 +45,13 @@ def write_stream(parts: Iterator[StreamData]) -> Generator[int, None, tuple[int,
                 first_id = entry.id
             count += 1
             if len(node) == _NODE_ENTRIES_MAX or size_bytes >= _NODE_BYTES_MAX:
-                nodes.append(_stream_node(node))
+                nodes.append((yield from _stream_node(node)))
                 node, size_bytes = [], 0
             node.append(entry)
             size_bytes += sum(map(len, entry.fields))
         yield STEPS_PER_SLICE
     if node:
-        nodes.append(_stream_node(node))
+        nodes.append((yield from _stream_node(node)))
     kind = ValueType.STREAM if _is_plain(stream, count, first_id) else ValueType.STREAM_2
     pieces = [write_length(len(nodes)), *nodes]
     pieces += (write_length(count), _write_id(stream.last_id))
@@ -113,8 +113,8 @@ def _write_consumers(group: ConsumerGroup, pieces: list[bytes]) -> Generator[int
             yield STEPS_PER_SLICE
 
 
-def _stream_node(entries: list[StreamEntry]) -> bytes:
-    """Return the first ID of a node and its listpack, each as a string."""
+def _stream_node(entries: list[StreamEntry]) -> Generator[int, None, bytes]:
+    """Return the first ID of a node and its listpack, each as a string, in slices."""
     names = entries[0].fields[::2]
     base = entries[0].id
     writer = ListpackWriter()
@@ -132,6 +132,7 @@ def _stream_node(entries: list[StreamEntry]) -> bytes:
             writer.numbers(len(entry.fields) // 2)
             writer.strings(entry.fields)
             writer.numbers(len(entry.fields) + 4)
+        yield len(entry.fields)
     listpack = writer.finish()
     return b"".join((write_length(16), _raw_id(base), write_length(len(listpack)), listpack))
 

@@ -21,13 +21,14 @@ class LongArray:
     A value may be a long array itself, and is a piece of its own then.
     """
 
-    __slots__ = ("_pieces", "count", "mark")
+    __slots__ = ("_inner", "_pieces", "count", "mark")
 
     def __init__(self, mark: str = "") -> None:
         self.mark = mark
         self.count = 0
         """The number of values that are there."""
         self._pieces: list[list[Result] | LongArray] = []
+        self._inner: list[LongArray] = []
 
     def add(self, values: list[Result]) -> None:
         """Take the next piece. Pairs and the items of a map are never divided."""
@@ -46,7 +47,8 @@ class LongArray:
             return
         _, mark, inner_position, inner_values = inner
         if position == self.count:
-            self._pieces.append(LongArray(mark))
+            self._inner.append(LongArray(mark))
+            self._pieces.append(self._inner[-1])
             self.count += 1
         last = self._pieces[-1] if self._pieces else None
         if position == self.count - 1 and isinstance(last, LongArray):
@@ -71,11 +73,11 @@ class LongArray:
         return self.whole() if is_read else self.reply(protocol)
 
     def _size_bytes(self) -> int:
-        """Estimate what it keeps in memory."""
-        plain = [piece for piece in self._pieces if not isinstance(piece, LongArray)]
-        sample: list[Result] = [*plain[:_SAMPLE]]
-        inner = [piece._size_bytes() for piece in self._pieces if isinstance(piece, LongArray)]
-        return value_bytes(sample) * len(plain) // max(1, len(sample)) + sum(inner)
+        """Estimate what it keeps in memory, without a look at all pieces."""
+        first = [piece for piece in self._pieces[:_SAMPLE] if not isinstance(piece, LongArray)]
+        sample: list[Result] = [*first]
+        plain_bytes = value_bytes(sample) * self.count // max(1, sum(map(len, first)))
+        return plain_bytes + sum([inner._size_bytes() for inner in self._inner])
 
     def _chunks(self, protocol: int) -> Iterator[bytes]:
         encoded = [self._head(protocol)]

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from rafter_kv.data_commands.keys import scan_options
 from rafter_kv.data_commands.patterns import compile_pattern
 from rafter_kv.data_commands.table import OPERATIONS
-from rafter_kv.results import Result, is_error
+from rafter_kv.results import Portions, Result, is_error
 from rafter_kv.state.databases import DATABASES, Databases, with_mark
 from rafter_kv.state.key_walk import keys_of
 from rafter_kv.state.keyspace import KeySpace, type_name
@@ -135,6 +135,8 @@ class AllKeys:
             listing.put(key, b"")
         plain = [*command[:2], b"COUNT", b"%d" % options.keys_count]
         page = OPERATIONS[b"SCAN"](listing, plain, now_ms)
+        if isinstance(page, Portions):
+            page = page.whole()
         if isinstance(page, list) and options.type_name:
             position, keys = page
             assert isinstance(keys, list)

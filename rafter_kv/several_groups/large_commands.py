@@ -30,7 +30,7 @@ ARGUMENTS_PER_PART_MAX: Final = STEPS_PER_SLICE
 """Arguments of a command that is executed as it comes, and of the parts of a larger one."""
 GROUPS_AT_ONCE: Final = 8
 """Groups that one KEYS asks at a time, one shard perhaps for all of them."""
-_PAGE_KEYS: Final = b"%d" % (STEPS_PER_TURN // 2)
+_PAGE_KEYS: Final = b"%d" % STEPS_PER_TURN
 CHUNK_BYTES_MAX: Final = 256 << 10
 """A chunk of a reply ends behind the value that makes it as long as this."""
 _SAMPLE: Final = 4

@@ -11,8 +11,10 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.keys import scan_options
+from rafter_kv.data_commands.long_replies import PORTION_VALUES, VALUES_MAX
 from rafter_kv.front_end.reply_slot import PENDING, Gather
-from rafter_kv.results import INVALID_CURSOR, Result
+from rafter_kv.resp.long_array import LongArray
+from rafter_kv.results import INVALID_CURSOR, PORTION, Result
 from rafter_kv.slots import GROUPS_MAX, CursorError, decode_cursor, encode_cursor
 
 if TYPE_CHECKING:
@@ -89,12 +91,23 @@ class _Page:
         else:
             self._asked += 1
             if self._asked == len(self._groups):
-                return [b"0", self._keys]
+                return self._reply(0)
             if len(self._keys) < self._count and self._asked < self._groups_max:
                 self.ask(0)
                 return PENDING
         ordinal = self._groups[self._asked] - 1
-        return [b"%d" % encode_cursor(self._numbers_before + ordinal, place), self._keys]
+        return self._reply(encode_cursor(self._numbers_before + ordinal, place))
+
+    def _reply(self, cursor: int) -> Result:
+        """Return the page. Many keys are encoded as the client takes them."""
+        keys = self._keys
+        if len(keys) <= VALUES_MAX:
+            return [b"%d" % cursor, keys]
+        page = LongArray()
+        page.add([b"%d" % cursor])
+        for begin in range(0, len(keys), PORTION_VALUES):
+            page.take(1, [[PORTION, "", begin, keys[begin : begin + PORTION_VALUES]]])
+        return page.result(self._slot.protocol, self._slot.reads_values())
 
 
 def scan(

@@ -32,6 +32,7 @@ from rafter_kv.state.removed import free
 CHUNK_BYTES: Final = 256 << 10
 """Bytes in one chunk of the stream, at most."""
 
+_CHUNK_BYTES_MIN: Final = 4 << 10
 _PREFIX: Final = struct.Struct("<QQ")
 _LARGE_FRAME_BYTES: Final = 2 * CHUNK_BYTES
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -83,7 +84,10 @@ def free_frame(frame: list[Any]) -> None:
 
 
 def chunks_of(bodies: Iterable[Body]) -> Iterator[bytes]:
-    """Yield the frames with these bodies in chunks of up to CHUNK_BYTES."""
+    """Yield the frames with these bodies in chunks of up to CHUNK_BYTES.
+
+    A chunk ends with each frame that is not short: between two chunks the thread may rest.
+    """
     buffered = bytearray()
     for number, body in enumerate(bodies):
         buffered += _PREFIX.pack(sum(map(len, body)), checksum(body, number))
@@ -92,6 +96,9 @@ def chunks_of(bodies: Iterable[Body]) -> Iterator[bytes]:
             while len(buffered) >= CHUNK_BYTES:
                 yield bytes(buffered[:CHUNK_BYTES])
                 del buffered[:CHUNK_BYTES]
+        if len(buffered) >= _CHUNK_BYTES_MIN:
+            yield bytes(buffered)
+            buffered.clear()
     yield bytes(buffered)
 
 

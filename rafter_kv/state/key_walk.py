@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.slots import POSITION_BITS
 from rafter_kv.state.keyspace import BUCKET_BITS, BUCKET_COUNT
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Generator, Iterable, Iterator
 
     from rafter_kv.state.keyspace import KeySpace, Value
 
 _HASH_BITS: Final = POSITION_BITS - BUCKET_BITS
 _HASH_MASK: Final = (1 << _HASH_BITS) - 1
 _PICKS_MAX: Final = 100
+_KEYS_PER_STEP: Final = 4
 
 
 class ScanPage:
@@ -59,8 +61,10 @@ def pick_key(keyspace: KeySpace, now_ms: int) -> bytes | None:
     return None
 
 
-def scan_keys(keyspace: KeySpace, position: int, count: int, now_ms: int) -> ScanPage:
-    """Look at `count` keys or a few more, from `position` on, in order of bucket and hash.
+def scan_keys(
+    keyspace: KeySpace, position: int, count: int, now_ms: int
+) -> Generator[int, None, ScanPage]:
+    """Look at about `count` keys, from `position` on, in order of bucket and hash; in slices.
 
     A position is (bucket, 24 bits of the hash), so it means the same after any insertion,
     removal or resize, and at every replica: a key that is there from the first step to the
@@ -69,36 +73,64 @@ def scan_keys(keyspace: KeySpace, position: int, count: int, now_ms: int) -> Sca
     if not 0 <= position < 1 << POSITION_BITS:
         raise ValueError(f"scan position {position} is out of range")
     found: list[bytes] = []
-    number, threshold = position >> _HASH_BITS, position & _HASH_MASK
+    first, threshold = position >> _HASH_BITS, position & _HASH_MASK
     seen = 0
-    whole_max = count + count // 8
-    while number < BUCKET_COUNT:
+    for number in range(first, BUCKET_COUNT):
         bucket, deadlines = keyspace.buckets[number], keyspace.deadlines.by_bucket[number]
-        if not threshold and seen < count and seen + len(bucket) <= whole_max:
+        following = 0
+        if not bucket:
+            keys: Iterable[bytes] = ()
+        elif not threshold and seen < count and seen + len(bucket) <= count + count // 8:
             # The usual case for many keys: without hashes, which take longer than the rest.
+            keys = _in_order(keyspace, bucket)
             seen += len(bucket)
-            ordered = _in_order(keyspace, bucket)
-            if deadlines:
-                found += [key for key in ordered if deadlines.get(key, now_ms + 1) > now_ms]
-            else:
-                found += ordered
-            number += 1
-            continue
-        hashed = sorted(
-            (place, key)
-            for key in bucket
-            if (place := xxh3_64_intdigest(key) >> BUCKET_BITS & _HASH_MASK) >= threshold
-        )
-        last_place = -1
-        for place, key in hashed:
-            # Keys that share their place cannot be told apart by a position: all or none.
-            if seen >= count and place != last_place:
-                return ScanPage(found, number << _HASH_BITS | place)
-            seen, last_place = seen + 1, place
-            if deadlines.get(key, now_ms + 1) > now_ms:
-                found.append(key)
-        number, threshold = number + 1, 0
+            yield len(bucket) // _KEYS_PER_STEP
+        elif seen >= count or (2 * seen >= count and len(bucket) > STEPS_PER_SLICE):
+            return ScanPage(found, number << _HASH_BITS)
+        else:
+            keys, following = yield from _part_of(bucket, threshold, count - seen)
+            seen += len(keys)
+        if deadlines:
+            found += [key for key in keys if deadlines.get(key, now_ms + 1) > now_ms]
+        else:
+            found += keys
+        if following:
+            return ScanPage(found, number << _HASH_BITS | following)
+        threshold = 0
     return ScanPage(found, 0)
+
+
+def _part_of(
+    bucket: dict[bytes, Value], threshold: int, count: int
+) -> Generator[int, None, tuple[list[bytes], int]]:
+    """Return `count` keys with places from `threshold` on, and the next place; 0 if there is none.
+
+    Keys that share their place cannot be told apart by a position: all or none.
+    """
+    placed: list[tuple[int, bytes]] = []
+    following = _HASH_MASK + 1
+    keys = [*bucket]
+    for begin in range(0, len(keys), STEPS_PER_SLICE):
+        part = keys[begin : begin + STEPS_PER_SLICE]
+        for key in part:
+            place = _place(key)
+            if threshold <= place < following:
+                placed.append((place, key))
+        placed.sort()
+        end = count
+        while end < len(placed) and placed[end][0] == placed[end - 1][0]:
+            end += 1
+        if end < len(placed):
+            following = placed[end][0]
+            del placed[end:]
+        yield len(part) // 2
+    return [key for _, key in placed], following & _HASH_MASK
+
+
+def _place(key: bytes) -> int:
+    digest: Any = xxh3_64_intdigest(key)  # compiled code is slow with ints of 64 bits
+    place: int = digest >> BUCKET_BITS & _HASH_MASK
+    return place
 
 
 def _in_order(keyspace: KeySpace, bucket: dict[bytes, Value]) -> Iterable[bytes]:

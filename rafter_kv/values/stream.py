@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
-from rafter_kv.values.collection import PART_BYTES, Collection
+from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
 from rafter_kv.values.consumer_group import UNKNOWN, Consumer, ConsumerGroup, Pending
 from rafter_kv.values.id_table import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX, IdTable
 from rafter_kv.values.table import Table
@@ -16,9 +16,10 @@ EMPTY_BYTES: Final = 900
 ENTRY_BYTES: Final = 110
 """What an entry takes besides its packed fields."""
 
-_ITEMS_MAX: Final = 4096
+_ITEMS_MAX: Final = PART_ITEMS // 4
 _SEGMENT_BYTES: Final = PART_BYTES // 4
-_ID_BYTES: Final = 10
+_ITEM_BYTES: Final = PART_BYTES // (2 * PART_ITEMS)
+"""What an item of a segment counts, so that a part takes as long as those of other collections."""
 _HEAD, _, _GROUP, _CONSUMERS, _PENDING = range(5)
 ENTRIES: Final = 1
 """The kind of the segments of an image that have entries: see `image_parts`."""
@@ -210,7 +211,7 @@ class Stream(Collection):
             self._take_segment(*segment)
 
     def _segments(self) -> Iterator[tuple[list[Any], int]]:
-        """Yield segments with the number of bytes that they take, about."""
+        """Yield segments with the number of bytes that they count."""
         ids = [*_halves(self.last_id), *_halves(self.max_deleted_id)]
         yield [_HEAD, *ids, self.added_count, self.groups.bucket_count], 0
         segment: list[Any] = [ENTRIES]
@@ -225,13 +226,13 @@ class Stream(Collection):
                     yield segment, size_bytes
                     segment, size_bytes = [ENTRIES], 0
                 run += (entry_id >> SEQUENCE_BITS, entry_id & SEQUENCE_MAX, fields)
-                size_bytes += len(fields) + _ID_BYTES
+                size_bytes += len(fields) + 3 * _ITEM_BYTES
             segment.append(run)
         if len(segment) > 1:
             yield segment, size_bytes
         for name, group in self.groups.items():
             for segment in _group_segments(name, group):
-                yield segment, _ID_BYTES * len(segment)
+                yield segment, _ITEM_BYTES * len(segment)
 
     def _take_segment(self, kind: int, *items: Any) -> None:  # noqa: ANN401 - what an image holds
         if kind == _HEAD:
@@ -313,9 +314,9 @@ def _group_segments(name: bytes, group: ConsumerGroup) -> Iterator[list[Any]]:
         yield segment
     segment = [_PENDING]
     pending: Pending
-    for chunk in group.pending.chunks:
-        for entry_id, pending in zip(chunk.ids, chunk.values, strict=True):
-            segment += (*_halves(entry_id), numbers[pending[0]], pending[1], pending[2])
+    # Not by chunks: these are others in a replica that has begun with an image.
+    for entry_id, pending in group.pending.items():
+        segment += (*_halves(entry_id), numbers[pending[0]], pending[1], pending[2])
         if len(segment) > _ITEMS_MAX:
             yield segment
             segment = [_PENDING]

@@ -127,7 +127,7 @@ class Table:
         The table must not be empty.
         """
         number, place = self.choose(below)
-        return next(islice(self._buckets[number], place, None))
+        return _member_at(self._buckets[number], place)
 
     def choose(self, below: Callable[[int], int]) -> tuple[int, int]:
         """Do as `pick`, and return where the member is: the number of its bucket, and the place."""
@@ -294,18 +294,19 @@ class Table:
 
 
 class Picker:
-    """Picks one member after the other, as `Table.pick` does, and is faster from the second on.
+    """Picks one member after the other, as `Table.pick` does, and is faster where it picks often.
 
     The table must not change meanwhile.
     """
 
-    __slots__ = ("_below", "_buckets", "_members", "_table")
+    __slots__ = ("_below", "_buckets", "_members", "_picked", "_table")
 
     def __init__(self, table: Table, below: Callable[[int], int]) -> None:
         self._table = table
         self._below = below
         self._buckets = table.pieces()
-        # Those of the buckets that were needed: a dict has no places.
+        self._picked: set[int] = set()
+        # Those of the buckets that were picked from twice: a dict has no places.
         self._members: dict[int, list[bytes]] = {}
 
     def pick(self) -> bytes:
@@ -315,6 +316,9 @@ class Picker:
         if members is None:
             bucket = self._buckets[number]
             assert isinstance(bucket, dict), "a bucket has values by members"
+            if number not in self._picked:
+                self._picked.add(number)
+                return _member_at(bucket, place)
             self._members[number] = members = [*bucket]
         return members[place]
 
@@ -327,6 +331,13 @@ class Picker:
         """Hand over the lists that it has made, so that they can be freed one by one."""
         lists, self._members = self._members, {}
         return [*lists.values()]
+
+
+def _member_at(bucket: dict[bytes, Any], place: int) -> bytes:
+    """Count from the nearer end: each member on the way has to be fetched from memory."""
+    if 2 * place < len(bucket):
+        return next(islice(bucket, place, None))
+    return next(islice(reversed(bucket), len(bucket) - 1 - place, None))
 
 
 def _power_below(count: int) -> int:

@@ -8,6 +8,7 @@ from functools import partial
 from rafter_kv.machine.key_events import KeyEvents
 from rafter_kv.machine.key_watch import KeyWatch
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.rdb.checksum import crc64
 from rafterd.clients.backup_images import BackupImages
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
@@ -43,6 +44,7 @@ class DataGroups:
         self._places = places
         self._messages = messages
         self._images = images
+        crc64(b"")  # loads its library, for which the first DUMP would hold the loop
 
     def open(self, group: int, own_id: int) -> None:
         """Open a group while the shard starts. `own_id` is the id of its replica in raft."""

@@ -41,6 +41,8 @@ from rafterd.words import Counter
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
+PIECE_BYTES: Final = 16 << 10
+
 RETRY_SECONDS = 3.0
 """How long after a failed transfer the next snapshot of the group is sent to that node. Raft asks
 again with every heartbeat, and on a full disk the next transfer would fail as well."""
@@ -284,7 +286,7 @@ class SnapshotCourier(SnapshotHandler):
     async def _recover(self, replica: Replica, reader: SnapshotReader) -> bool:
         """Let a state machine recover; return False if it has not, and the group is dealt with."""
         info, machine = reader.info, replica.machine
-        chunks = self._checking(paced(reader.chunks(IMAGE_NAME)))
+        chunks = self._checking(paced(_in_pieces(reader.chunks(IMAGE_NAME))))
         started_seconds = self._now_seconds()
         try:
             await self._run(lambda: machine.recover_from_snapshot(chunks))
@@ -343,3 +345,10 @@ def set_aside(store: SnapshotStore, info: SnapshotInfo) -> None:
     It stays on disk until the log has passed it.
     """
     store.mark_damaged(info, Damage(info.path, 0, "it was received and did not become the log"))
+
+
+def _in_pieces(chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Cut chunks, so that a state machine that recovers beside the event loop can rest often."""
+    for chunk in chunks:
+        for begin in range(0, len(chunk), PIECE_BYTES):
+            yield chunk[begin : begin + PIECE_BYTES]

@@ -38,6 +38,7 @@ IMAGE_NAME = "image"
 RETRY_SECONDS = 10.0
 """How long a group whose snapshot failed waits before the next try: a full disk stays full."""
 
+WORK_SECONDS = 0.0005
 PAUSE_SECONDS_MAX = 0.05
 
 
@@ -327,14 +328,16 @@ def _write(
     return writer.finish()
 
 
-def paced(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Yield chunks, and after each sleep as long as it took to make and use it.
+def paced(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield chunks, and after WORK_SECONDS sleep as long as it took to make and use them.
 
-    For threads beside the event loop: while they are busy, each turn of the loop may wait for the
-    interpreter for as long as its switch interval.
+    For threads beside the event loop. While they are busy, the loop waits for the interpreter after
+    each system call, for as long as its switch interval: a dozen times in a turn.
     """
     busy_since = time.perf_counter()
     for chunk in chunks:
         yield chunk
-        time.sleep(min(time.perf_counter() - busy_since, PAUSE_SECONDS_MAX))
-        busy_since = time.perf_counter()
+        busy_seconds = time.perf_counter() - busy_since
+        if busy_seconds >= WORK_SECONDS:
+            time.sleep(min(busy_seconds, PAUSE_SECONDS_MAX))
+            busy_since = time.perf_counter()

@@ -14,7 +14,7 @@ from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_writer import SnapshotDraft
 from rafterd.config.schema import SnapshotSection
 from rafterd.snapshot import taker as snapshot_taker
-from rafterd.snapshot.taker import PAUSE_SECONDS_MAX, RETRY_SECONDS
+from rafterd.snapshot.taker import PAUSE_SECONDS_MAX, RETRY_SECONDS, WORK_SECONDS
 from rafterd.words import Counter, GroupState, GroupWord
 from tests.daemon.engine_bench import SEGMENT_BYTES, Journal, entry, run, turns, until
 from tests.daemon.snapshot_bench import LIMITS, SnapshotBench
@@ -668,3 +668,11 @@ def test_a_thread_rests_as_long_as_a_chunk_took_within_a_limit(
         used.append(chunk)
     assert used == [b"a", b"b", b"c"]
     assert clock.rests == pytest.approx([0.003, PAUSE_SECONDS_MAX, PAUSE_SECONDS_MAX])
+
+
+def test_a_thread_rests_for_several_quick_chunks_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = Clock()
+    monkeypatch.setattr(snapshot_taker, "time", clock)
+    for _ in snapshot_taker.paced([b"a"] * 7):
+        clock.now += 0.4 * WORK_SECONDS
+    assert clock.rests == pytest.approx([1.2 * WORK_SECONDS] * 2)

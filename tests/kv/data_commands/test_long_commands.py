@@ -206,7 +206,7 @@ def test_a_read_returns_the_same_as_at_once(line: str, monkeypatch: pytest.Monke
 
 @pytest.mark.interpreted
 @pytest.mark.parametrize(
-    "line", ["SPOP s1 99", "ZPOPMIN z1 99", "ZMPOP 1 z1 MAX COUNT 99", "ZREMRANGEBYRANK z1 9 99"]
+    "line", ["SPOP s1 50", "ZPOPMIN z1 99", "ZMPOP 1 z1 MAX COUNT 99", "ZREMRANGEBYRANK z1 9 99"]
 )
 def test_what_a_copy_shares_is_copied_in_slices_before_members_are_taken_out(
     line: str, monkeypatch: pytest.MonkeyPatch

@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
+from rafter_kv.results import finish
 from rafter_kv.state.key_walk import keys_of, scan_keys
 from rafter_kv.state.keyspace import (
     BUCKET_COUNT,
@@ -50,7 +51,7 @@ def test_looking_at_a_due_key_changes_nothing() -> None:
     keyspace.set_deadline(b"k", 100)
     before = contents(keyspace)
     keyspace.get(b"k", 200)
-    scan_keys(keyspace, 0, 10, 200)
+    finish(scan_keys(keyspace, 0, 10, 200))
     assert contents(keyspace) == before
 
 

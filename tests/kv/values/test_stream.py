@@ -160,3 +160,16 @@ def test_a_replica_that_begins_with_an_image_goes_on_like_the_others(
     for index, line in enumerate(after, first):
         apply(other, index, [arguments_of(line)])
     assert other.hash() == machine.hash()
+
+
+def test_many_pending_entries_with_gaps_have_the_same_hash_after_a_start_from_an_image() -> None:
+    machine, other = KeyValueMachine(), KeyValueMachine()
+    lines = [b"XGROUP|CREATE s g 0 MKSTREAM", *[b"XADD s * f v"] * 3000]
+    lines += [b"XREADGROUP GROUP g a STREAMS s >", b"XACK s g 1000-0 1000-5"]
+    apply(machine, 1, [arguments_of(line) for line in lines])
+    other.recover_from_snapshot(machine.save_snapshot(machine.prepare_snapshot()))
+    assert other.hash() == machine.hash()
+
+
+def test_a_part_of_an_image_has_some_hundred_entries_however_short_they_are() -> None:
+    assert len(list(filled(10_000).image_parts())) >= 10
