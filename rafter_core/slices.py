@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias
 Work: TypeAlias = Generator[int, None, None]
 
 STEPS_PER_TURN: Final = 1024
-STEPS_PER_SLICE: Final = 256
+STEPS_PER_SLICE: Final = 128
 """About how many steps a generator does between two yields."""
 TURN_SECONDS: Final = 0.001
 
@@ -53,6 +53,12 @@ class Slices:
             if not self._is_scheduled:
                 self.give_time()
             self._run()
+
+    def begin_soon(self, work: Work) -> None:
+        """Start a piece of work in the next turn."""
+        if not self._is_closed:
+            self._works.append(work)
+            self._schedule()
 
     def give_time(self, seconds: float = TURN_SECONDS) -> None:
         """Let the time of this turn end so long from now."""
@@ -98,7 +104,11 @@ class Slices:
             self._on_error(error)
         finally:
             self._is_running = False
-        if not self._is_scheduled and (works or self._steps_left < STEPS_PER_TURN):
+        if works or self._steps_left < STEPS_PER_TURN:
+            self._schedule()
+
+    def _schedule(self) -> None:
+        if not self._is_scheduled:
             self._is_scheduled = True
             self._call_soon(self._turn)
 

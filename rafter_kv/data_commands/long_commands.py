@@ -39,7 +39,7 @@ def begin(work: Generator[int, None, Result]) -> Result:
     For work that changes something in its last step alone, if at all.
     """
     steps = 0
-    while steps < STEPS_PER_TURN:
+    while steps < STEPS_PER_TURN // 2:
         try:
             steps += next(work)
         except StopIteration as end:

@@ -16,7 +16,7 @@ PORTION_VALUES: Final = 512
 PORTION_BYTES: Final = 256 << 10
 """A portion ends behind the value that makes it as large as this."""
 _VALUE_BYTES: Final = 9
-_ENTRY_BYTES: Final = 1000
+_ENTRY_BYTES: Final = 2000
 """What an entry of a stream counts besides its fields: it takes as long to make."""
 
 

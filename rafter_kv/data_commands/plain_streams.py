@@ -61,6 +61,7 @@ def keep_stream(parts: Iterator[StreamData]) -> Generator[int, None, Stream]:
     """
     stream, data = Stream(), StreamData([])
     for data in parts:
+        yield STEPS_PER_SLICE  # to read the part, which may have no entries
         for entries in slices_of(data.entries, steps=_STEPS_OF_ENTRY):
             for entry in entries:
                 stream.append(_kept_id(entry.id), entry.fields)

@@ -13,7 +13,7 @@ from rafter_kv.values.consumer_group import ConsumerGroup
 from rafter_kv.values.id_table import ID_MAX, IdTable
 from rafter_kv.values.stream import Stream, unpack_fields
 
-ENTRIES_PER_SLICE: Final = 64
+ENTRIES_PER_SLICE: Final = 32
 """To deliver an entry, or to show it, takes as long as several steps of other commands."""
 ENTRIES_AT_ONCE_MAX: Final = 512
 """With more of them a command takes long."""

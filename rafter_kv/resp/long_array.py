@@ -6,13 +6,15 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from rafter_kv.resp.marked_values import LongReply, value_bytes
-from rafter_kv.resp.reply_encoding import encode_into
-from rafter_kv.results import BY_KEY, MAP, PAIRS, PORTION, SET, Result
+from rafter_kv.resp.reply_encoding import RESULT_BYTES_LARGE, encode_into
+from rafter_kv.results import BY_KEY, MAP, PAIRS, PORTION, SET, Result, kept_bytes
 
 CHUNK_BYTES_MAX: Final = 256 << 10
 """A chunk of the reply ends behind the value that makes it as long as this."""
 _SAMPLE: Final = 4
 """Pieces whose values are measured."""
+_FEW_VALUES: Final = 64
+"""Pieces are joined up to this length: each takes a write of its own."""
 
 
 class LongArray:
@@ -32,7 +34,11 @@ class LongArray:
 
     def add(self, values: list[Result]) -> None:
         """Take the next piece. Pairs and the items of a map are never divided."""
-        self._pieces.append(values)
+        last = self._pieces[-1] if self._pieces and self.mark != BY_KEY else None
+        if isinstance(last, list) and len(last) + len(values) <= _FEW_VALUES:
+            self._pieces[-1] = last + values
+        else:
+            self._pieces.append(values)
         self.count += len(values)
 
     def take(self, position: int, values: list[Any]) -> None:
@@ -69,8 +75,12 @@ class LongArray:
         return LongReply(self._chunks(protocol), self._size_bytes())
 
     def result(self, protocol: int, is_read: bool) -> Result:
-        """Return it as `whole` does if its values are read, otherwise as `reply` does."""
-        return self.whole() if is_read else self.reply(protocol)
+        """Return it as `whole` does if it is read or proves short, otherwise as `reply` does."""
+        return self.whole() if is_read or self._is_short() else self.reply(protocol)
+
+    def _is_short(self) -> bool:
+        only = self._pieces[0] if len(self._pieces) == 1 and self.count <= _FEW_VALUES else None
+        return isinstance(only, list) and kept_bytes(only) <= RESULT_BYTES_LARGE
 
     def _size_bytes(self) -> int:
         """Estimate what it keeps in memory, without a look at all pieces."""

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from rafter_kv.scripting.interpreter import Function
     from rafter_kv.state.scripts import ScriptStore
 
-SHORT_STEPS_MAX: Final = 250_000
+SHORT_STEPS_MAX: Final = 150_000
 SHORT_BYTES_MAX: Final = 64 << 20
 STEPS_MAX: Final = 200_000_000
 BYTES_MAX: Final = 96 << 20

@@ -13,7 +13,7 @@ from typing import Final
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.results import Result
 
-SLICE_STEPS: Final = 125_000
+SLICE_STEPS: Final = 50_000
 """Steps of a script between two turns of the event loop: up to a millisecond."""
 
 

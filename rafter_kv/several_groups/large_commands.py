@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
     from rafter_kv.front_end.reply_slot import ReplySlot
 
-ARGUMENTS_PER_PART_MAX: Final = STEPS_PER_SLICE
+ARGUMENTS_PER_PART_MAX: Final = 2 * STEPS_PER_SLICE
 """Arguments of a command that is executed as it comes, and of the parts of a larger one."""
 GROUPS_AT_ONCE: Final = 8
 """Groups that one KEYS asks at a time, one shard perhaps for all of them."""

@@ -53,7 +53,7 @@ from rafterd.words import Counter
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
-APPLY_SECONDS: Final = 0.002
+APPLY_SECONDS: Final = 0.0015
 """How long the state machines execute commands within a round. The rest is done in slices."""
 
 
@@ -421,7 +421,11 @@ class Engine(RoundScheduler):
         replica.publish_route()
         if replica.is_busy and replica not in self._working:
             self._working[replica] = None
-            self.slices.begin(self._continue_work(replica))
+            work = self._continue_work(replica)
+            if self.slices.is_late():
+                self.slices.begin_soon(work)
+            else:
+                self.slices.begin(work)
         if node.has_ready():
             self.mark(replica)
 

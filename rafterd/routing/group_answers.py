@@ -22,7 +22,7 @@ from rafterd.words import Counter
 
 READ_ARGUMENTS_MAX = 8192
 """Batches of reads with more arguments in sum are evaluated in slices."""
-SLICES_PER_SIGN: Final = 128
+SLICES_PER_SIGN: Final = 256
 """Slices of what takes long between two signs for those who wait for it: a tenth of a second."""
 
 _STATUS_OF_OUTCOME: Final = {

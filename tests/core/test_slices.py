@@ -132,6 +132,19 @@ def test_the_collector_never_has_very_many_new_objects_to_look_through() -> None
     assert max(counts) < 5 * STEPS_PER_TURN
 
 
+def test_work_that_is_to_begin_soon_does_nothing_before_the_next_turn() -> None:
+    loop, done = Loop(), list[int]()
+
+    def work() -> Work:
+        done.append(1)
+        yield 1
+
+    loop.slices.begin_soon(work())
+    assert not done
+    loop.turn()
+    assert done
+
+
 def test_a_slice_ends_behind_the_command_that_fills_it() -> None:
     commands = [[b"GET", b"k"]] * STEPS_PER_SLICE
     assert slice_end(commands, 0) == (STEPS_PER_SLICE // 2, STEPS_PER_SLICE)

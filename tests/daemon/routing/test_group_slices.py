@@ -24,7 +24,7 @@ from tests.daemon.routing.test_group_service import DONE, B, Bench
 
 MANY = 40
 """Commands of 500 keys each."""
-KEYS = [b"k%d" % number for number in range(500)]
+KEYS = [b"k%d" % number for number in range(2 * STEPS_PER_SLICE - 2)]
 
 
 def join_pieces(replies: list[tuple[str, Reply]]) -> list[tuple[str, list[Any]]]:

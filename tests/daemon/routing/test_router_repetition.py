@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from rafter_kv.resp.marked_values import LongReply
 from rafter_kv.results import PORTION, SET
 from rafterd.routing.requests import ReplyStatus
 from rafterd.routing.router import (
@@ -350,8 +349,7 @@ def test_a_result_in_portions_is_one_reply_and_has_as_long_as_it_takes() -> None
     bench.piece(request, 2, [b"3"], is_last=True)
     first, members, last = slot.replies
     assert (first, last) == (b"1", b"3")
-    assert isinstance(members, LongReply)
-    assert members.take() == b"*12\r\n$1\r\n0\r\n"
+    assert members == [SET, *(b"%d" % position for position in range(12))]
 
 
 def test_a_reply_is_not_asked_for_again_while_its_pieces_come() -> None:
@@ -387,9 +385,7 @@ def test_portions_of_a_reply_that_broke_off_are_not_mixed_with_the_next_attempt(
     bench.piece(first, 0, _portion(1, b"y"), is_last=False)
     bench.piece(first, 1, [], is_last=True)
     [members] = slot.replies
-    assert isinstance(members, LongReply)
-    assert members.take() + members.take() == b"*2\r\n$1\r\nx\r\n$1\r\ny\r\n"
-    assert members.is_encoded
+    assert members == [SET, b"x", b"y"]
 
 
 def test_answers_to_unknown_tickets_are_ignored() -> None:

@@ -72,7 +72,8 @@ class IteratesSet(Store):
 
     def execute(self, name: str, number: str) -> Any:
         super().execute(name, number)
-        return next(iter({*self.numbers}))
+        # Other names for each command: two processes may agree on the first of a single set.
+        return next(iter({f"{each} {number}" for each in self.numbers}))
 
 
 class WritesSet(Store):

@@ -20,9 +20,11 @@ from rafter_kv.data_commands import (
     stream_groups,
 )
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
+from rafter_kv.data_commands.plain_values import keep_parts
 from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.rdb.payload import load_in_slices
 from rafter_kv.results import LongList, Portions, Result, finish, kept_bytes
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
@@ -221,6 +223,17 @@ def test_what_a_copy_shares_is_copied_in_slices_before_members_are_taken_out(
         results.append((replica.run(command), replica.machine.hash()))
         assert bool(replica.slices) is (copies_max == 4)
     assert results[0] == results[1]
+
+
+def test_the_pending_entries_of_a_dump_are_read_in_slices() -> None:
+    replica = Replica("x2")
+    replica.run((b"XTRIM", b"x2", b"MAXLEN", b"0"))
+    (payload,) = replica.run((b"DUMP", b"x2"))
+    assert isinstance(payload, bytes)
+    parts = finish(load_in_slices(payload, 16 << 10))
+    keeping = keep_parts(parts)
+    next(keeping)
+    assert sum(1 for _ in parts) > MEMBERS // 100
 
 
 def test_what_a_long_pop_has_returned_is_kept_for_a_repetition() -> None:

@@ -61,3 +61,14 @@ def test_long_arrays_within_an_array_arrive_in_pieces(protocol: int) -> None:
             again.take(position, part)
         assert again.whole() == expected
         assert b"".join(_chunks(whole.reply(protocol))) == encode(expected, protocol)
+
+
+def test_an_array_that_proves_short_is_a_list_and_its_pieces_stay_as_they_were() -> None:
+    short, large = LongArray(SET), LongArray()
+    piece: list[Result] = [b"a", b"b"]
+    for _ in range(3):
+        short.add(piece)
+        large.add([bytes(CHUNK_BYTES_MAX)])
+    assert short.result(2, is_read=False) == [SET, *[b"a", b"b"] * 3]
+    assert piece == [b"a", b"b"]
+    assert isinstance(large.result(2, is_read=False), LongReply)
