@@ -34,6 +34,7 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.shard.main import GC_THRESHOLDS, SWITCH_SECONDS
+from rafterd.snapshot.courier import paced_image
 from rafterd.snapshot.taker import IMAGE_NAME, paced
 
 Result = TypeVar("Result")
@@ -140,7 +141,7 @@ class _Group:
     async def install(self, info: SnapshotInfo) -> Pauses:
         """Replace the state by that of a snapshot, as `SnapshotCourier` does."""
         with self._store.read(info) as reader:
-            chunks = paced(reader.chunks(IMAGE_NAME))
+            chunks = paced_image(reader)
             pauses, _ = await _watched(lambda: self._machine.recover_from_snapshot(chunks))
         return pauses
 

@@ -22,6 +22,7 @@ from rafter_kv.results import (
     CommandError,
     LongCommand,
     Result,
+    in_parts,
     printable,
 )
 from rafter_kv.scripting.functions import SOURCE_BYTES_MAX, Functions, is_flush_mode
@@ -279,9 +280,11 @@ def _run_long(
     try:
         yield STEPS_PER_TURN
         run = partial(_run_with_pauses, interpreter, context, program, keys, arguments)
-        return (yield from LongRun(run).in_slices())
+        result = yield from LongRun(run).in_slices()
     finally:
         interpreter.library.close()
+    parted: Result = yield from in_parts(result)
+    return parted
 
 
 def _run_with_pauses(

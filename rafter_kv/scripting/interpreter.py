@@ -116,7 +116,7 @@ class Interpreter:
         self._compile: Callable[..., LuaValue] = entry[b"compile"]
         self._collect_always: Callable[[], None] = entry[b"collect_always"]
         self._collect: Callable[[], None] = entry[b"collect"]
-        self._tables = Tables(entry, library.check_memory)
+        self._tables = Tables(entry, library.check_memory, library.spend)
         library.tables = self._tables
 
     def run(self, program: Program, keys: list[bytes], arguments: list[bytes]) -> Result:
@@ -218,7 +218,8 @@ class Interpreter:
             return scalar(returned, self.library.protocol)
         if returned[0] != _ERROR:
             shape, _, *values = returned
-            result = composed(shape, chain(self._values, values), self.library.protocol)
+            library = self.library
+            result = composed(shape, chain(self._values, values), library.protocol, library.spend)
             self._values.clear()
             return result
         text = returned[1]

@@ -32,12 +32,15 @@ _INTEGER_END: Final = 1 << 63
 
 
 class Tables:
-    """Makes Lua tables. `check_memory` is that of `RedisLibrary`."""
+    """Makes Lua tables. `check_memory` and `spend` are those of `RedisLibrary`."""
 
-    __slots__ = ("_array", "_check_memory", "_error", "_extend", "_field", "_map", "_set")
+    __slots__ = ("_array", "_check_memory", "_error", "_extend", "_field", "_map", "_set", "_spend")
 
-    def __init__(self, entry: LuaValue, check_memory: Callable[[int], None]) -> None:
+    def __init__(
+        self, entry: LuaValue, check_memory: Callable[[int], None], spend: Callable[[int], None]
+    ) -> None:
         self._check_memory = check_memory
+        self._spend = spend
         self._array: Callable[..., LuaValue] = entry[b"array"]
         self._error: Callable[[bytes], LuaValue] = entry[b"error"]
         self._extend: Callable[..., LuaValue] = entry[b"extend"]
@@ -54,6 +57,7 @@ class Tables:
             self._check_memory(size + _VALUE_BYTES * len(part))
             if begin:
                 self._extend(table, begin, *part)
+                self._spend(len(part))
             else:
                 table = self._array(*part)
         return self._array() if table is None else table
@@ -93,8 +97,8 @@ class Tables:
             assert isinstance(text, bytes | str)
             return self._double(text if isinstance(text, bytes) else text.encode(), protocol)
         if mark not in (MAP, SET, PAIRS, BY_KEY):
-            return self.array([self._element(value, protocol) for value in result])
-        values = [self._element(value, protocol) for value in result[1:]]
+            return self.array(self._elements(result, 0, protocol))
+        values = self._elements(result, 1, protocol)
         if (mark == BY_KEY and protocol == 2) or (mark == PAIRS and protocol == 3):
             pairs = zip(values[::2], values[1::2], strict=True)
             return self.array([self._array(*pair) for pair in pairs])
@@ -104,6 +108,14 @@ class Tables:
             keys = self.array(values[::2])
             return self._map(keys, self.array(values[1::2]), len(values) // 2)
         return self.array(values)
+
+    def _elements(self, result: list[Result], first: int, protocol: int) -> list[LuaValue]:
+        values: list[LuaValue] = []
+        for at in range(first, len(result)):
+            values.append(self._element(result[at], protocol))
+            if not len(values) % VALUES_AT_ONCE:
+                self._spend(VALUES_AT_ONCE)
+        return values
 
     def _element(self, value: Result, protocol: int) -> LuaValue:
         if type(value) is str and value.startswith("-"):
@@ -124,10 +136,14 @@ def scalar(value: LuaValue, protocol: int) -> Result:
     return -_INTEGER_END  # as C casts what does not fit
 
 
-def composed(shape: bytes, values: Iterator[LuaValue], protocol: int) -> Result:
-    """Return the result that a shape and its values describe."""
+def composed(
+    shape: bytes, values: Iterator[LuaValue], protocol: int, spend: Callable[[int], None]
+) -> Result:
+    """Return the result that a shape and its values describe. `spend` is that of `RedisLibrary`."""
     stack: list[list[Result]] = [[]]
-    for code in shape:
+    for count, code in enumerate(shape, 1):
+        if not count % VALUES_AT_ONCE:
+            spend(VALUES_AT_ONCE)
         letter = chr(code)
         if letter == "]":
             whole = stack.pop()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import CommandSpec, Operation
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS
 from rafter_kv.resp.double_text import double_text
 from rafter_kv.results import (
     OK,
@@ -275,6 +275,12 @@ class RedisLibrary:
             self.pause(self.steps + self._slices_steps)
         return None
 
+    def spend(self, steps: int) -> None:
+        """Count steps of work in slices, for pauses alone, and pause if it is time."""
+        if self.pause is not None:
+            self._slices_steps += STEP_OF_SLICE * steps
+            self.pause(self.steps + self._slices_steps)
+
     def too_long(self) -> str:
         """End the script, and return the error that says why."""
         self.is_ended = True
@@ -364,7 +370,7 @@ class RedisLibrary:
         if self._replayed:
             place = len(self.results) - self._replayed
             self._replayed -= 1
-            result = self.results[place]
+            result = self._whole(self.results[place])
             if not self._replayed:
                 self.results = []
         else:
@@ -410,33 +416,40 @@ class RedisLibrary:
             refusal = _refuse_keys(found.spec, command, context.owns_slot)
             if refusal is not None:
                 return refusal
-        try:
-            result = self._whole(operation(keyspace, command, context.now_ms))
-        except CommandError as error:
-            result = error.line
+        result = self._executed(operation, keyspace, command, context.now_ms)
         if found.is_write and context.changed is not None:
             context.changed(command)
-        return result
+        return self._whole(result)
+
+    def _executed(
+        self, operation: Operation, keyspace: KeySpace, command: Arguments, now_ms: int
+    ) -> Result:
+        """Execute a command to its end. A long array that it returns may still have to be made."""
+        try:
+            result = operation(keyspace, command, now_ms)
+        except CommandError as error:
+            return error.line
+        return self._whole(result) if isinstance(result, LongCommand) else result
 
     def _whole(self, result: Result) -> Result:
         """Return the whole of a long result, with pauses if the script may have any.
 
-        A command that takes long ends a short script, which is then run again, with pauses.
+        Such a result ends a short script, which is then run again, with pauses.
         """
         if not isinstance(result, Portions):
             return result
         if self.pause is None:
-            if isinstance(result, LongCommand) and self._keeps_results:
-                raise ScriptEnded(self.too_long())
-            return result.whole()
+            if not isinstance(result, LongCommand):
+                self.results.append(result)  # not to be asked for again: it may have drawn chance
+            raise ScriptEnded(self.too_long())
         work = result.in_slices()
         while True:
             try:
-                self._slices_steps += STEP_OF_SLICE * next(work)
+                steps = next(work)
             except StopIteration as end:
                 whole: Result = end.value
                 return whole
-            self.pause(self.steps + self._slices_steps)
+            self.spend(steps)
 
     def _find(self, command: list[bytes]) -> Call | Result:
         """Return what executes a command, or its result where no group needs to be asked."""
@@ -449,7 +462,9 @@ class RedisLibrary:
         if "noscript" in spec.flags or name == b"MEMORY|USAGE":  # that differs between replicas
             return NOT_ALLOWED
         assert spec.operation is not None
-        found = Call(spec, _randomkey if name == b"RANDOMKEY" else spec.operation)
+        # A script with pauses has them also for the copies that a command makes first.
+        operation = spec.operation if self._keeps_results else OPERATIONS[name]
+        found = Call(spec, _randomkey if name == b"RANDOMKEY" else operation)
         if b"|" not in name and len(self._calls) < 4 * len(DATA_COMMANDS):
             self._calls[command[0]] = found
         return found

@@ -286,7 +286,7 @@ class SnapshotCourier(SnapshotHandler):
     async def _recover(self, replica: Replica, reader: SnapshotReader) -> bool:
         """Let a state machine recover; return False if it has not, and the group is dealt with."""
         info, machine = reader.info, replica.machine
-        chunks = self._checking(paced(_in_pieces(reader.chunks(IMAGE_NAME))))
+        chunks = self._checking(paced_image(reader))
         started_seconds = self._now_seconds()
         try:
             await self._run(lambda: machine.recover_from_snapshot(chunks))
@@ -347,8 +347,10 @@ def set_aside(store: SnapshotStore, info: SnapshotInfo) -> None:
     store.mark_damaged(info, Damage(info.path, 0, "it was received and did not become the log"))
 
 
-def _in_pieces(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Cut chunks, so that a state machine that recovers beside the event loop can rest often."""
-    for chunk in chunks:
-        for begin in range(0, len(chunk), PIECE_BYTES):
-            yield chunk[begin : begin + PIECE_BYTES]
+def paced_image(reader: SnapshotReader) -> Iterator[bytes]:
+    """Return an image in short pieces, so that a thread beside the event loop rests often."""
+    return paced(
+        chunk[begin : begin + PIECE_BYTES]
+        for chunk in reader.chunks(IMAGE_NAME)
+        for begin in range(0, len(chunk), PIECE_BYTES)
+    )

@@ -4,14 +4,16 @@ from collections.abc import Generator
 
 import pytest
 
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_core.state_machine import Update
 from rafter_kv.machine.batch import Batch, pack_payload, without_growth
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.scripting import engine
 from rafter_kv.scripting.long_run import SLICE_STEPS
-from rafter_kv.scripting.redis_library import COMMAND_STEPS
+from rafter_kv.scripting.redis_library import COMMAND_STEPS, STEP_OF_SLICE
 from rafter_kv.slots import slot_of
 from rafter_kv.state.scripts import script_name
+from tests.kv.data_commands.test_long_commands import Replica
 from tests.kv.scripting.kit import NOW_MS, Group, error
 
 
@@ -125,6 +127,30 @@ def test_a_long_script_pauses_for_its_commands_as_for_its_instructions() -> None
     batch = Batch(1, 7, 1, 1, [[b"EVAL", script, b"0"]])
     slices = [*KeyValueMachine().update_in_slices(Update(1, pack_payload(NOW_MS, [batch]), None))]
     assert len(slices) > 10_000 * COMMAND_STEPS // SLICE_STEPS
+
+
+def test_a_script_pauses_while_it_gets_a_long_array_and_while_it_returns_it() -> None:
+    members = [b"%d" % number for number in range(30_000)]
+    replica = Replica()
+    replica.run((b"RPUSH", b"l", *members))
+    counts = []
+    for returned, result in ((b"#", len(members)), (b"", members)):
+        script = b"return %bredis.call('lrange', 'l', 0, -1)" % returned
+        assert replica.run((b"EVAL", script, b"0")) == [result]
+        counts.append(len(replica.slices))
+    slices_of_a_pass = len(members) * STEP_OF_SLICE // SLICE_STEPS // 2
+    assert counts[0] > 3 * slices_of_a_pass
+    assert counts[1] > counts[0] + slices_of_a_pass + len(members) // STEPS_PER_SLICE
+
+
+def test_a_long_array_by_chance_is_the_same_whenever_the_script_became_a_long_one() -> None:
+    results = []
+    for before in (b"", b"for i = 1, 1e6 do end "):
+        replica = Replica()
+        replica.run((b"SADD", b"s", *(b"%d" % number for number in range(5000))))
+        script = before + b"return redis.call('srandmember', 's', 3000)"
+        results.append(replica.run((b"EVAL", script, b"0")))
+    assert results[0] == results[1]
 
 
 def test_a_script_cannot_reach_keys_of_other_groups() -> None:

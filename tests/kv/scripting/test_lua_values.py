@@ -61,6 +61,6 @@ def test_numbers_that_do_not_fit_are_those_of_c() -> None:
 
 def test_a_shape_tells_what_is_in_what() -> None:
     values = iter([b"a", 1, b"OK", b"ERR b\r\nc", b"k", 2.5])
-    assert composed(b"[si[+-][]ntf{sd]]", values, 2) == [
+    assert composed(b"[si[+-][]ntf{sd]]", values, 2, lambda _: None) == [
         b"a", 1, ["+OK", "-ERR b  c"], [], None, 1, None, [MAP, b"k", 2.5],
     ]  # fmt: skip
