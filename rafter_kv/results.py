@@ -93,8 +93,9 @@ EXPIRE_GT_LT_CONFLICT: Final = "-ERR GT and LT options at the same time are not 
 class Portions:
     """A long array that was not made yet: `lists` yields its values, some hundred at a time.
 
-    `mark` says what kind of list it is, "" for an array. Only a read returns one, and what it was
-    read from must not change until it is made. It is made once, by `lists` or by `whole`.
+    `mark` says what kind of list it is, "" for an array. Only a command that changes nothing
+    returns one, and what it was read from must not change until it is made. It is made once, by
+    `lists` or by `whole`.
     """
 
     __slots__ = ("_source", "lists", "mark")

@@ -14,7 +14,7 @@ from rafter_core.entries import new_tuple
 from rafter_core.long_bytes import LongBytes
 from rafter_core.slices import STEPS_PER_TURN, slice_end
 from rafter_core.state_machine import Update
-from rafter_kv.data_commands.table import OPERATIONS
+from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
 from rafter_kv.machine.batch import (
     REFUSED,
     Batch,
@@ -173,6 +173,7 @@ class KeyValueMachine(MachineState):
             if session is None or status is not BatchStatus.RUN:
                 # To admit it again changes nothing.
                 outcomes.append(self._apply_batch(fields, batch))
+                yield from self._end_batch()
                 yield 1
                 continue
             results: list[Result] = []
@@ -197,9 +198,7 @@ class KeyValueMachine(MachineState):
     ) -> Generator[int, None, list[BatchOutcome]]:
         """Apply the rest of an entry, from within the last batch that has an outcome."""
         while True:
-            rest, self._batch_rest = self._batch_rest, None
-            if rest is not None:
-                yield from rest
+            yield from self._end_batch()
             at = len(outcomes)
             if 4 * at == len(items):
                 break
@@ -208,6 +207,12 @@ class KeyValueMachine(MachineState):
             )
         self._end_entry(batches)
         return outcomes
+
+    def _end_batch(self) -> Generator[int, None, None]:
+        """Do what `_apply_batch` has left, if anything."""
+        rest, self._batch_rest = self._batch_rest, None
+        if rest is not None:
+            yield from rest
 
     def _end_entry(self, batches: list[Batch] | None) -> None:
         if self._watch is not None:
@@ -336,17 +341,20 @@ class KeyValueMachine(MachineState):
         while self._long_command is not None:
             long_command, self._long_command = self._long_command, None
             commands, self._left = self._left, ()
+            _, command = without_mark(commands[0])
             result: Result = long_command
             if isinstance(long_command, LongCommand):
                 result = yield from long_command.executed()
             if isinstance(result, Portions):
                 self.has_long_results = True
-                if self._databases.first.repeats_reads:
-                    result = yield from result.kept()
+                if self._is_to_keep(command, result):
+                    made = result
+                    result = yield from made.kept()
+                    self.let_go_of_source(made)
             results.append(result)
             if self._databases.first.changes is not None:
                 assert self._watch is not None, "changes are noted for it"
-                self._watch.command_ended(without_mark(commands[0])[1], self._databases)
+                self._watch.command_ended(command, self._databases)
             results += self._run(commands[1:])
             yield len(commands)
 
@@ -380,8 +388,7 @@ class KeyValueMachine(MachineState):
             except CommandError as error:
                 result = error.line
             if isinstance(result, Portions):
-                # In a transaction the next command may change what an array is read from.
-                if keyspace.repeats_reads or isinstance(result, LongCommand):
+                if isinstance(result, LongCommand) or self._is_to_keep(command, result):
                     self._long_command = result
                     self._left = commands[len(results) :]
                     return results
@@ -392,6 +399,14 @@ class KeyValueMachine(MachineState):
                 return results
             results.append(result)
         return results
+
+    def _is_to_keep(self, command: Arguments, result: Portions) -> bool:
+        """Tell whether a long array has to be made now, since the session keeps it.
+
+        That is so in a transaction, and for a write that has only read, such as SORT without STORE.
+        """
+        is_read = command[0] in READ_OPERATIONS
+        return self._databases.first.repeats_reads or not (is_read or isinstance(result, LongList))
 
     def _run_slice(
         self, commands: Sequence[Arguments], results: list[Result]
@@ -409,10 +424,20 @@ class KeyValueMachine(MachineState):
         by_position = dict(zip(positions, written, strict=True))
         reads = [command for at, command in enumerate(batch.commands) if at not in by_position]
         read = iter(self.lookup((reads, self._stamp_ms)))
-        return [
+        results = [
             by_position[at] if at in by_position else next(read)
             for at in range(len(batch.commands))
         ]
+        if any(isinstance(result, LongCommand) for result in results):
+            self._batch_rest = _executing(results)
+        return results
+
+
+def _executing(results: list[Result]) -> Generator[int, None, None]:
+    """Execute the long commands among results in their places, before the state changes."""
+    for at, result in enumerate(results):
+        if isinstance(result, LongCommand):
+            results[at] = yield from result.executed()
 
 
 def _set_plainly(keyspace: KeySpace, command: Arguments) -> bool:

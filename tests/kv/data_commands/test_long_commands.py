@@ -236,6 +236,44 @@ def test_the_pending_entries_of_a_dump_are_read_in_slices() -> None:
     assert sum(1 for _ in parts) > MEMBERS // 100
 
 
+@pytest.mark.parametrize(
+    "line", ["SORT l1", "SORT s1 BY none", "GEORADIUS g1 0 0 9000 km", "GEORADIUS g1 0 0 1700 km"]
+)
+def test_the_long_result_of_a_write_that_only_reads_is_kept_in_images_too(line: str) -> None:
+    leader, follower, other = Replica(line), Replica(line), KeyValueMachine()
+    command = tuple(line.encode().split())
+    (found,) = leader.run(command)
+    follower.run(command, is_leader=False)
+    other.recover_from_snapshot(follower.machine.save_snapshot(follower.machine.prepare_snapshot()))
+    assert other.hash() == leader.machine.hash()
+    again = Batch(1, 1, leader.index, 1, [command])
+    update = Update(leader.index + 1, pack_payload(1_000_000, [again]), [again])
+    for machine in (leader.machine, other):
+        ((status, (result,)),) = finish(machine.update_in_slices(update))
+        assert status is BatchStatus.DUPLICATE
+        assert (result.whole() if isinstance(result, Portions) else result) == found
+
+
+@pytest.mark.parametrize("is_sliced", [False, True])
+@pytest.mark.parametrize("line", ["SINTERCARD 2 s1 s2", "DUMP s1", "SINTER s1 s2"])
+def test_a_long_read_in_a_repeated_batch_does_not_see_the_batch_behind_it(
+    line: str, is_sliced: bool
+) -> None:
+    machine = Replica(line).machine
+    machine.may_stop = False
+    repeated = Batch(1, 2, 1, 1, [(b"SET", b"a", b"1"), tuple(line.encode().split())], [0])
+    behind = Batch(1, 3, 1, 1, [(b"SREM", b"s1", *NUMBERS[:9000])])
+    seen = []
+    for index, batches in enumerate(([repeated], [repeated, behind]), 100):
+        update = Update(index, pack_payload(1_000_000, batches), batches)
+        outcomes = (
+            finish(machine.update_in_slices(update)) if is_sliced else machine.update([update])[0]
+        )
+        result = cast("list[BatchOutcome]", outcomes)[0].results[1]
+        seen.append(result.whole() if isinstance(result, Portions) else result)
+    assert seen[0] == seen[1]
+
+
 def test_what_a_long_pop_has_returned_is_kept_for_a_repetition() -> None:
     """Also in an image; it is freed in parts once the client's node has it."""
     replica, other = Replica("s1"), KeyValueMachine()
