@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.bitmaps import parse_bit_offset
 from rafter_kv.data_commands.long_strings import after_dividing, is_undivided, part_of
 from rafter_kv.data_commands.rows import GROW, READ_FAST, Row
@@ -135,8 +135,16 @@ def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _given(step: _Step) -> int:
-    """Return the value of a SET. A negative one for a field without a sign is a very large one."""
-    return step.amount if step.is_signed or step.amount >= 0 else step.amount + (1 << 64)
+    """Return the value of a SET as Redis takes it, which computes in 64 bits.
+
+    A negative one is a very large one for a field without a sign, and for a narrow field with a
+    sign if its distance to the field's largest value does not fit.
+    """
+    if step.is_signed:
+        wraps = step.width < 64 and (1 << step.width - 1) - 1 - step.amount > INTEGER_MAX
+    else:
+        wraps = step.amount < 0
+    return step.amount + (1 << 64) if wraps else step.amount
 
 
 def bitfield_ro(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:

@@ -288,6 +288,7 @@ class _Search:
             parts.append(found)
             count += len(found)
             if is_any and count >= self._count:
+                del found[len(found) - (count - self._count) :]  # only the first are sorted
                 break
             yield STEPS_PER_SLICE
         if order:

@@ -173,6 +173,11 @@ def _keeps_parts(command: Command) -> bool:
     return command[0].upper() not in CHANGING_PARTS
 
 
+def _without_caching(command: Command) -> Command:
+    """Name the only key of a PFCOUNT twice: Redis would write the estimate into its value."""
+    return (*command, command[1]) if command[0] == b"PFCOUNT" and len(command) == 2 else command
+
+
 def _several(drawn: Drawn) -> Sequence[Sequence[bytes]]:
     """Return the commands of a list, or one command as a list."""
     return [drawn] if isinstance(drawn[0], bytes) else drawn  # type: ignore[list-item,return-value]
@@ -216,7 +221,7 @@ class Commands:
         ]
         names = {command[0].upper() for command in made}
         if not names.isdisjoint(ESTIMATES):
-            made = [*filter(_keeps_parts, made)]
+            made = [*map(_without_caching, filter(_keeps_parts, made))]
         return self._with_transactions(made)
 
     def _with_transactions(self, commands: list[Command]) -> list[Command]:

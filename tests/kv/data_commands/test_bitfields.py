@@ -23,3 +23,12 @@ def test_a_field_that_ends_behind_the_longest_string_is_refused() -> None:
     assert bitfield(keyspace, [b"BITFIELD", b"k", b"SET", b"u8", offset, b"200"], 0) == [0]
     assert bitfield(keyspace, [b"BITFIELD", b"k", b"GET", b"u16", offset], 0) == [200 << 8]
     assert is_error(bitfield(keyspace, [b"BITFIELD", b"k", b"SET", b"u9", offset, b"1"], 0))
+
+
+def test_the_lowest_numbers_saturate_as_in_redis(pair: Pair) -> None:
+    pair.clear()
+    for kind in (b"i1", b"i5", b"i63", b"i64"):
+        for above in (0, 1, 15, 16, 17, (1 << 62) - 1, 1 << 62):
+            number = b"%d" % (above - (1 << 63))
+            steps = (b"OVERFLOW", b"SAT", b"SET", kind, b"0", number, b"GET", kind, b"0")
+            pair.run([(b"BITFIELD", b"b", *steps)])

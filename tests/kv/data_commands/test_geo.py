@@ -57,3 +57,13 @@ def test_a_search_through_many_places_finds_those_of_redis_in_its_order(pair: Pa
         by = chance.choice([(b"BYRADIUS", sides[0]), (b"BYBOX", *sides)])
         words = chance.choice([(), (b"DESC",), (b"COUNT", b"5"), (b"COUNT", b"5", b"ANY")])
         pair.run([(b"GEOSEARCH", b"g", b"FROMLONLAT", *place(), *by, b"m", *words)])
+
+
+@pytest.mark.parametrize("order", [b"ASC", b"DESC"])
+@pytest.mark.parametrize("count", [b"1", b"5", b"16", b"37"])
+def test_any_sorts_only_the_first_that_were_found(pair: Pair, order: bytes, count: bytes) -> None:
+    pair.clear()
+    places = [(b"%d" % (at * 7 % 60), b"%d" % (at * 11 % 50), b"%d" % at) for at in range(60)]
+    search = (b"GEOSEARCH", b"g", b"FROMLONLAT", b"21.3", b"17.7", b"BYRADIUS", b"9000", b"km")
+    pair.run([(b"GEOADD", b"g", *place) for place in places])
+    pair.run([(*search, order, b"COUNT", count, b"ANY")])
