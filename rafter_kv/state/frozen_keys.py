@@ -2,14 +2,37 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeAlias, TypeVar
 
+from rafter_kv.state.deadlines import Deadlines
 from rafter_kv.state.removed import RemovedValues, dropped, free
-
-if TYPE_CHECKING:
-    from rafter_kv.state.keyspace import KeySpace, Value
+from rafter_kv.values.collection import Collection
 
 Item = TypeVar("Item")
+Value: TypeAlias = bytes | Collection
+
+
+class KeyBuckets:
+    """Values and deadlines by bucket: the part of a key space that can be frozen."""
+
+    __slots__ = ("buckets", "collection_count", "deadlines", "frozen")
+
+    def __init__(self, bucket_count: int) -> None:
+        self.buckets: list[dict[bytes, Value]] = [{} for _ in range(bucket_count)]
+        self.deadlines = Deadlines(bucket_count)
+        self.collection_count = 0
+        """The number of keys whose value is no string."""
+        self.frozen: FrozenKeys | None = None
+
+    @property
+    def key_count(self) -> int:
+        """Count the keys, those past their deadline and not yet removed included, as Redis does."""
+        return sum(map(len, self.buckets))
+
+    @property
+    def expires_count(self) -> int:
+        """Count the keys that have a deadline."""
+        return len(self.deadlines)
 
 
 class FrozenKeys:
@@ -32,7 +55,7 @@ class FrozenKeys:
         "key_count",
     )
 
-    def __init__(self, keyspace: KeySpace) -> None:
+    def __init__(self, keyspace: KeyBuckets) -> None:
         self._keyspace = keyspace
         # By bucket, and None once that is read: value and deadline of each key that has changed,
         # None for what it had not.

@@ -18,8 +18,7 @@ from xxhash import xxh3_64_digest
 
 from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
 from rafter_kv.state.chance import Chance
-from rafter_kv.state.deadlines import Deadlines
-from rafter_kv.state.frozen_keys import FrozenKeys
+from rafter_kv.state.frozen_keys import FrozenKeys, KeyBuckets
 from rafter_kv.state.key_changes import (
     CHANGED,
     EXPIRED,
@@ -139,7 +138,7 @@ class Siblings:
         raise NotImplementedError
 
 
-class KeySpace:
+class KeySpace(KeyBuckets):
     """Keys, values and deadlines of one group.
 
     One owner changes it. Readers of `buckets` must hide keys past their deadline themselves;
@@ -159,15 +158,11 @@ class KeySpace:
         "_reads_by_chance",
         "awaited",
         "brought",
-        "buckets",
         "changes",
-        "collection_count",
         "databases",
-        "deadlines",
         "divided_count",
         "entry",
         "expired",
-        "frozen",
         "hits",
         "let_go",
         "live_bytes_max",
@@ -180,15 +175,11 @@ class KeySpace:
     )
 
     def __init__(self) -> None:
+        super().__init__(BUCKET_COUNT)
         self.used_bytes = 0
         """The memory that keys, values and deadlines take, nearly."""
-        self.collection_count = 0
-        """The number of keys whose value is no string."""
         self.divided_count = 0
         """The number of keys whose value is a `LongString`, which may differ between replicas."""
-        self.buckets: list[dict[bytes, Value]] = [{} for _ in range(BUCKET_COUNT)]
-        self.deadlines = Deadlines(BUCKET_COUNT)
-        self.frozen: FrozenKeys | None = None
         self.hits = self.misses = self.expired = 0
         # Takes the parts of what was removed at once: to free a million keys takes long.
         self.let_go: Callable[[list[Sized]], None] = _free
@@ -256,16 +247,6 @@ class KeySpace:
         """
         self.frozen = None
         return [*map(RemovedValues, self.buckets), *self.deadlines.parts()]
-
-    @property
-    def key_count(self) -> int:
-        """Count the keys, those past their deadline and not yet removed included, as Redis does."""
-        return sum(map(len, self.buckets))
-
-    @property
-    def expires_count(self) -> int:
-        """Count the keys that have a deadline."""
-        return len(self.deadlines)
 
     def get(self, key: bytes, now_ms: int) -> bytes | None:
         """Return the string of a key that is there at `now_ms`. Changes no key.
