@@ -28,7 +28,7 @@ COPIES_AT_ONCE_MAX: Final = 16
 """Buckets that forks share and a change copies."""
 _PICK_STEPS: Final = 4
 _FIRST_PICK_STEPS: Final = 64
-"""To choose a member by chance, and the first of a bucket, whose members are listed for it."""
+"""To choose a member by chance, and one of a bucket that is not listed yet."""
 
 Item = TypeVar("Item")
 

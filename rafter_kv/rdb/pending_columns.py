@@ -17,6 +17,7 @@ class PendingColumns:
     """Implements `PendingEntries` once each entry `is_assigned`. Equals a list of the same."""
 
     __slots__ = ("_assigned", "_consumers", "_delivered_ms", "_deliveries", "_ms", "_sequences")
+    # As a list has none. The types of `object` do not allow for that.
     __hash__ = None  # type: ignore[assignment]
 
     def __init__(self) -> None:
