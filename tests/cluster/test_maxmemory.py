@@ -1,6 +1,7 @@
 """The bound on memory, by real processes: what they grow by, what is refused, what goes on."""
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 import redis
@@ -56,10 +57,18 @@ def test_a_node_grows_by_maxmemory_and_no_more(tmp_path: Path) -> None:
                 return all(is_refused(client, command) for command in GROWING)
             return False
 
-        wait_for(is_full, "everything that needs memory is refused", 60)
-        grown = resident_bytes(cluster, 1) - before
+        def seen_when_full() -> tuple[int, dict[str, Any]] | None:
+            """Return the growth and INFO, if the node's last look saw the same processes."""
+            if not is_full():
+                return None
+            sizes = [resident_bytes(cluster, 1), int(cluster[1].metric("rafter_memory_bytes"))]
+            info = client.info("memory")
+            sizes += [int(cluster[1].metric("rafter_memory_bytes")), resident_bytes(cluster, 1)]
+            is_steady = max(sizes) - min(sizes) < 1 << 20 and is_refused(client, GROWING[0])
+            return (sizes[0] - before, info) if is_steady else None
+
+        grown, info = wait_for(seen_when_full, "everything that needs memory is refused", 60)
         assert 0.9 * MAX_BYTES <= grown <= 1.1 * MAX_BYTES
-        info = client.info("memory")
         assert abs(info["used_memory"] - grown) <= 0.1 * grown
         assert (info["maxmemory"], info["maxmemory_policy"]) == (MAX_BYTES, "noeviction")
         assert client.config_get("maxmemory") == {"maxmemory": str(MAX_BYTES)}

@@ -29,6 +29,7 @@ from rafter_kv.results import LongList, Portions, Result, finish, kept_bytes
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.sessions import BatchStatus
+from tests.garbage import uncollected
 
 MEMBERS = 12 * MEMBERS_AT_ONCE_MAX
 NUMBERS = [b"%d" % number for number in range(MEMBERS)]
@@ -362,5 +363,6 @@ def test_no_slice_of_a_search_for_the_nearest_makes_or_frees_much() -> None:
     command = b"GEOSEARCH g1 FROMLONLAT 0 0 BYRADIUS 30000 km ASC COUNT 10".split()
     (result,) = replica.machine.lookup(([command], 0))
     assert isinstance(result, Portions)
-    blocks = [sys.getallocatedblocks() for _ in result.in_slices()] + [sys.getallocatedblocks()]
+    with uncollected():  # a collection would free the garbage of other tests
+        blocks = [sys.getallocatedblocks() for _ in result.in_slices()] + [sys.getallocatedblocks()]
     assert max(abs(after - before) for before, after in pairwise(blocks)) < MEMBERS
