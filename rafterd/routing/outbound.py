@@ -18,7 +18,9 @@ class OutboundBatch:
         "batch",
         "deadline_seconds",
         "first_attempt",
+        "first_piece_seconds",
         "is_read",
+        "newest_ahead",
         "poisoned",
         "poisoned_after",
         "positions",
@@ -55,6 +57,10 @@ class OutboundBatch:
         """The (node, shard) of the present attempt; None while the batch waits to be sent."""
         self.sent_seconds = 0.0
         """When the present attempt was sent."""
+        self.first_piece_seconds = 0.0
+        """When the first piece of a reply has come since; 0 before."""
+        self.newest_ahead = 0
+        """The newest ticket whose long reply it waits behind; 0 until it has met such a reply."""
         self.term = 0
         """The term in which the target was the leader, as far as was known."""
         self.unresolved = 0
@@ -73,6 +79,11 @@ class OutboundBatch:
         A method, since mypyc takes `target` for unchanged where it has just compared it.
         """
         return self.target is not None
+
+    def prolong(self, now_seconds: float, timeout_seconds: float) -> None:
+        """Begin anew to wait for its reply."""
+        self.sent_seconds = now_seconds
+        self.deadline_seconds = now_seconds + timeout_seconds
 
     def take_portion(self, reply: Reply) -> bool:
         """Take a piece of a reply if it is a portion of one result; tell whether it is."""
@@ -219,6 +230,11 @@ class Route:
         if self.arrivals and self.arrivals[-1][0] == count:
             self.arrivals.pop()
         self.arrivals.append((count, now_seconds))
+
+    def restart_wait(self, now_seconds: float) -> None:
+        """Let the commands that wait to be sent count as if they had come now."""
+        self.waiting_since_seconds = now_seconds
+        self.arrivals.clear()
 
     def count_older(self, seconds: float) -> int:
         """Count the commands that came before a time, and in the same tick."""

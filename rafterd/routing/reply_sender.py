@@ -3,6 +3,8 @@
 The link to a router's shard is dialled by the first reply that needs it, so replies may have to
 wait until it is up, and behind large ones until there is room. What is lost all the same is asked
 for again: a router repeats a request whose answer is overdue.
+
+To post an item copies it. So of a reply that takes several items, one is posted in each round.
 """
 
 from collections import deque
@@ -40,8 +42,8 @@ class ReplySender(ReplyWriter):
         self._links = links
         self._router = router
         self._scheduler = scheduler
-        # In order: a reply may have several pieces.
-        self._waiting: dict[tuple[int, int], deque[list[Any]]] = {}
+        # Items in order, and whether each follows another item of the same reply.
+        self._waiting: dict[tuple[int, int], deque[tuple[list[Any], bool]]] = {}
 
     def write(self, request: Request, reply: Reply) -> None:
         """Hand a reply to this shard's router, or post it for the next round to flush."""
@@ -54,14 +56,14 @@ class ReplySender(ReplyWriter):
 
     def _send(self, node: int, shard: int, reply: Reply) -> None:
         """Post a reply, or keep it until the link to that shard is up and has room."""
-        for item in encode_replies(reply):
+        for number, item in enumerate(encode_replies(reply)):
             waiting = self._waiting.get((node, shard))
             if waiting is None:
-                if self._post(node, shard, item):
+                if not number and self._post(node, shard, item):
                     continue
                 waiting = self._waiting[node, shard] = deque()
             if len(waiting) < WAITING_MAX:
-                waiting.append(item)
+                waiting.append((item, number > 0))
 
     def send_waiting(self) -> bool:
         """Send what waited for room; return whether the next flush has any of it.
@@ -74,9 +76,11 @@ class ReplySender(ReplyWriter):
         for place, waiting in list(self._waiting.items()):
             if not self._links.is_up(*place):
                 continue
-            while waiting and self._post(*place, waiting[0]):
+            while waiting and self._post(*place, waiting[0][0]):
                 waiting.popleft()
                 has_sent = True
+                if waiting and waiting[0][1]:
+                    break
             if not waiting:
                 del self._waiting[place]
         return has_sent

@@ -56,6 +56,8 @@ UNITS_OUTSTANDING_MAX: Final = 32
 """Batches of a group that may be under way while some wait that have to be batches of their own."""
 ATTEMPTS_BY_TIME: Final = 4
 """How often within its timeout a request is sent for want of an answer."""
+LONG_REPLY_SHARE: Final = 0.1
+"""A reply whose pieces have come for this part of the timeout is long: it delays other commands."""
 
 NO_LEADER: Final = "-CLUSTERDOWN No Raft leader for this key's group; nothing was executed"
 DAMAGED: Final = (
@@ -123,6 +125,8 @@ class Router:
         # Groups with commands that wait or are under way, and some that had them lately.
         self._busy: list[Route] = []
         self._tickets: dict[int, OutboundBatch] = {}
+        # Since the last tick, by node and shard: the oldest ticket whose long reply has gone on.
+        self._arriving: dict[tuple[int, int], int] = {}
         # Random, since replies to the process before a restart may still arrive.
         self.newest_ticket = self.newest_answered = self.newest_awaited = random_bits(62)
 
@@ -315,6 +319,7 @@ class Router:
     def _send(self, outbound: OutboundBatch) -> None:
         """Send one attempt; without a leader or a link the batch goes on waiting."""
         outbound.results = []
+        outbound.first_piece_seconds = 0.0
         route = outbound.route
         node = self._leaders.find(route)
         if not node:
@@ -395,7 +400,7 @@ class Router:
         results = reply.results
         if reply.start or not reply.is_last:
             if outbound.take_portion(reply) or not (results or reply.is_last):
-                self._prolong(outbound)
+                self._piece_arrived(outbound, reply)
                 return
             if not reply.start:
                 outbound.results = []
@@ -403,7 +408,7 @@ class Router:
                 return  # a piece of an incomplete reply; that of another attempt starts at 0
             outbound.results.extend(results)
             if not reply.is_last:
-                self._prolong(outbound)
+                self._piece_arrived(outbound, reply)
                 return
             results = outbound.whole_results()
         if len(results) != len(outbound.slots):
@@ -425,12 +430,33 @@ class Router:
             self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.poisoned)
         self._finish(outbound, results)
 
-    def _prolong(self, outbound: OutboundBatch) -> None:
+    def _piece_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
         """Wait anew for a reply that is on its way. The other groups do not wait for its end."""
-        self.newest_answered = max(self.newest_answered, outbound.ticket)
-        now_seconds = self._now_seconds()
-        outbound.sent_seconds = now_seconds
-        outbound.deadline_seconds = now_seconds + self._request_timeout_seconds
+        ticket, target = outbound.ticket, outbound.target
+        self.newest_answered = max(self.newest_answered, ticket)
+        now_seconds, timeout_seconds = self._now_seconds(), self._request_timeout_seconds
+        outbound.prolong(now_seconds, timeout_seconds)
+        outbound.first_piece_seconds = outbound.first_piece_seconds or now_seconds
+        if now_seconds - outbound.first_piece_seconds < timeout_seconds * LONG_REPLY_SHARE:
+            return
+        outbound.route.restart_wait(now_seconds)
+        if reply.results and target is not None:
+            self._arriving[target] = min(ticket, self._arriving.get(target, ticket))
+
+    def _prolong_behind_pieces(self, now_seconds: float) -> None:
+        """Wait anew for the replies that may stand behind a long reply on its link.
+
+        A lost reply must be asked for in the end. So a batch waits only for the long replies to
+        batches that were formed when it first had to.
+        """
+        for outbound in self._tickets.values():
+            ticket = None if outbound.target is None else self._arriving.get(outbound.target)
+            if ticket is not None:
+                outbound.newest_ahead = outbound.newest_ahead or self.newest_ticket
+                if ticket <= outbound.newest_ahead:
+                    outbound.prolong(now_seconds, self._request_timeout_seconds)
+                    outbound.route.restart_wait(now_seconds)
+        self._arriving.clear()
 
     def _finish(self, outbound: OutboundBatch, results: list[Any]) -> None:
         """Hand the results to the slots and make room for the route's next batch."""
@@ -515,6 +541,8 @@ class Router:
     def tick(self) -> None:
         """Try again to reach leaders, and answer commands that have waited too long."""
         now_seconds = self._now_seconds()
+        if self._arriving:
+            self._prolong_behind_pieces(now_seconds)
         is_removed = self._shared.is_removed
         # The others do not speak to a node that has left.
         timeout_seconds = 0.0 if is_removed else self._request_timeout_seconds

@@ -14,7 +14,7 @@ from __future__ import annotations
 import random
 from collections import Counter as Tally
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import accumulate
 from typing import Any, NamedTuple
 
@@ -211,6 +211,8 @@ class Shard(RoundScheduler):
                 replica.is_dirty = False
                 self._advance(replica)
             self._begin_write()
+            while self.answers.send_waiting():
+                pass
 
     def _advance(self, replica: Replica) -> None:
         replica.advance()
@@ -269,7 +271,12 @@ class Shard(RoundScheduler):
 
     def _on_replies(self, _node: int, _shard: int, items: list[Any]) -> None:
         for item in items:
-            self.router.receive_reply(decode_reply(item))
+            reply = decode_reply(item)
+            outbound = self.router._tickets.get(reply.ticket)
+            if outbound is not None and not reply.is_last:
+                for client in self.cluster.clients:
+                    client.piece_arrived(outbound.slots)
+            self.router.receive_reply(reply)
 
     def _on_link_state(self, node: int, shard: int, is_up: bool) -> None:
         if not is_up and node != self.node:
@@ -364,6 +371,11 @@ class Client:
         for operation, result in zip(operations, slot.replies, strict=True):
             operation.result = result
             operation.replied = self.cluster.moment
+
+    def piece_arrived(self, slots: Iterable[object]) -> None:
+        """Let the timeout begin anew for the commands of a batch whose reply is on its way."""
+        for number in self._open.keys() & set(map(id, slots)):
+            self._open[number][1][0].deadline_step = self.cluster.fabric.now + ANSWER_STEPS_MAX
 
     def check_deadlines(self) -> None:
         """Fail if a command waits for longer than its timeout."""

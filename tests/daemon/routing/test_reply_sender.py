@@ -110,9 +110,23 @@ def test_a_result_that_no_frame_can_hold_becomes_an_error_in_its_place() -> None
     answers = reply_sender(links)
     large = b"x" * (RESULTS_BYTES_PER_ITEM + 1)
     answers.write(REQUEST, _reply(7, [b"before", large, b"after"]))
+    assert [answers.send_waiting() for _ in range(3)] == [True, True, False]
     results = [result for _, _, reply in links.posted for result in reply.results]
     assert results == [b"before", NO_ROOM, b"after"]
     assert [reply.is_last for _, _, reply in links.posted] == [False, False, True]
+
+
+def test_megabytes_of_results_are_copied_over_several_rounds() -> None:
+    links = Links()
+    links.up.add((2, 1))
+    answers = reply_sender(links)
+    answers.write(REQUEST, _reply(7, [bytes(RESULTS_BYTES_PER_ITEM // 4)] * 16))
+    answers.write(REQUEST, _reply(8, [b"small"]))
+    counts = [len(links.posted)]
+    while answers.send_waiting():
+        counts.append(len(links.posted))
+    assert counts == [1, 2, 3, 5]
+    assert [reply.ticket for _, _, reply in links.posted] == [7, 7, 7, 7, 8]
 
 
 def test_answers_wait_for_room_behind_large_ones_and_keep_their_order() -> None:

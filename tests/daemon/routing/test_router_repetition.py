@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.results import PORTION, SET
 from rafterd.routing.requests import ReplyStatus
 from rafterd.routing.router import (
@@ -12,10 +13,11 @@ from rafterd.routing.router import (
     TOO_MANY_SESSIONS,
     UNKNOWN_OUTCOME,
 )
-from rafterd.words import Counter
+from rafterd.words import Counter, GroupState, GroupWord
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.router_bench import (
     TIMEOUT_SECONDS,
+    RouterBench,
     is_open,
     leading,
     numbers,
@@ -361,6 +363,55 @@ def test_a_reply_is_not_asked_for_again_while_its_pieces_come() -> None:
         assert not bench.tick(TIMEOUT_SECONDS / 8)
     bench.piece(request, 12, [b"v"], is_last=True)
     assert slot.replies == [b"v"] * 13
+
+
+def _send_to_other_group(bench: RouterBench) -> ReplySlot:
+    bench.shared.set_group(2, GroupWord.STATE, GroupState.SERVING)
+    bench.shared.set_route(2, 2, 5)
+    slot = bench.connection.slot(1)
+    bench.router.submit(2, [b"SET", b"k", b"1"], True, slot, 0)
+    return slot
+
+
+def test_a_reply_behind_a_long_reply_on_its_link_is_neither_asked_for_nor_given_up() -> None:
+    bench = leading()
+    bench.send(*["GET large"] * 20)
+    long = only(bench.taken()).request
+    slot = _send_to_other_group(bench)
+    behind = only(bench.round()).request
+    for position in range(19):
+        bench.piece(long, position, [b"v"], is_last=False)
+        assert not bench.tick(TIMEOUT_SECONDS / 9)
+    bench.reply(behind)
+    assert slot.replies == ["+OK"]
+
+
+def test_long_replies_to_ever_newer_batches_do_not_hide_that_a_reply_is_lost() -> None:
+    bench = leading()
+    slot = _send_to_other_group(bench)
+    bench.round()
+    for _ in range(6):
+        bench.send(*["GET large"] * 3)
+        long = only(bench.taken()).request
+        for position in range(3):
+            bench.piece(long, position, [b"v"], is_last=position == 2)
+            bench.tick(TIMEOUT_SECONDS / 9)
+    assert slot.replies == [UNKNOWN_OUTCOME]
+
+
+def test_commands_that_wait_to_be_sent_behind_a_long_reply_are_not_given_up() -> None:
+    bench = leading()
+    bench.send(*["GET large"] * 17)
+    bench.send("GET k")
+    long, second = (sent.request for sent in bench.taken())
+    slot = bench.send("SET k 1")
+    for position in range(16):
+        bench.piece(long, position, [b"v"], is_last=False)
+        assert not bench.tick(TIMEOUT_SECONDS / 8)
+    bench.piece(long, 16, [b"v"], is_last=True)
+    bench.reply(second)
+    bench.reply(only(bench.tick()).request)
+    assert slot.replies == ["+OK"]
 
 
 def test_a_command_has_as_long_as_it_takes_while_its_group_says_that_it_goes_on() -> None:
