@@ -4,6 +4,7 @@ import asyncio
 import socket
 import ssl
 import time
+from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol, cast
 
@@ -16,6 +17,8 @@ from rafter_transport.tls_session import TlsSession, describe
 
 TURN_SECONDS = 0.001
 """How long a link delivers frames before other callbacks of the loop run."""
+SHORT_READ_BYTES: Final = 32 << 10
+"""The frames of a read of up to this length are delivered at once."""
 
 _RECORD_BEGINNINGS: Final = (b"\x15\x03", b"\x16\x03")
 """The first bytes of TLS: an alert or a hello. As the length of a frame they exceed any limit."""
@@ -51,16 +54,15 @@ class SocketLink:
 
     `heard_seconds` is when the last byte came, in the time of the loop.
 
-    uvloop reads up to 32 times in one iteration while there is something to read. So a link stops
-    reading after TURN_SECONDS, but never within the data of one read, until other callbacks of the
-    loop have run.
+    uvloop reads up to 32 times in one iteration while its buffer gets full. So a link stops reading
+    after a long read, and delivers its frames for TURN_SECONDS in each iteration.
 
     With `tls` the frames are encrypted. `on_made` is called before the TLS handshake, `on_secure`
     after it. Frames that are sent earlier are lost; the peer's frames come later.
     """
 
     __slots__ = ("_budget", "_decoder", "_held_bytes", "_is_closing", "_loop", "_on_lost",
-                 "_on_made", "_on_secure", "_tls", "_transport", "_turn_seconds", "error",
+                 "_on_made", "_on_secure", "_tls", "_transport", "_undelivered", "error",
                  "heard_seconds", "lost", "on_frame")  # fmt: skip
 
     def __init__(
@@ -82,7 +84,7 @@ class SocketLink:
         self._tls = tls
         self._on_lost = on_lost
         self._loop = loop
-        self._turn_seconds = 0.0
+        self._undelivered: deque[bytes] = deque()
         self._decoder = FrameDecoder(frame_bytes_max)
         self._budget: Budget | None = None
         self._held_bytes = 0
@@ -203,23 +205,26 @@ class SocketLink:
             self._write_outgoing(self._tls)
 
     def data_received(self, data: bytes) -> None:
-        """Deliver the frames of one read, and pause reading after TURN_SECONDS."""
+        """Deliver the frames of a short read, or begin with those of a long read."""
         if self._is_closing:
             return
-        now_seconds = self._loop.time()
-        if now_seconds != self.heard_seconds:
-            self._turn_seconds = 0.0  # uvloop has one time for all that it does in an iteration
-        self.heard_seconds = now_seconds
-        began_seconds = time.perf_counter()
-        self._deliver(data)
-        self._turn_seconds += time.perf_counter() - began_seconds
-        if self._turn_seconds >= TURN_SECONDS and not self.is_closing:
+        self.heard_seconds = self._loop.time()
+        frames = self._split(data)
+        if len(data) > SHORT_READ_BYTES and not self.is_closing:
             assert self._transport is not None
             self._transport.pause_reading()
-            self._loop.call_soon(self._resume_reading)
+            self._undelivered.extend(frames)
+            self._deliver_some()
+            return
+        for frame in frames:
+            # The TLS session may have failed, or an earlier frame may have closed the link.
+            if self._is_closing:
+                return
+            self.on_frame(frame)
+        self._close_behind_peer()
 
-    def _deliver(self, data: bytes) -> None:
-        """Split data into frames and deliver them, until the link is closed."""
+    def _split(self, data: bytes) -> list[bytes]:
+        """Return the frames that data complete; abort the link if they are above a limit."""
         if self._tls is not None:
             data = self._decrypt(self._tls, data)
         try:
@@ -233,20 +238,35 @@ class SocketLink:
                 if is_record
                 else error
             )
-            return
-        for frame in frames:
-            # The TLS session may have failed, or an earlier frame may have closed the link.
-            if self._is_closing:
-                return
-            self.on_frame(frame)
-        if self._tls is not None and self._tls.is_closed_by_peer:
-            self.close()
+            return []
+        return frames
 
-    def _resume_reading(self) -> None:
-        self._turn_seconds = 0.0
-        if not self.is_closing:
+    def _deliver_some(self) -> None:
+        """Deliver frames of a long read for TURN_SECONDS, and go on in the next iteration."""
+        end_seconds = time.perf_counter() + TURN_SECONDS
+        while self._undelivered and not self._is_closing:
+            self.on_frame(self._undelivered.popleft())
+            if time.perf_counter() >= end_seconds:
+                break
+        self._loop.call_soon(self._go_on)
+
+    def _go_on(self) -> None:
+        if self.is_closing:
+            self._undelivered.clear()
+        elif self._undelivered:
+            try:
+                self._deliver_some()
+            except Exception as error:
+                self.abort(error)
+                raise
+        else:
             assert self._transport is not None
             self._transport.resume_reading()
+            self._close_behind_peer()
+
+    def _close_behind_peer(self) -> None:
+        if self._tls is not None and self._tls.is_closed_by_peer and not self._is_closing:
+            self.close()
 
     def eof_received(self) -> None:
         """Let the transport close itself: a link is never half closed."""

@@ -148,11 +148,16 @@ def test_a_link_closed_before_its_socket_is_made_shuts_it(loop_kind: str) -> Non
 
 
 @every_loop
+@pytest.mark.parametrize(
+    ("turn_seconds", "frames_max"),
+    # One read of uvloop brings 256,000 bytes, one of asyncio 256 KiB; a short read has 33 frames.
+    [(60.0, 262), (0.0, 33)],
+)
 def test_other_callbacks_have_their_turn_while_a_link_reads(
-    loop_kind: str, monkeypatch: pytest.MonkeyPatch
+    loop_kind: str, turn_seconds: float, frames_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Without it uvloop reads on for as long as there is something, up to 32 times."""
-    monkeypatch.setattr(link_module, "TURN_SECONDS", 0.0)
+    monkeypatch.setattr(link_module, "TURN_SECONDS", turn_seconds)
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
@@ -182,7 +187,6 @@ def test_other_callbacks_have_their_turn_while_a_link_reads(
         theirs.close()
         await link.lost
         assert len(turns) == 4000
-        # One read of uvloop brings 256,000 bytes, one of asyncio 256 KiB.
-        assert max(Counter(turns).values()) <= 262
+        assert max(Counter(turns).values()) <= frames_max
 
     run(loop_kind, main())
