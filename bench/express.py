@@ -40,7 +40,7 @@ from rafter_transport.express.send_machine import Outcome
 from rafter_transport.express.service import Express
 from rafter_transport.handshake import VERSION_MAX, VERSION_MIN, Lane
 from rafter_transport.listener import Listener
-from rafterd.shard.main import SWITCH_SECONDS
+from rafterd.shard.interpreter import SWITCH_SECONDS
 from rafterd.snapshot.express_files import ExpressFiles
 from rafterd.snapshot.taker import IMAGE_NAME
 

@@ -13,10 +13,8 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import gc
 import os
 import shutil
-import sys
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
@@ -33,7 +31,7 @@ from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
-from rafterd.shard.main import GC_THRESHOLDS, SWITCH_SECONDS
+from rafterd.shard.interpreter import prepare_process, set_objects_aside
 from rafterd.snapshot.courier import paced_image
 from rafterd.snapshot.taker import IMAGE_NAME, paced
 
@@ -85,13 +83,11 @@ def measure_snapshots(directory: Path, name: str, keys: int, large: int) -> list
 
 def _run(stream: Stream, directory: Path, keys: int, large: int) -> None:
     """Hold a group as a shard does, and let its snapshot be taken and installed."""
-    sys.setswitchinterval(SWITCH_SECONDS)
+    prepare_process()
     group = _Group(directory)
     group.fill(keys, VALUE_BYTES, KEYS_PER_ENTRY, b"key:%012d")
     group.fill(large, LARGE_VALUE_BYTES, 1, b"large:%d")
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(*GC_THRESHOLDS)
+    set_objects_aside()
 
     async def main() -> None:
         taken, info = await group.take(max(1, keys))

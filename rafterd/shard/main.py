@@ -5,11 +5,9 @@ uvloop loses a signal that arrives between two runs.
 """
 
 import asyncio
-import gc
 import logging
 import os
 import signal
-import sys
 
 import uvloop
 
@@ -19,26 +17,13 @@ from rafterd.boot import EXIT_FAILURE, EXIT_OK, ShardBoot
 from rafterd.logs import set_level
 from rafterd.shard.control import ControlError, receive_control, send_control, send_fatal
 from rafterd.shard.disk_space import is_disk_full_error, wait_for_disk_space
+from rafterd.shard.interpreter import prepare_process, set_objects_aside
 from rafterd.shard.links import end_from_message
 from rafterd.shard.process_metrics import ProcessMetrics
 from rafterd.shard.services import ShardServices
 from rafterd.words import Counter, ShardState
 
 logger = logging.getLogger(f"rafter.{__name__}")
-
-GC_THRESHOLDS = (10_000, 2, 10_000_000)
-"""Short garbage collections, and hardly ever one of everything, which may take seconds.
-
-So what outlasts a turn of the loop, such as a connection or a transaction, must leave no reference
-cycle. The second kind of collection looks at 30,000 objects: a long reply may consist of millions,
-which would take a tenth of a second. Work in slices has one in each turn, which counts here.
-"""
-
-SWITCH_SECONDS = 0.0005
-"""How long a thread that works on a snapshot may keep the event loop waiting.
-
-The default of Python is ten times as long.
-"""
 
 HEARTBEAT_SECONDS = 0.1
 SLOW_PUBLISH_SECONDS = 1.0
@@ -54,7 +39,7 @@ def run_shard(boot: ShardBoot) -> int:
 
     The supervisor calls this once, in the child process.
     """
-    sys.setswitchinterval(SWITCH_SECONDS)
+    prepare_process()
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             return runner.run(ShardMain(boot).run())
@@ -119,10 +104,7 @@ class ShardMain:
         """Allow ticks after a successful start; after a failed start, end `run` with its error."""
         error = None if task.cancelled() else task.exception()
         self._is_started = error is None and not task.cancelled()
-        # What the groups have recovered stays: collections need not look at it.
-        gc.collect()
-        gc.freeze()
-        gc.set_threshold(*GC_THRESHOLDS)
+        set_objects_aside()  # what the groups have recovered stays
         if error is not None and not self._ended.done():
             self._ended.set_exception(error)
 

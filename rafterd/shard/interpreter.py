@@ -1,0 +1,48 @@
+"""Settings of the interpreter and its allocator that keep the pauses of a shard short."""
+
+import ctypes
+import gc
+import os
+import sys
+from typing import Final
+
+GC_THRESHOLDS: Final = (10_000, 2, 10_000_000)
+"""Short garbage collections, and hardly ever one of everything, which may take seconds.
+
+So what outlasts a turn of the loop, such as a connection or a transaction, must leave no reference
+cycle. The second kind of collection looks at 30,000 objects: a long reply may consist of millions,
+which would take a tenth of a second. Work in slices has one in each turn, which counts here.
+"""
+
+SWITCH_SECONDS: Final = 0.0005
+"""How long a thread that works on a snapshot may keep the event loop waiting.
+
+The default of Python is ten times as long.
+"""
+
+# From glibc's malloc.h.
+_M_TRIM_THRESHOLD: Final = -1
+_M_MMAP_THRESHOLD: Final = -3
+_M_ARENA_MAX: Final = -8
+
+
+def prepare_process() -> None:
+    """Set the switch interval, and have glibc keep freed memory. Call it before threads start.
+
+    glibc would give all free memory at the end of its heap back in one step, which takes 10 to 20
+    ms for 128 MiB. With one arena all threads can use what any of them has freed. The allocator is
+    left alone if MALLOC_TRIM_THRESHOLD_ is set.
+    """
+    sys.setswitchinterval(SWITCH_SECONDS)
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    if mallopt is not None and "MALLOC_TRIM_THRESHOLD_" not in os.environ:
+        mallopt(_M_TRIM_THRESHOLD, -1)
+        mallopt(_M_MMAP_THRESHOLD, 32 << 20)
+        mallopt(_M_ARENA_MAX, 1)
+
+
+def set_objects_aside() -> None:
+    """Spare later garbage collections all objects that exist now, and set their thresholds."""
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(*GC_THRESHOLDS)

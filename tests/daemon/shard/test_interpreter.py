@@ -1,0 +1,34 @@
+import os
+import platform
+import subprocess
+import sys
+
+import pytest
+
+PROGRAM = """
+from rafterd.shard.interpreter import prepare_process
+
+def resident_mib():
+    return int(open("/proc/self/statm").read().split()[1]) >> 8
+
+prepare_process()
+values = [b"v" * (1 << 20) for _ in range(64)]
+before = resident_mib()
+values.clear()
+print(before - resident_mib())
+"""
+
+pytestmark = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="there is no glibc")
+
+
+def mib_given_back(**environment: str) -> int:
+    output = subprocess.check_output([sys.executable, "-c", PROGRAM], env=os.environ | environment)
+    return int(output)
+
+
+def test_a_shard_keeps_the_memory_that_it_frees() -> None:
+    assert mib_given_back() <= 1
+
+
+def test_the_environment_can_have_the_memory_given_back() -> None:
+    assert mib_given_back(MALLOC_TRIM_THRESHOLD_="131072") >= 60
