@@ -414,12 +414,12 @@ class RespConnection(FlowControl):
         while self._held_data and not (self.is_held or self._is_closing):
             # Nothing is held while a piece is taken, or it would be held again.
             data, self._held_data = self._held_data, bytearray()
-            piece = bytes(memoryview(data)[:_PIECE_BYTES])
+            piece = bytes(memoryview(data)[: _piece_length(data)])
             whole_bytes = self._parser.retained_bytes + len(piece)
             self._is_going_on = True
             self.data_received(piece)
             self._is_going_on = False
-            del data[:_PIECE_BYTES]  # a bytearray only moves its start, until half of it is gone
+            del data[: len(piece)]  # a bytearray only moves its start, until half of it is gone
             self._held_data = data
             if self.is_login_delayed and self._held_data:
                 self.close_after_replies()  # as for commands in the same piece
@@ -687,3 +687,14 @@ def _address(name: object) -> str:
         host, port = name[0], name[1]
         return f"[{host}]:{port}" if ":" in str(host) else f"{host}:{port}"
     return str(name or "")
+
+
+def _piece_length(data: bytearray) -> int:
+    """Return where a piece of a long read ends: between two requests, if it looks like that.
+
+    A request that is cut is left to the slow parser, and with hiredis perhaps the whole piece.
+    """
+    if len(data) <= _PIECE_BYTES:
+        return len(data)
+    at = data.rfind(b"\r\n*", _PIECE_BYTES // 2, _PIECE_BYTES + 1)
+    return _PIECE_BYTES if at < 0 else at + 2

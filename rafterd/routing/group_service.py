@@ -30,7 +30,6 @@ from typing import Any, Final, NamedTuple
 from mypy_extensions import mypyc_attr
 
 from rafter_core import ReadDropped
-from rafter_core.long_bytes import PIECE_BYTES
 from rafter_kv.machine.batch import Batch, pack_behind_pieces, pack_payload, without_growth
 from rafter_kv.machine.served_machine import ServedMachine
 from rafter_kv.machine.steps import TOGETHER, step_of
@@ -42,7 +41,7 @@ from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.replica import Proposal, Replica
 from rafterd.routing.clock import Clock
 from rafterd.routing.entry_keys import EntryKeys
-from rafterd.routing.entry_pieces import PIECES_IN_FLIGHT_MAX, EntryPieces
+from rafterd.routing.entry_pieces import ENTRY_PIECE_BYTES, PIECES_IN_FLIGHT_MAX, EntryPieces
 from rafterd.routing.group_answers import GroupAnswers
 from rafterd.routing.held_keys import HeldKeys
 from rafterd.routing.requests import ReplyStatus, ReplyWriter, Request
@@ -488,7 +487,7 @@ class GroupService(GroupAnswers):
             return None
         ahead_ms = self.time.ahead_ms
         moved = with_group_times(batch, ahead_ms) if ahead_ms else batch
-        return EntryPieces(batch, moved, min(PIECE_BYTES, 1 + size_bytes // 2))
+        return EntryPieces(batch, moved, min(ENTRY_PIECE_BYTES, 1 + size_bytes // 2))
 
     def _propose_piece(self, pieces: EntryPieces, reads: list[Request], now_ms: int) -> None:
         """Propose a piece of the batch at the head of the queue; the reads stood before that."""

@@ -5,16 +5,15 @@ from typing import Any
 
 import pytest
 
-from rafter_core.long_bytes import PIECE_BYTES
 from rafter_core.state_machine import Update
 from rafter_kv.machine.batch import Batch, PayloadError, pack_behind_pieces, pack_piece
 from rafter_kv.machine.machine import KeyValueMachine
-from rafterd.routing.entry_pieces import PIECES_IN_FLIGHT_MAX
+from rafterd.routing.entry_pieces import ENTRY_PIECE_BYTES, PIECES_IN_FLIGHT_MAX
 from rafterd.routing.requests import ReplyStatus, Request
 from tests.daemon.routing.test_group_service import DONE, A, B, Bench
 from tests.kv.machine.test_machine import restored
 
-VALUE = random.Random(1).randbytes(12 * PIECE_BYTES)
+VALUE = random.Random(1).randbytes(24 * ENTRY_PIECE_BYTES)
 SET = [b"SET", b"k", VALUE]
 
 
@@ -48,7 +47,7 @@ def test_no_entry_is_longer_than_a_piece_and_the_order_of_requests_is_kept() -> 
     assert answers == {
         "before": [None], "long": ["+OK"], "behind": [VALUE], "other": [len(VALUE), "+OK"]
     }  # fmt: skip
-    assert max(len(update.payload) for update in log_of(bench)) < PIECE_BYTES + 100
+    assert max(len(update.payload) for update in log_of(bench)) < ENTRY_PIECE_BYTES + 100
 
 
 def test_few_pieces_are_in_flight_and_the_router_hears_of_each() -> None:
@@ -109,7 +108,7 @@ def test_a_batch_that_is_sent_again_meanwhile_or_afterwards_is_executed_once() -
 
 
 def test_a_piece_that_raft_has_no_room_for_is_proposed_later() -> None:
-    bench = leader(uncommitted_bytes_max=2 * PIECE_BYTES, message_bytes_max=PIECE_BYTES)
+    bench = leader(uncommitted_bytes_max=2 * ENTRY_PIECE_BYTES, message_bytes_max=ENTRY_PIECE_BYTES)
     bench.put("long", [SET], [0])
     assert settle(bench) == [("long", DONE, ["+OK"])]
     follower = KeyValueMachine()
