@@ -14,8 +14,8 @@ from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, OK, PAIRS, SET, Por
 RESULT_BYTES_LARGE: Final = 16 * 1024
 """Results from this size on count towards the budget of one `encode_into`."""
 
-VALUE_BYTES: Final = 256
-"""What each value of an array counts towards that budget: to copy so many bytes takes as long."""
+VALUE_BYTES: Final = 512
+"""What an array and each of its values count towards that budget: such a copy takes as long."""
 
 STRING_BYTES_MAX: Final = 512 * 1024
 """Longer strings are encoded in parts of this length: a copy of 16 MiB would take too long."""
@@ -98,7 +98,7 @@ def encode_into(
 def _weight(value: object, encoded: bytes) -> int:
     """Return what a result counts towards the budget."""
     size = len(encoded) if len(encoded) > RESULT_BYTES_LARGE else 0
-    return size + VALUE_BYTES * len(value) if isinstance(value, list) else size
+    return size + VALUE_BYTES * (1 + len(value)) if isinstance(value, list) else size
 
 
 def _string_chunks(value: bytes) -> Iterator[bytes]:
@@ -162,6 +162,8 @@ def _append_item(append: Callable[[bytes], None], item: object, protocol: int) -
         append(b"$%d\r\n%b\r\n" % (len(item), item))
     elif type(item) is str:
         append(_LINES.get(item) or _line(item))
+    elif type(item) is int:
+        append(b":%d\r\n" % item)
     else:
         _append(append, item, protocol)
 
@@ -169,6 +171,17 @@ def _append_item(append: Callable[[bytes], None], item: object, protocol: int) -
 def _append(append: Callable[[bytes], None], value: object, protocol: int) -> None:
     is_new = protocol > 2
     match value:
+        case list() | tuple():
+            if value and type(value[0]) is str and value[0] in _MARKS:
+                _append_marked(append, value, protocol)
+                return
+            sign = b"~" if is_new and type(value) is SetReply else b"*"
+            append(b"%b%d\r\n" % (sign, len(value)))
+            for item in value:
+                _append_item(append, item, protocol)
+        case float():
+            text = double_text(value)
+            append(b",%b\r\n" % text if is_new else b"$%d\r\n%b\r\n" % (len(text), text))
         case Verbatim():
             append(
                 b"=%d\r\ntxt:%b\r\n" % (len(value) + 4, value)
@@ -185,17 +198,6 @@ def _append(append: Callable[[bytes], None], value: object, protocol: int) -> No
             append(b":%d\r\n" % value)
         case None:
             append(b"_\r\n" if is_new else b"$-1\r\n")
-        case float():
-            text = double_text(value)
-            append(b",%b\r\n" % text if is_new else b"$%d\r\n%b\r\n" % (len(text), text))
-        case list() | tuple():
-            if value and type(value[0]) is str and value[0] in _MARKS:
-                _append_marked(append, value, protocol)
-                return
-            sign = b"~" if is_new and type(value) is SetReply else b"*"
-            append(b"%b%d\r\n" % (sign, len(value)))
-            for item in value:
-                _append_item(append, item, protocol)
         case dict():
             append(b"%%%d\r\n" % len(value) if is_new else b"*%d\r\n" % (2 * len(value)))
             for key, item in value.items():

@@ -96,6 +96,7 @@ class OutboundBatch:
             if not reply.start:
                 results.clear()
             if reply.start == len(results):
+                self._end_array(reply.start - 1)
                 results.append(LongArray(mark))
         if reply.start == len(results) - 1:
             array = results[-1]
@@ -105,13 +106,16 @@ class OutboundBatch:
 
     def whole_results(self) -> list[Any]:
         """Return the results when all pieces have arrived."""
-        whole: list[Any] = []
-        for result, slot in zip(self.results, self.slots, strict=False):
-            if isinstance(result, LongArray):
-                whole.append(result.result(slot.protocol, slot.reads_values()))
-            else:
-                whole.append(result)
-        return whole
+        for position in range(len(self.results)):
+            self._end_array(position)
+        return self.results[: len(self.slots)]
+
+    def _end_array(self, position: int) -> None:
+        """Make the result of an array whose pieces have all arrived, if there is such an array."""
+        if 0 <= position < len(self.slots):
+            array, slot = self.results[position], self.slots[position]
+            if isinstance(array, LongArray):
+                self.results[position] = array.result(slot.protocol, slot.reads_values())
 
     def poison(self, index: int, after: int) -> None:
         """Mark a read that must not be answered from attempts later than `after`."""
