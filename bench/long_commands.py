@@ -152,6 +152,7 @@ COPY l1 {{a}}to REPLACE|COPY t1 {{a}}to REPLACE|SUNIONSTORE {{a}}to s1 s2|SUNION
 KEYS k*|KEYS none*|SCAN 0 COUNT 1000000|DBSIZE|RANDOMKEY
 EVAL calls:SISMEMBER 1 s1
 {SNAPSHOT}; 1000 times HSET h1 # x; 1000 times ZADD z1 # #; RPUSH l1 x; BLPOP to 15
+LPOP to 900000; {SNAPSHOT}; BLPOP {{a}}none 15 < COPY l1 to
 FLUSHALL
 """
 """Behind `<` stands what prepares a command. In one that is repeated, `#` is another number each

@@ -30,7 +30,8 @@ from rafter_kv.results import (
     LongCommand,
     Result,
 )
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Value
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from rafter_kv.values.collection import Value
 from rafter_kv.values.long_string import LONG_BYTES, LongString
 from rafter_kv.values.stream import Stream
 

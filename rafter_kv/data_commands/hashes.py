@@ -36,7 +36,8 @@ from rafter_kv.results import (
     Result,
     wrong_arity,
 )
-from rafter_kv.state.keyspace import KeySpace, Value
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.values.collection import Value
 from rafter_kv.values.hash_value import HashValue
 
 _REPEATED_MAX: Final = 1 << 20

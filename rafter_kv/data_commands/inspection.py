@@ -6,7 +6,8 @@ from typing import Final
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.rows import READ, VARIES, Row
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, Result
-from rafter_kv.state.keyspace import KeySpace, Value
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.values.collection import Value
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
 from rafter_kv.values.set_value import SetValue

@@ -40,11 +40,13 @@ from rafter_kv.results import (
     keep_in_slices,
     wrong_arity,
 )
-from rafter_kv.state.keyspace import KeySpace, Value
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.values.collection import Value
 from rafter_kv.values.list_value import ListValue
 
 _SEARCHED_AT_ONCE_MAX: Final = 1 << 16
 _SEARCHED_PER_SLICE: Final = 1 << 13
+_PLACES_PER_PART: Final = 512
 """Elements: to compare one takes some nanoseconds."""
 _SIDES: Final = {b"LEFT": True, b"RIGHT": False}
 
@@ -458,7 +460,9 @@ def lpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     found: list[Result] = []
     if elements is not None:
         length = len(elements)
-        if min(options.length_max or length, length) > _SEARCHED_AT_ONCE_MAX:
+        searched = min(options.length_max or length, length)
+        found_max = min(abs(options.count) or searched, searched)
+        if searched > _SEARCHED_AT_ONCE_MAX or found_max > MEMBERS_AT_ONCE_MAX:
             return LongCommand(_find_in_slices(elements, arguments[2], options))
         places = elements.positions(arguments[2], options.rank > 0, options.length_max or length)
         first = min(abs(options.rank) - 1, length)
@@ -480,9 +484,10 @@ def _find_in_slices(
         elements, value, options.rank > 0, options.length_max or length
     ):
         found = places[skipped : skipped + wanted - count]
-        if found:
-            parts.append(found)
-            count += len(found)
+        parts += [
+            found[at : at + _PLACES_PER_PART] for at in range(0, len(found), _PLACES_PER_PART)
+        ]
+        count += len(found)
         skipped = max(skipped - len(places), 0)
         if count == wanted:
             break

@@ -11,8 +11,8 @@ from rafter_kv.data_commands.plain_streams import keep_stream, kept_stream, plai
 from rafter_kv.rdb import values as plain
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.results import CommandError
-from rafter_kv.state.keyspace import Value, type_name
-from rafter_kv.values.collection import Collection
+from rafter_kv.state.keyspace import type_name
+from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
 from rafter_kv.values.long_string import BLOCK_BYTES, LongString

@@ -24,8 +24,8 @@ from rafter_kv.results import (
     Result,
 )
 from rafter_kv.state.databases import DATABASES
-from rafter_kv.state.keyspace import KeySpace, Value
-from rafter_kv.values.collection import Collection
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.values.collection import Collection, Value
 
 _SAME: Final = "-ERR source and destination objects are the same"
 _OUT_OF_RANGE: Final = "-ERR DB index is out of range"

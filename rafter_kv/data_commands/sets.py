@@ -46,7 +46,8 @@ from rafter_kv.results import (
     Result,
     keep_in_slices,
 )
-from rafter_kv.state.keyspace import KeySpace, Value
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.values.collection import Value
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.table import PUT_STEPS
 

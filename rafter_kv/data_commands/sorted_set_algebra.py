@@ -40,7 +40,8 @@ from rafter_kv.results import (
     LongCommand,
     Result,
 )
-from rafter_kv.state.keyspace import KeySpace, Value
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.values.collection import Value
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import Entry, SortedSet
 from rafter_kv.values.table import PUT_STEPS, Table

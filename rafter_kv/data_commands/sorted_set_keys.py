@@ -7,7 +7,8 @@ from operator import itemgetter
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.long_replies import long_reply
 from rafter_kv.results import PAIRS, WRONG_TYPE, CommandError, Portions, Result
-from rafter_kv.state.keyspace import KeySpace, Value
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.values.collection import Value
 from rafter_kv.values.sorted_set import Entry, SortedSet
 from rafter_kv.values.table import PUT_STEPS, Table
 

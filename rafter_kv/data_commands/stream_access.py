@@ -8,7 +8,8 @@ from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_replies import is_long, long_reply
 from rafter_kv.data_commands.stream_ids import id_text
 from rafter_kv.results import NOT_AN_INTEGER, WRONG_TYPE, CommandError, Result, printable
-from rafter_kv.state.keyspace import KeySpace, Value
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.values.collection import Value
 from rafter_kv.values.consumer_group import ConsumerGroup
 from rafter_kv.values.id_table import ID_MAX, IdTable
 from rafter_kv.values.stream import Stream, unpack_fields

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias, TypeVar
+from typing import TypeVar
 
 from rafter_kv.state.deadlines import Deadlines
 from rafter_kv.state.removed import RemovedValues, dropped, free
-from rafter_kv.values.collection import Collection
+from rafter_kv.values.collection import Value
 
 Item = TypeVar("Item")
-Value: TypeAlias = bytes | Collection
 
 
 class KeyBuckets:

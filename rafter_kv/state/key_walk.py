@@ -14,7 +14,8 @@ from rafter_kv.state.keyspace import BUCKET_BITS, BUCKET_COUNT
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator
 
-    from rafter_kv.state.keyspace import KeySpace, Value
+    from rafter_kv.state.keyspace import KeySpace
+    from rafter_kv.values.collection import Value
 
 _HASH_BITS: Final = POSITION_BITS - BUCKET_BITS
 _HASH_MASK: Final = (1 << _HASH_BITS) - 1

@@ -30,11 +30,10 @@ from rafter_kv.state.key_changes import (
 )
 from rafter_kv.state.removed import RemovedValues
 from rafter_kv.state.scripts import ScriptStore
-from rafter_kv.values.collection import Collection
+from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.long_string import LONG_BYTES, LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
 
-Value: TypeAlias = bytes | Collection
 Text: TypeAlias = bytes | LongString
 """A string, as those see it that use only a part."""
 

@@ -5,17 +5,13 @@ To free a million objects takes a tenth of a second, in which no thread of the p
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Sized
-from typing import Any, Final
+from typing import Any
 
 from rafter_core.slices import freeing
-from rafter_kv.state.giving_way import give_way
+from rafter_kv.state.giving_way import Rests
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.packed_collection import PackedCollection
-
-_STEPS_PER_REST: Final = 8192
-_REST_SECONDS: Final = 0.0005
 
 
 class RemovedValues:
@@ -39,14 +35,9 @@ def free(parts: list[Any]) -> None:
 
     For other threads than the loop's, which has `Slices.let_go`.
     """
-    steps = 0
-    for more in freeing(parts):
-        give_way()
-        steps += more
-        if steps >= _STEPS_PER_REST:
-            steps = 0
-            # While this thread is busy the loop waits for it after each of its system calls.
-            time.sleep(_REST_SECONDS)
+    rests = Rests()
+    for _ in freeing(parts):
+        rests.give_way()
 
 
 def dropped(values: Iterable[object]) -> list[Sized]:

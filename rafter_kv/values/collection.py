@@ -7,7 +7,7 @@ collection before its first change: the old object then belongs to the image and
 from __future__ import annotations
 
 from collections.abc import Iterator, Sized
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 PART_BYTES: Final = 256 << 10
 PART_ITEMS: Final = 1280
@@ -86,3 +86,7 @@ class Collection:
         If it `is_dropped`, other threads may call this.
         """
         raise NotImplementedError
+
+
+Value: TypeAlias = bytes | Collection
+"""What a key holds."""

@@ -25,7 +25,7 @@ from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.rdb.payload import load_in_slices
-from rafter_kv.results import LongList, Portions, Result, finish, kept_bytes
+from rafter_kv.results import LongCommand, LongList, Portions, Result, finish, kept_bytes
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.sessions import BatchStatus
@@ -356,6 +356,17 @@ def test_a_long_array_of_a_transaction_stays_in_pieces_and_as_it_was_read(line: 
     assert isinstance(outcome.results[1], LongList)
     assert outcome.results[1].whole() == expected
     assert kept_bytes(outcome.results[1:2]) == kept_bytes([expected])
+
+
+def test_many_places_of_an_element_are_sent_in_short_pieces() -> None:
+    replica = Replica("")
+    replica.run((b"RPUSH", b"same", *[b"x"] * 3000))
+    (search,) = replica.machine.lookup(([b"LPOS same x COUNT 0".split()], 0))
+    assert isinstance(search, LongCommand)
+    places = finish(search.executed())
+    assert isinstance(places, LongList)
+    assert max(map(len, places.parts())) <= MEMBERS_AT_ONCE_MAX
+    assert places.whole() == [*range(3000)]
 
 
 def test_no_slice_of_a_search_for_the_nearest_makes_or_frees_much() -> None:

@@ -6,11 +6,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
-from rafter_kv.state.keyspace import (
-    BUCKET_COUNT,
-    BUCKET_MASK,
-    Value,
-)
+from rafter_kv.state.keyspace import BUCKET_COUNT, BUCKET_MASK
+from rafter_kv.values.collection import Value
 from tests.kv.state.test_keyspace import contents, filled
 
 CHANGES = st.lists(

@@ -13,9 +13,9 @@ from rafter_kv.state.keyspace import (
     DEADLINE_BYTES,
     KEY_BYTES,
     KeySpace,
-    Value,
     bucket_of,
 )
+from rafter_kv.values.collection import Value
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.packed_collection import PackedCollection
 
