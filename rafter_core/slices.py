@@ -86,7 +86,7 @@ class Slices:
         self.give_time()
         self._run()
         if self._works:
-            _look_through_new_objects()
+            look_through_new_objects()
 
     def _run(self) -> None:
         works = self._works
@@ -113,7 +113,7 @@ class Slices:
             self._call_soon(self._turn)
 
 
-def _look_through_new_objects() -> None:
+def look_through_new_objects() -> None:
     """Have the collector of cycles do now what it would do later for many turns at once.
 
     It waits until ten thousand more objects were made than freed. Work that frees about as many as

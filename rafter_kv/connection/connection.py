@@ -156,7 +156,7 @@ class RespConnection(FlowControl):
             self._watch = None  # a cycle that has grown old is hardly ever collected
         self._give_up_waiting()
         self._turn = None
-        self._slots.clear()
+        self._drop_slots()
         self.front_end.clients.remove(self.client_id)
         if self.subscriptions is not None:
             self.front_end.messages.forget(self)
@@ -235,6 +235,8 @@ class RespConnection(FlowControl):
             self._schedule_flush()
         else:
             show_commands(self, slot, monotonic())
+            if self._transport is None:
+                self._drop_replies(slot)
         if self._unread is not None:
             show_commands(self, slot, monotonic())
             self._count_unread(slot)

@@ -12,6 +12,7 @@ from rafter_kv.connection.client_watch import ClientWatch
 from rafter_kv.connection.push_queue import PushQueue
 from rafter_kv.connection.unread_replies import UnreadReplies
 from rafter_kv.front_end.front_end import SLOW_SECONDS_MAX, ClientConnection
+from rafter_kv.resp.marked_values import LongReply
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -185,13 +186,24 @@ class FlowControl(ClientConnection):
             # Nothing is written between here and `connection_lost`.
             self._is_closing = True
             self._pushes = None
-            self._slots.clear()
+            self._drop_slots()
             self.front_end.clients.subscribers_cut_total += 1
             self._report("it is too slow for its subscriptions")
             transport.abort()
         elif not pushes.is_watched:
             pushes.is_watched = True
             self.call_later(SLOW_SECONDS_MAX, self._check_slow)
+
+    def _drop_slots(self) -> None:
+        """Forget all replies that were not sent."""
+        while self._slots:
+            self._drop_replies(self._slots.pop())
+
+    def _drop_replies(self, slot: ReplySlot) -> None:
+        """Have the long replies of a slot freed in slices: no client takes them."""
+        sources = [reply.source for reply in slot.replies if isinstance(reply, LongReply)]
+        if sources:
+            self.front_end.slices.let_go(sources)
 
     def _check_slow(self) -> None:
         if self._pushes is not None:

@@ -20,6 +20,7 @@ from rafter_kv.results import (
     OK,
     Arguments,
     CommandError,
+    LongList,
     Portions,
     Result,
 )
@@ -184,7 +185,9 @@ class MachineState(ServedMachine):
         return self.has_new_formats()
 
     def let_go_of_source(self, result: Portions) -> None:
-        """Free what a long result was made from, if its key has gone meanwhile."""
+        """Free a long result that was sent, and what it was made from, unless others hold them."""
+        if isinstance(result, LongList):
+            self._databases.let_go([*result.pieces()])
         for source in result.take_sources():
             if isinstance(source, Collection) and source.is_dropped:
                 self._databases.let_go([source])

@@ -100,7 +100,7 @@ class ServedMachine:
         raise NotImplementedError
 
     def let_go_of_source(self, result: Portions) -> None:
-        """Free what a long result was made from, if nothing else needs it."""
+        """Free a long result that was sent, and what it was made from, unless others hold them."""
 
     def let_go(self, commands: Sequence[Arguments]) -> None:
         """Free the commands of a large batch, when they are no longer used."""

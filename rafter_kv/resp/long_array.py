@@ -72,7 +72,14 @@ class LongArray:
 
     def reply(self, protocol: int) -> LongReply:
         """Return the whole as a reply in version 2 or 3. The pieces are let go as it is sent."""
-        return LongReply(self._chunks(protocol), self._size_bytes())
+        return LongReply(self._chunks(protocol), self._size_bytes(), self)
+
+    def pieces(self) -> list[object]:
+        """Give up what it consists of, so that it can be freed piece by piece."""
+        pieces: list[object] = [*self._pieces, *self._inner]
+        self._pieces.clear()
+        self._inner.clear()
+        return pieces
 
     def result(self, protocol: int, is_read: bool) -> Result:
         """Return it as `whole` does if it is read or proves short, otherwise as `reply` does."""

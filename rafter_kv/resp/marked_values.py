@@ -28,13 +28,15 @@ class SetReply(list[Result]):
 class LongReply(list[Result]):
     """An array that is encoded as the client takes it: `chunks` yields the bytes of the reply.
 
-    `size_bytes` says about how much memory it keeps until then.
+    `size_bytes` says about how much memory it keeps until then. `source` is what the chunks
+    are made of, for `Slices.let_go` if the client has gone.
     """
 
-    __slots__ = ("_chunks", "_next", "is_begun", "size_bytes")
+    __slots__ = ("_chunks", "_next", "is_begun", "size_bytes", "source")
 
-    def __init__(self, chunks: Iterator[bytes], size_bytes: int = 0) -> None:
+    def __init__(self, chunks: Iterator[bytes], size_bytes: int = 0, source: object = None) -> None:
         super().__init__()
+        self.source = source
         self.size_bytes = size_bytes
         self.is_begun = False
         self._chunks = chunks

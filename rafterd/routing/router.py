@@ -33,6 +33,7 @@ from itertools import takewhile
 from typing import Any, Final
 
 from rafter_core.log_event import LogEvent
+from rafter_core.slices import look_through_new_objects
 from rafter_kv.front_end.reply_slot import Replies, deliver
 from rafter_kv.machine.batch import Batch
 from rafter_kv.machine.steps import FINISH, step_of
@@ -399,7 +400,10 @@ class Router:
     def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
         results = reply.results
         if reply.start or not reply.is_last:
-            if outbound.take_portion(reply) or not (results or reply.is_last):
+            is_portion = outbound.take_portion(reply)
+            if is_portion and outbound.target != (self._node, self._shard):
+                look_through_new_objects()  # as the slices do in the shard that makes the reply
+            if is_portion or not (results or reply.is_last):
                 self._piece_arrived(outbound, reply)
                 return
             if not reply.start:

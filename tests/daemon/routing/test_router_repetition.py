@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+
 import pytest
 
 from rafter_kv.front_end.reply_slot import ReplySlot
@@ -352,6 +354,16 @@ def test_a_result_in_portions_is_one_reply_and_has_as_long_as_it_takes() -> None
     first, members, last = slot.replies
     assert (first, last) == (b"1", b"3")
     assert members == [SET, *(b"%d" % position for position in range(12))]
+
+
+def test_the_collector_never_has_all_portions_of_a_reply_to_look_through() -> None:
+    bench = leading()
+    bench.send("GET long")
+    request = only(bench.taken()).request
+    for position in range(0, 2000, 100):
+        entries = [[b"1-1", [b"field", b"value"]] for _ in range(100)]
+        bench.piece(request, 0, [[PORTION, "", position, entries]], is_last=False)
+    assert len(gc.get_objects(generation=0)) + len(gc.get_objects(generation=1)) < 100
 
 
 def test_a_reply_is_not_asked_for_again_while_its_pieces_come() -> None:

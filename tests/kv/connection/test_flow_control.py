@@ -4,6 +4,7 @@ import asyncio
 import os
 import socket
 import ssl
+import struct
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -15,6 +16,7 @@ import uvloop
 
 from rafter_kv.connection import client_watch
 from rafter_kv.front_end.front_end import ClientLimits
+from rafter_kv.resp.long_array import LongArray
 from tests.kv.connection.test_connection import client_count, until
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.raw_client import RawClient, request
@@ -65,6 +67,29 @@ def test_large_requests_behind_large_replies_do_not_wait_for_the_client_to_read(
     with connected(server) as client:
         exchange_everything(client)
         exchange_everything(client)
+
+
+@pytest.mark.parametrize("is_begun", [True, False])
+def test_the_long_reply_of_a_client_that_has_gone_is_freed_in_slices(
+    server: FakeServer, is_begun: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    front, array = server.front_end, LongArray()
+    for _ in range(1000):
+        array.add([bytes(100)] * 512)
+    with connected(server) as client:
+        monkeypatch.setattr(front, "execute", lambda *_: array.reply(2))
+        server.call(front.hold)
+        client.send(GET)
+        until(lambda: front.pending_count == 1)
+        if is_begun:
+            server.call(front.release)
+            assert client.socket.recv(1) == b"*"
+        turns = front.slice_turns
+        client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    until(lambda: client_count(server) == 0)
+    server.call(front.release)
+    until(lambda: front.slice_turns > turns + 400)
+    assert array.whole() == []
 
 
 def test_the_same_goes_for_tls(tmp_path: Path) -> None:

@@ -369,6 +369,19 @@ def test_many_places_of_an_element_are_sent_in_short_pieces() -> None:
     assert places.whole() == [*range(3000)]
 
 
+def test_the_long_result_of_a_read_is_freed_in_parts() -> None:
+    replica = Replica("x2")
+    (search,) = replica.machine.lookup(([b"XPENDING x2 g - + 100000".split()], 0))
+    assert isinstance(search, LongCommand)
+    pending = finish(search.executed())
+    assert isinstance(pending, LongList)
+    parts: list[Sized] = []
+    replica.machine.free_with(parts.extend)
+    replica.machine.let_go_of_source(pending)
+    assert sum(map(len, parts)) == MEMBERS - 1
+    assert max(map(len, parts)) <= MEMBERS_AT_ONCE_MAX
+
+
 def test_no_slice_of_a_search_for_the_nearest_makes_or_frees_much() -> None:
     replica = Replica("g1")
     command = b"GEOSEARCH g1 FROMLONLAT 0 0 BYRADIUS 30000 km ASC COUNT 10".split()
