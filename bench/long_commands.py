@@ -116,6 +116,7 @@ APPEND to bytes:7000000 < COPY t3 to
 SETRANGE to 4000000 x < COPY t1 to
 SETRANGE to 4000000 bytes:8000000 < COPY t1 to
 SETRANGE to 16000000 x
+200 times GET to < SET to bytes:400000
 SETBIT to 100000000 1 < COPY t1 to
 SETBIT to 100000001 1 < COPY t1 to; SETBIT to 100000000 1
 GET to < COPY t1 to; SETBIT to 100000000 1
@@ -150,7 +151,8 @@ MULTI; LRANGE to 0 -1; DEL to; EXEC < COPY l1 to
 LMOVE l1 {{a}}to LEFT LEFT|COPY h1 {{a}}to REPLACE|COPY z1 {{a}}to REPLACE
 COPY l1 {{a}}to REPLACE|COPY t1 {{a}}to REPLACE|SUNIONSTORE {{a}}to s1 s2|SUNION {{a}}none s1
 KEYS k*|KEYS none*|SCAN 0 COUNT 1000000|DBSIZE|RANDOMKEY
-EVAL calls:SISMEMBER 1 s1
+EVAL calls:SISMEMBER:300000 1 s1
+EVAL calls:SREM:200 1 to < COPY s1 to
 {SNAPSHOT}; 1000 times HSET h1 # x; 1000 times ZADD z1 # #; RPUSH l1 x; BLPOP to 15
 LPOP to 900000; {SNAPSHOT}; BLPOP {{a}}none 15 < COPY l1 to
 FLUSHALL
@@ -298,7 +300,8 @@ class _Values:
         if kind == "bytes":
             return b"\x5a" * int(rest)
         if kind == "calls":
-            return b"for n = 1, 300000 do redis.call('%s', KEYS[1], n) end" % rest.encode()
+            name, count = rest.split(":")
+            return f"for n = 1, {count} do redis.call('{name}', KEYS[1], n) end".encode()
         if kind == "dump":
             reply = self._client.command(b"DUMP", self._word(rest))
             return reply[reply.index(b"\n") + 1 : -2]

@@ -41,7 +41,7 @@ def copying_first(operation: Operation) -> Operation:
 
     def execute(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         if keyspace.has_more_members(arguments[1], MEMBERS_AT_ONCE_MAX):
-            copies = _copies(keyspace, arguments, now_ms)
+            copies = make_copies(keyspace, arguments, now_ms)
             if next(copies, 0):
                 copies = chain([STEPS_PER_SLICE], copies)  # the first is made
                 return LongCommand(execute_after(copies, operation, keyspace, arguments, now_ms))
@@ -50,7 +50,7 @@ def copying_first(operation: Operation) -> Operation:
     return execute
 
 
-def _copies(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Iterator[int]:
+def make_copies(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Iterator[int]:
     """Make the copies that a command needs, and yield the steps of each. Changes no state."""
     if not isinstance(keyspace.look_at(arguments[1], now_ms), (HashValue, SetValue, SortedSet)):
         return

@@ -36,3 +36,19 @@ def test_a_command_of_many_members_has_a_slice_for_each_bucket_that_an_image_sha
     assert not replica.slices
     restored.recover_from_snapshot(replica.machine.save_snapshot(prepared))
     assert restored.hash() == digest
+
+
+@pytest.mark.parametrize(("count", "is_long"), [(3, False), (100, True)])
+def test_a_short_script_that_comes_to_many_shared_buckets_goes_on_in_slices(
+    count: int, is_long: bool
+) -> None:
+    source = b"""local sum = 0
+    for n = 1, ARGV[1] do sum = sum + redis.call('SADD', KEYS[1], 'new' .. n) end
+    return sum"""
+    script = (b"EVAL", source, b"1", b"s1", b"%d" % count)
+    shared, plain = Replica("s1"), Replica("s1")
+    shared.machine.prepare_snapshot()
+    assert shared.run(script) == plain.run(script) == [count]
+    assert bool(shared.slices) is is_long
+    assert not plain.slices
+    assert shared.run((b"DUMP", b"s1")) == plain.run((b"DUMP", b"s1"))
