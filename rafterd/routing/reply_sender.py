@@ -16,7 +16,7 @@ from rafterd.engine.raft_sender import PeerLinks
 from rafterd.routing.requests import Reply, ReplyWriter, Request, encode_replies
 from rafterd.routing.router import Router
 
-WAITING_MAX: Final = 4096
+WAITING_MAX: Final = 8192
 """Replies that may wait for one link; a router has few batches of each group under way."""
 
 NO_ROOM: Final = "-ERR The reply is too large to be sent between shards"

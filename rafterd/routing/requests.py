@@ -17,7 +17,7 @@ from rafter_transport.payload import PayloadError
 
 REQUEST_FIELDS: Final = 2
 """Fields of a REQUEST item before those of its batch."""
-RESULTS_BYTES_PER_ITEM = 1 << 20
+RESULTS_BYTES_PER_ITEM = 512 << 10
 
 
 class ReplyStatus(IntEnum):
@@ -219,7 +219,8 @@ def _size(result: Any) -> int:  # noqa: ANN401 - any result value
     if type(result) is bytes or type(result) is str:
         return len(result)
     if type(result) is list:
-        return 8 + sum(map(_size, result))
+        is_flat = len(result) > 64 and set(map(type, result)) == {bytes}
+        return 8 + (sum(map(len, result)) if is_flat else sum(map(_size, result)))
     return 8
 
 
