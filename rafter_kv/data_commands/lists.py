@@ -46,8 +46,8 @@ from rafter_kv.values.list_value import ListValue
 
 _SEARCHED_AT_ONCE_MAX: Final = 1 << 16
 _SEARCHED_PER_SLICE: Final = 1 << 13
-_PLACES_PER_PART: Final = 512
 """Elements: to compare one takes some nanoseconds."""
+_PLACES_PER_PART: Final = 512
 _SIDES: Final = {b"LEFT": True, b"RIGHT": False}
 
 
