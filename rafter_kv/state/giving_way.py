@@ -1,8 +1,9 @@
 """Lets other threads run in the midst of compiled code. This module must not be compiled."""
 
-import time
+from collections.abc import Callable
 
-WORK_SECONDS = 0.0005
+rest: Callable[[], None] | None = None
+"""Set by a process whose threads are to sleep now and then: the state knows no clock."""
 
 
 def give_way() -> None:
@@ -10,19 +11,5 @@ def give_way() -> None:
 
     Python looks for such a request whenever an interpreted function begins; compiled code does not.
     """
-
-
-class Rests:
-    """Lets a thread rest during one long piece of work.
-
-    While the thread is busy, the loop waits for the interpreter after each of its system calls.
-    """
-
-    def __init__(self) -> None:
-        self._busy_since = time.perf_counter()
-
-    def give_way(self) -> None:
-        """Do as `give_way`, and sleep for WORK_SECONDS after as much work."""
-        if time.perf_counter() - self._busy_since >= WORK_SECONDS:
-            time.sleep(WORK_SECONDS)
-            self._busy_since = time.perf_counter()
+    if rest is not None:
+        rest()

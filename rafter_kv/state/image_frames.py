@@ -26,7 +26,7 @@ from rafter_core.long_bytes import (
 )
 from rafter_core.long_unpacking import unpacking
 from rafter_kv.results import LongList, finish
-from rafter_kv.state.giving_way import Rests, give_way
+from rafter_kv.state.giving_way import give_way
 from rafter_kv.state.removed import free
 
 CHUNK_BYTES: Final = 256 << 10
@@ -49,19 +49,19 @@ def body_of(frame: list[Any]) -> Body:
     """Pack a frame of any size. A `LongList` in it becomes the list that it stands for."""
     pieces: list[Piece] = []
     short = bytearray()
-    _pack(frame, pieces, short, Rests())
+    _pack(frame, pieces, short)
     return [*pieces, bytes(short)]
 
 
-def _pack(item: object, pieces: list[Piece], short: bytearray, rests: Rests) -> None:
+def _pack(item: object, pieces: list[Piece], short: bytearray) -> None:
     """Add an item to `short`, which follows `pieces`."""
     if isinstance(item, (list, LongList)):
         parts = item.parts() if isinstance(item, LongList) else [item]
         short += array_header(sum(map(len, parts)))
         for part in parts:
-            rests.give_way()
+            give_way()
             for each in part:
-                _pack(each, pieces, short, rests)
+                _pack(each, pieces, short)
     elif isinstance(item, bytes) and len(item) >= LONG_BYTES_MIN:
         pieces.append(bytes(short) + bytes_header(len(item)))
         pieces += views_of(item)
@@ -131,5 +131,5 @@ def bodies_in(chunks: Iterable[bytes]) -> Iterator[Body]:
 def unpacked(body: Body) -> Any:  # noqa: ANN401 - judged by who asked for it
     """Decode a body. Raises what msgpack raises, and TypeError and ValueError."""
     if sum(map(len, body)) > _LARGE_FRAME_BYTES:
-        return finish(unpacking(body, use_list=True), Rests().give_way)
+        return finish(unpacking(body, use_list=True), give_way)
     return msgpack.unpackb(body[0] if len(body) == 1 else b"".join(body))

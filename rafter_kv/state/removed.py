@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sized
 from typing import Any
 
 from rafter_core.slices import freeing
-from rafter_kv.state.giving_way import Rests
+from rafter_kv.state.giving_way import give_way
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.packed_collection import PackedCollection
 
@@ -35,9 +35,8 @@ def free(parts: list[Any]) -> None:
 
     For other threads than the loop's, which has `Slices.let_go`.
     """
-    rests = Rests()
     for _ in freeing(parts):
-        rests.give_way()
+        give_way()
 
 
 def dropped(values: Iterable[object]) -> list[Sized]:

@@ -30,7 +30,7 @@ from xxhash import xxh3_64_intdigest
 from rafter_core.long_bytes import bytes_header, views_of
 from rafter_kv.results import finish, in_parts
 from rafter_kv.state.databases import DATABASES, Databases
-from rafter_kv.state.giving_way import Rests, give_way
+from rafter_kv.state.giving_way import give_way
 from rafter_kv.state.image_frames import (
     CHUNK_BYTES,
     Body,
@@ -286,9 +286,8 @@ class ImageReader:
         if acknowledged_below + len(results) != last_sequence + 1:
             raise SnapshotError(f"session {identity} lacks results")
         session = Session(acknowledged_below - 1, acknowledged_below, last_stamp_ms)
-        rest = Rests().give_way
         for sequence, of_batch in enumerate(results, acknowledged_below):
-            session.record(sequence, [finish(in_parts(result), rest) for result in of_batch])
+            session.record(sequence, [finish(in_parts(result), give_way) for result in of_batch])
         self.sessions.restore(identity, session)
 
     def _take_piece(self, piece: object) -> None:

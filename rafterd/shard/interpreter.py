@@ -6,6 +6,9 @@ import os
 import sys
 from typing import Final
 
+from rafter_kv.state import giving_way
+from rafterd.snapshot.taker import rest_beside_loop
+
 GC_THRESHOLDS: Final = (10_000, 2, 10_000_000)
 """Short garbage collections, and hardly ever one of everything, which may take seconds.
 
@@ -27,13 +30,14 @@ _M_ARENA_MAX: Final = -8
 
 
 def prepare_process() -> None:
-    """Set the switch interval, and have glibc keep freed memory. Call it before threads start.
+    """Have threads give way, and glibc keep freed memory. Call it before threads start.
 
     glibc would give all free memory at the end of its heap back in one step, which takes 10 to 20
     ms for 128 MiB. With one arena all threads can use what any of them has freed. The allocator is
     left alone if MALLOC_TRIM_THRESHOLD_ is set.
     """
     sys.setswitchinterval(SWITCH_SECONDS)
+    giving_way.rest = rest_beside_loop
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None and "MALLOC_TRIM_THRESHOLD_" not in os.environ:
         mallopt(_M_TRIM_THRESHOLD, -1)

@@ -12,6 +12,7 @@ these, and to those that are being sent: their receivers continue from there.
 
 import asyncio
 import logging
+import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing
@@ -40,6 +41,14 @@ RETRY_SECONDS = 10.0
 
 WORK_SECONDS = 0.0005
 PAUSE_SECONDS_MAX = 0.05
+
+
+class _Thread(threading.local):
+    busy_since = 0.0
+    """When this thread last rested."""
+
+
+_thread: Final = _Thread()
 
 
 class SnapshotLimits(Protocol):
@@ -334,10 +343,20 @@ def paced(chunks: Iterable[bytes]) -> Iterator[bytes]:
     For threads beside the event loop. While they are busy, the loop waits for the interpreter after
     each system call, for as long as its switch interval: a dozen times in a turn.
     """
-    busy_since = time.perf_counter()
+    _thread.busy_since = time.perf_counter()
     for chunk in chunks:
         yield chunk
-        busy_seconds = time.perf_counter() - busy_since
-        if busy_seconds >= WORK_SECONDS:
-            time.sleep(min(busy_seconds, PAUSE_SECONDS_MAX))
-            busy_since = time.perf_counter()
+        _rest(PAUSE_SECONDS_MAX)
+
+
+def rest_beside_loop() -> None:
+    """Do as `paced` within long work that yields no chunk. The main thread never sleeps."""
+    if threading.current_thread() is not threading.main_thread():
+        _rest(WORK_SECONDS)
+
+
+def _rest(seconds_max: float) -> None:
+    busy_seconds = time.perf_counter() - _thread.busy_since
+    if busy_seconds >= WORK_SECONDS:
+        time.sleep(min(busy_seconds, seconds_max))
+        _thread.busy_since = time.perf_counter()

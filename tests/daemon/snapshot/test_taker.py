@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from rafter_core import Change, ChangeKind, ConfChange, EntryKind, Membership, MessageKind
 from rafter_core.conf_change import encode
+from rafter_kv.state import giving_way
+from rafter_kv.state.image_frames import body_of
+from rafter_kv.state.removed import free
 from rafter_storage.errors import CorruptionError, Damage
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_writer import SnapshotDraft
@@ -676,3 +681,21 @@ def test_a_thread_rests_for_several_quick_chunks_together(monkeypatch: pytest.Mo
     for _ in snapshot_taker.paced([b"a"] * 7):
         clock.now += 0.4 * WORK_SECONDS
     assert clock.rests == pytest.approx([1.2 * WORK_SECONDS] * 2)
+
+
+@pytest.mark.parametrize("work", [free, body_of])
+def test_only_other_threads_rest_while_they_free_or_pack_many_parts(
+    work: Callable[[list[Any]], object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = Clock()
+
+    def rest_after_work() -> None:
+        clock.now += 0.11 * WORK_SECONDS
+        snapshot_taker.rest_beside_loop()
+
+    monkeypatch.setattr(snapshot_taker, "time", clock)
+    monkeypatch.setattr(giving_way, "rest", rest_after_work)
+    with ThreadPoolExecutor(1) as threads:
+        threads.submit(work, [[b"member"] for _ in range(100)]).result()
+    work([[b"member"] for _ in range(100)])
+    assert clock.rests == [WORK_SECONDS] * 10
