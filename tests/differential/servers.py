@@ -18,6 +18,9 @@ END: Sequence[Sequence[bytes]] = ((b"DISCARD",), (b"UNWATCH",))
 """For what a shorter list leaves open."""
 REFUSED_ACROSS = b"-EXECABORT Transaction discarded because of: a command whose keys are in several"
 """What docs/transactions.md says is refused: the commands behind it then find other keys."""
+NO_SCORE = b"-ERR One or more scores can't be converted into double"
+CLEARS_ERRNO = (b"ZADD", b"no key", b"XX", b"1", b"member")
+"""Changes nothing. The SORT of Redis fails for the ERANGE that an earlier command has left."""
 PATIENT = {"node": "watchdog_seconds = 60", "client": "request_timeout_seconds = 60"}
 """Interpreted, on a busy machine, a list of long commands may keep a shard for seconds."""
 
@@ -108,6 +111,8 @@ class Servers:
             for client in (ours, theirs):
                 for command in END:
                     _reply(client, command)
+        if found is not None and NO_SCORE in found.theirs and CLEARS_ERRNO not in commands:
+            return self.compare([each for command in commands for each in _cleared(command)])
         return None if found is None or self._lists_a_set(found) else found
 
     def _lists_a_set(self, difference: Difference) -> bool:
@@ -130,6 +135,10 @@ class Servers:
                 difference = found
             at = min(at, len(difference.commands) - 1) - 1
         return difference
+
+
+def _cleared(command: Sequence[bytes]) -> list[Sequence[bytes]]:
+    return [CLEARS_ERRNO, command] if command[0].upper().startswith(b"SORT") else [command]
 
 
 def _reply(client: _Client, command: Sequence[bytes]) -> bytes:

@@ -2,10 +2,12 @@
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from tests.differential.replies import are_alike, are_alike_together
+from tests.differential.servers import running_servers
 from tests.kv.redis_comparison import MISSING, MISSING_REASON
 
 
@@ -18,6 +20,15 @@ def test_any_commands_are_answered_as_redis_does(groups: int, commands: int) -> 
     program += ["--groups", f"{groups}", "--commands", f"{commands}"]
     done = subprocess.run(program, capture_output=True, text=True, timeout=300, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
+def test_sort_is_compared_without_the_error_that_another_command_left_in_redis(
+    tmp_path: Path,
+) -> None:
+    lines = (b"RPUSH list 3 1e1", b"ZADD zset 1e999 member", b"SORT list")
+    with running_servers(tmp_path) as servers:
+        assert servers.compare([line.split() for line in lines]) is None
 
 
 @pytest.mark.parametrize(
