@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -92,7 +93,10 @@ def test_the_cluster_client_of_ioredis_connects_and_goes_to_all_leaders(
         pytest.skip("ioredis is not installed: npm install --no-save --prefix build ioredis@5")
     wait_for(lambda: is_settled(five_nodes), "all nodes know all leaders")
     script = Path(__file__).with_name("ioredis_session.js")
-    for node in five_nodes:
+
+    def is_run_under_same_leaders(node: Node) -> bool:
+        # Groups go back to a node some seconds after its restart.
+        ports = leading_ports(node)
         done = subprocess.run(
             [program, str(script), str(node.client_port), str(KEYS)],
             env={**os.environ, "NODE_PATH": str(NODE_MODULES)},
@@ -101,4 +105,10 @@ def test_the_cluster_client_of_ioredis_connects_and_goes_to_all_leaders(
         assert done.returncode == 0, done.stderr
         seen = json.loads(done.stdout)
         assert (seen["written"], seen["read"]) == (KEYS, KEYS)
-        assert seen["primaries"] == sorted(set(leading_ports(node)))
+        if leading_ports(node) != ports:
+            return False
+        assert seen["primaries"] == sorted(set(ports))
+        return True
+
+    for node in five_nodes:
+        wait_for(partial(is_run_under_same_leaders, node), "no group moves", RUN_SECONDS_MAX)
