@@ -8,7 +8,7 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Division, Joining, Routing
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, behind
-from rafter_kv.data_commands.long_replies import is_long, long_reply
+from rafter_kv.data_commands.long_replies import PORTION_VALUES, is_long, long_reply
 from rafter_kv.data_commands.rows import (
     GROW,
     GROW_FAST,
@@ -47,7 +47,6 @@ from rafter_kv.values.list_value import ListValue
 _SEARCHED_AT_ONCE_MAX: Final = 1 << 16
 _SEARCHED_PER_SLICE: Final = 1 << 13
 """Elements: to compare one takes some nanoseconds."""
-_PLACES_PER_PART: Final = 512
 _SIDES: Final = {b"LEFT": True, b"RIGHT": False}
 
 
@@ -484,9 +483,7 @@ def _find_in_slices(
         elements, value, options.rank > 0, options.length_max or length
     ):
         found = places[skipped : skipped + wanted - count]
-        parts += [
-            found[at : at + _PLACES_PER_PART] for at in range(0, len(found), _PLACES_PER_PART)
-        ]
+        parts += [found[at : at + PORTION_VALUES] for at in range(0, len(found), PORTION_VALUES)]
         count += len(found)
         skipped = max(skipped - len(places), 0)
         if count == wanted:
