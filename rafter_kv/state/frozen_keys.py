@@ -47,6 +47,7 @@ class FrozenKeys:
 
     __slots__ = (
         "_cleared",
+        "_deadlines",
         "_keyspace",
         "_originals",
         "collection_count",
@@ -56,10 +57,10 @@ class FrozenKeys:
 
     def __init__(self, keyspace: KeyBuckets) -> None:
         self._keyspace = keyspace
-        # By bucket, and None once that is read: value and deadline of each key that has changed,
-        # None for what it had not.
-        self._originals: list[dict[bytes, tuple[Value | None, int | None]] | None]
-        self._originals = [{} for _ in keyspace.buckets]
+        # By bucket, and None once that is read: the value of each key that has changed, None if
+        # it had none. The deadlines stand apart, since the collector of cycles would look at pairs.
+        self._originals: list[dict[bytes, Value | None] | None] = [{} for _ in keyspace.buckets]
+        self._deadlines: dict[int, dict[bytes, int]] = {}
         # The buckets of values and of deadlines that were there when all keys were removed.
         self._cleared: tuple[list[dict[bytes, Value]], list[dict[bytes, int]]] | None = None
         self.key_count = keyspace.key_count
@@ -71,8 +72,10 @@ class FrozenKeys:
         originals = self._originals[number]
         if originals is not None and key not in originals and self._cleared is None:
             keyspace = self._keyspace
-            value = keyspace.buckets[number].get(key)
-            originals[key] = value, keyspace.deadlines.by_bucket[number].get(key)
+            deadline_ms = keyspace.deadlines.by_bucket[number].get(key)
+            if deadline_ms is not None:  # first: `bucket` takes it for kept once the value is
+                self._deadlines.setdefault(number, {})[key] = deadline_ms
+            originals[key] = keyspace.buckets[number].get(key)
 
     def keep_all(self) -> None:
         """Keep the buckets as they are, which are about to be replaced. Owner's thread."""
@@ -99,9 +102,10 @@ class FrozenKeys:
         self._originals[number] = None
         if keyspace.frozen is not self or originals is None:
             raise RuntimeError("these frozen keys were read, closed, or given up for later ones")
-        for key, (value, deadline_ms) in changed.items():
+        kept_deadlines = self._deadlines.pop(number, {})
+        for key, value in changed.items():
             _put_back(values, key, value)
-            _put_back(deadlines, key, deadline_ms)
+            _put_back(deadlines, key, kept_deadlines.get(key))
         return values, deadlines
 
     def close(self) -> None:
@@ -110,9 +114,10 @@ class FrozenKeys:
             self._keyspace.frozen = None
         for number in range(len(self._originals)):
             originals, self._originals[number] = self._originals[number], None
+            self._deadlines.pop(number, None)
             if originals:
                 # A copy: the owner's thread may be keeping another key at this moment.
-                large = dropped([value for value, _ in list(originals.values())])
+                large = dropped(list(originals.values()))
                 del originals
                 free(large)
         cleared, self._cleared = self._cleared, None

@@ -1,3 +1,4 @@
+import gc
 from collections.abc import Callable, Sized
 
 import pytest
@@ -104,6 +105,18 @@ def test_a_key_space_that_is_let_go_of_gives_up_what_is_frozen_and_stays_readabl
     while parts:
         parts.pop()
     assert contents(keyspace) == expected
+
+
+def test_what_is_kept_for_an_image_gives_the_collector_nothing_to_look_through() -> None:
+    keyspace = filled(5000)
+    for number in range(0, 5000, 2):
+        keyspace.set_deadline(b"key:%d" % number, 50)
+    frozen = keyspace.freeze()
+    gc.collect()
+    for number in range(5000):
+        keyspace.put(b"key:%d" % number, b"new")
+    assert len(gc.get_objects(generation=0)) < 100
+    assert frozen.bucket(bucket_of(b"key:0"))[1][b"key:0"] == 50
 
 
 NAMES = st.sampled_from([b"a", b"bb", b"ccc"])
