@@ -18,6 +18,9 @@ STEPS_PER_TURN: Final = 1024
 STEPS_PER_SLICE: Final = 128
 """About how many steps a generator does between two yields."""
 TURN_SECONDS: Final = 0.001
+FREED_AT_ONCE: Final = 8
+"""Each of the last objects of a large value may be the last in a megabyte of Python's memory, which
+then goes back to the system: that takes a sixth of a millisecond."""
 
 
 def _no_time() -> float:
@@ -43,6 +46,7 @@ class Slices:
         self._is_scheduled = False
         self._is_running = False
         self._is_closed = False
+        self._is_long = False  # whether the last turn has left work
 
     def begin(self, work: Work) -> None:
         """Start a piece of work, and finish it at once if this turn has enough steps left."""
@@ -84,9 +88,10 @@ class Slices:
         self._is_scheduled = False
         self._steps_left = STEPS_PER_TURN
         self.give_time()
-        self._run()
-        if self._works:
+        if self._is_long:
             look_through_new_objects()
+        self._run()
+        self._is_long = bool(self._works)
 
     def _run(self) -> None:
         works = self._works
@@ -144,5 +149,14 @@ def freeing(parts: list[Any]) -> Work:
         pieces = getattr(part, "pieces", None)
         if pieces is not None:
             parts += pieces()
+        items = _items_of(part) if steps > FREED_AT_ONCE else []
         del part, pieces
         yield steps
+        while items:
+            del items[-FREED_AT_ONCE:]
+            yield 1
+
+
+def _items_of(part: Any) -> list[object]:  # noqa: ANN401 - a dict, a list or a tuple
+    """Return all that a part holds, in a list of its own: others may share the part."""
+    return [*part, *part.values()] if isinstance(part, dict) else [*part]

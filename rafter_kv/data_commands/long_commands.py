@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import chain, islice
 from typing import Any, Final, TypeVar
 
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, freeing
+from rafter_core.slices import FREED_AT_ONCE, STEPS_PER_SLICE, STEPS_PER_TURN, freeing
 from rafter_kv.command_spec import Operation
 from rafter_kv.results import (
     Arguments,
@@ -154,7 +154,7 @@ def sample_in_parts(table: Table, count: int, below: Callable[[int], int]) -> It
         pieces += chosen.pieces()
         chosen = Table()
     pieces += picker.release()
-    for _ in freeing(pieces):
+    for _ in slices_of(freeing(pieces), FREED_AT_ONCE):
         yield []
 
 

@@ -7,12 +7,16 @@ import itertools
 import weakref
 from collections.abc import Callable
 
+import pytest
+
 from rafter_core.slices import (
+    FREED_AT_ONCE,
     STEPS_PER_SLICE,
     STEPS_PER_TURN,
     TURN_SECONDS,
     Slices,
     Work,
+    freeing,
     slice_end,
 )
 
@@ -161,3 +165,40 @@ def test_a_turn_ends_when_its_time_is_over_but_does_a_slice_in_any_case() -> Non
     while loop.turn():
         counts.append(len(done))
     assert counts[:3] == [1, 2, 3]
+
+
+def test_the_collector_takes_its_time_from_that_of_a_turn() -> None:
+    loop, done, collections = Loop(), list[str](), list[str]()
+    loop.slices = Slices(
+        loop._call_soon, loop.errors.append, lambda: TURN_SECONDS * len(collections)
+    )
+    loop.begin("a", 50, done)
+    loop.turn()
+    before = len(done)
+    gc.callbacks.append(lambda phase, _: collections.append(phase))
+    try:
+        loop.turn()
+    finally:
+        gc.callbacks.pop()
+    assert collections
+    assert len(done) == before + 1
+
+
+@pytest.mark.parametrize("kind", [list, tuple, dict.fromkeys, lambda each: dict(enumerate(each))])
+def test_few_objects_are_freed_between_two_looks_at_the_clock(kind) -> None:
+    class Member:
+        pass
+
+    parts = [kind(Member() for _ in range(1000))]
+    held = [*parts[0], *(parts[0].values() if isinstance(parts[0], dict) else ())]
+    alive = weakref.WeakSet(each for each in held if isinstance(each, Member))
+    del held
+    counts = [1000, *(len(alive) for _ in freeing(parts))]
+    assert counts[-1] == 0
+    assert max(before - after for before, after in itertools.pairwise(counts)) == FREED_AT_ONCE
+
+
+def test_a_part_that_others_hold_stays_whole() -> None:
+    shared = dict.fromkeys(range(100))
+    assert sum(freeing([shared])) >= 100
+    assert shared == dict.fromkeys(range(100))
