@@ -154,10 +154,11 @@ class ConsumerGroup:
 
     def pieces(self) -> list[Sized]:
         """Return its large parts, so that they can be freed one by one."""
-        pieces = [*self.pending.pieces(), *self.consumers.pieces()]
+        pieces = [*self.pending.pieces()]
         for consumer in self.consumers.values():
             pieces += consumer.pending.pieces()
-        return pieces
+        # Last, and so freed first: until then the consumers hold their chunks.
+        return pieces + self.consumers.pieces()
 
     def _take_away(self, entry_id: int, name: bytes) -> None:
         consumer = self.own_consumer(name)

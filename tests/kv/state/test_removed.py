@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+import sys
 from collections.abc import Sized
 
 import pytest
@@ -61,6 +63,24 @@ def test_a_large_value_is_freed_in_small_steps(kind: str, removal: str) -> None:
     steps = state.steps()
     assert sum(steps) >= MEMBERS
     assert max(steps) <= STEPS_MAX
+
+
+@pytest.mark.parametrize(
+    ("kind", "removal"),
+    [*((kind, "DEL k") for kind in FILLING), ("stream", "XGROUP|DESTROY DESTROY k g")],
+)
+def test_no_part_holds_the_members_of_others_until_its_own_end(kind: str, removal: str) -> None:
+    state = Machine(*FILLING[kind])
+    if kind == "stream":
+        reading = b"XREADGROUP GROUP g c COUNT 100 STREAMS k >".split()
+        state.apply(1, b"XGROUP|CREATE CREATE k g 0".split(), *[reading] * 20)
+        for _ in range(MEMBERS // 2000):
+            state.apply(1, *[reading] * 20)
+    state.apply(1, removal.encode().split())
+    blocks = [sys.getallocatedblocks(), *(sys.getallocatedblocks() for _ in freeing(state.parts))]
+    freed = [before - after for before, after in itertools.pairwise(blocks)]
+    assert sum(count for count in freed if count > 0) >= MEMBERS // 2
+    assert max(freed) < 100
 
 
 def test_what_a_long_reply_was_read_from_is_freed_in_small_steps() -> None:
