@@ -275,8 +275,9 @@ class Table:
         added = len(self._buckets)
         old = self._own(added - self._round)
         mask = 2 * self._round - 1
+        digest: Any = xxh3_64_intdigest  # a call of `_hash` for each would take twice as long
         bucket: dict[bytes, Any] = {}
-        for member in [member for member in old if _hash(member) & mask == added]:
+        for member in [member for member in old if digest(member) & mask == added]:
             bucket[member] = old.pop(member)
         self._buckets.append(bucket)
         if self._owned is not None:
