@@ -56,6 +56,7 @@ class WriteJob:
         "offset",
         "roll",
         "sequence",
+        "shares_disk",
         "spare",
         "sync_seconds",
         "syncs",
@@ -84,6 +85,8 @@ class WriteJob:
         self.roll = roll
         self.spare = spare
         self.must_sync = False
+        self.shares_disk = False
+        """Whether other files are being written or removed, for which a sync may have to wait."""
         self.has_rolled = False
         self.has_run = False
         self.syncs = 0
@@ -99,8 +102,9 @@ class WriteJob:
 
     @property
     def is_short(self) -> bool:
-        """Whether `run` only writes and syncs a few bytes."""
-        return self.roll is None and self.end - self.offset <= SHORT_BYTES_MAX
+        """Whether `run` only writes and syncs a few bytes, and waits for nothing else."""
+        is_small = self.roll is None and self.end - self.offset <= SHORT_BYTES_MAX
+        return is_small and not self.shares_disk
 
     def add(self, prefix: bytes, body: Body, padding: bytes) -> None:
         """Add the bytes of a record at the end."""

@@ -453,6 +453,14 @@ class Engine(RoundScheduler):
         self._send_farewells()
         self._log.housekeep()
 
+    def share_disk(self, work: "asyncio.Future[Any]") -> None:
+        """Expect slow syncs until a thread's work on other files has ended."""
+        self._log.other_disk_users += 1
+        work.add_done_callback(self._disk_work_ended)
+
+    def _disk_work_ended(self, _work: "asyncio.Future[Any]") -> None:
+        self._log.other_disk_users -= 1
+
     @property
     def is_disk_full(self) -> bool:
         """Whether the log may soon have no room for another write: refuse what can be refused."""

@@ -82,6 +82,8 @@ class LogWriter:
         self._written_seconds = 0.0
         self._is_idle_timed = False
         self._is_disk_full_logged = False
+        self.other_disk_users = 0
+        """Threads of the shard that work on other files, such as snapshots."""
 
     @property
     def is_busy(self) -> bool:
@@ -155,6 +157,7 @@ class LogWriter:
         job = self._store.begin(writes, [each.change for each in self._changes_in_job])
         # Changes alone would only be written; they are rare, and what follows them must wait.
         job.must_sync = job.must_sync or bool(self._changes_in_job)
+        job.shares_disk = self.other_disk_users > 0
         self._flusher.submit(job)
         self._counters[Counter.ROUNDS_TOTAL] += 1
         self._bytes_since_chore += job.end - job.offset

@@ -159,6 +159,7 @@ class SnapshotService:
     ) -> None:
         """Register as the engine's `SnapshotHandler`, and accept snapshots of other nodes."""
         self._loop = loop
+        self._engine = engine
         self._store = store
         self._counters = counters
         self._on_fatal = on_fatal
@@ -247,7 +248,9 @@ class SnapshotService:
         await self._loop.run_in_executor(None, self._executor.shutdown)
 
     def _run(self, function: Callable[[], Result], /) -> "asyncio.Future[Result]":
-        return self._loop.run_in_executor(self._executor, function)
+        work = self._loop.run_in_executor(self._executor, function)
+        self._engine.share_disk(work)
+        return work
 
     def _work_ended(self, task: "asyncio.Task[None]") -> None:
         error = None if task.cancelled() else task.exception()

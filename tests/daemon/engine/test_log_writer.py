@@ -186,6 +186,26 @@ def test_what_arrives_while_a_job_runs_becomes_the_next_job(tmp_path: Path) -> N
     run(main())
 
 
+def test_the_loop_waits_for_no_sync_while_the_disk_is_shared(tmp_path: Path) -> None:
+    async def main() -> None:
+        bench = EngineBench(tmp_path, (1,), members=(1,), sync_mode="auto")
+        await bench.lead(1)
+        snapshot = asyncio.get_running_loop().create_future()
+        bench.engine.share_disk(snapshot)
+        bench.disk.gate.clear()
+        bench.propose("first")
+        await until(lambda: "sync" in bench.events)
+        assert "synced" not in bench.events
+        bench.disk.gate.set()
+        await until(lambda: len(bench.heard) == 2)
+        snapshot.set_result(None)
+        await turns()
+        assert not bench.engine._log.other_disk_users
+        bench.close()
+
+    run(main())
+
+
 def test_a_commit_index_alone_is_not_worth_a_sync(tmp_path: Path) -> None:
     async def main() -> None:
         bench = EngineBench(tmp_path)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Self
@@ -22,13 +23,14 @@ from rafter_transport.payload import pack_item
 from rafterd.engine.replica import LOG_START
 from rafterd.routing.requests import Request
 from rafterd.snapshot import courier as snapshot_courier
-from rafterd.snapshot import express_files
+from rafterd.snapshot import express_files, taker
 from rafterd.snapshot.service import Recovered, open_snapshots, recover
 from rafterd.snapshot.taker import IMAGE_NAME
 from rafterd.words import Counter
 from tests.daemon.engine_bench import Journal, entry, run, until
 from tests.daemon.shard_kit import RunningServices, make_config, make_configs
 from tests.daemon.snapshot_bench import SnapshotDisk
+from tests.daemon.waiting import DEADLINE_SECONDS
 from tests.storage.snapshot_support import manifest_of
 
 MEMBERSHIP = Membership((1, 2, 3))
@@ -313,6 +315,26 @@ def test_a_node_that_comes_late_is_brought_up_by_a_snapshot_and_can_lead(tmp_pat
             await nodes.write(1)
             assert len(nodes.hashes()) == 1
             assert nodes.count(3, Counter.SNAPSHOTS_RECEIVED_TOTAL) == 0
+
+    run(main())
+
+
+def test_the_log_knows_while_a_snapshot_is_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gate = threading.Event()
+    monkeypatch.setattr(taker, "paced", lambda chunks: gate.wait(DEADLINE_SECONDS) and chunks)
+
+    async def main() -> None:
+        async with Nodes(tmp_path) as nodes:
+            await nodes.start(1, 2)
+            await nodes.write(1)
+            services = nodes.running[1].services
+            log = services.engine._log
+            services.host.snapshots.request(1)
+            await nodes.until(lambda: log.other_disk_users)
+            gate.set()
+            await nodes.until(lambda: not log.other_disk_users)
 
     run(main())
 
