@@ -52,8 +52,8 @@ def _show_rows(
 ) -> None:
     measured: list[Measured] = []
     try:
-        for row in rows:
-            measured += compare(row, servers, arguments.seconds, arguments.rounds, settings, _tell)
+        for so_far in compare(rows, servers, arguments.seconds, arguments.rounds, settings, _tell):
+            measured = so_far
     finally:  # what was measured until an error or Ctrl-C is worth a look
         if measured:
             table.show(table.COLUMNS, table.cells(measured), as_markdown=arguments.markdown)

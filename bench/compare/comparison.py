@@ -1,4 +1,4 @@
-"""Runs of one load on each server in turn, and their medians."""
+"""Runs of each load on each server in turn, and their medians."""
 
 from __future__ import annotations
 
@@ -73,22 +73,29 @@ def measure(members: Members, row: Row, seconds: float) -> load.Run:
 
 
 def compare(
-    row: Row,
+    rows: Sequence[Row],
     servers: Sequence[str],
     seconds: float,
     rounds: int,
     settings: Settings,
     tell: Callable[[str], None],
-) -> list[Measured]:
-    """Measure each server `rounds` times, in turns, from fresh servers each time."""
-    runs: dict[str, list[load.Run]] = {server: [] for server in servers if server in row.servers}
+) -> Iterator[list[Measured]]:
+    """Measure all loads on all servers, and that `rounds` times, from fresh servers each time.
+
+    Yields all that is measured so far after each run. So that a machine whose speed drifts treats
+    all alike, the loads with the same clients follow each other.
+    """
+    runs: dict[tuple[Row, str], list[load.Run]] = {
+        (row, server): [] for row in rows for server in servers if server in row.servers
+    }
+    in_turns = sorted(runs, key=lambda run: (run[0].clients, run[0].pipeline))
     for number in range(rounds):
-        for server, done in runs.items():
+        for row, server in in_turns:
             with running(server, settings) as members:
                 run = measure(members, row, seconds)
-            done.append(run)
+            runs[row, server].append(run)
             tell(
                 f"{row.name} {server}, {number + 1} of {rounds}: {run.rate:,.0f} ops/s, "
                 f"p50 {run.p50_ms:.2f} ms, CPU {run.cpu_us:.1f} µs"
             )
-    return [Measured(row, server, tuple(done)) for server, done in runs.items()]
+            yield [Measured(*which, tuple(done)) for which, done in runs.items() if done]

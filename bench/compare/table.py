@@ -12,7 +12,7 @@ from rich.table import Table
 from bench.compare.comparison import Measured
 from bench.compare.storage import Stored
 
-COLUMNS = ("load", "server", "ops/s", "p50 ms", "p99 ms", "CPU µs", "ratio")
+COLUMNS = ("load", "server", "ops/s", "p50 ms", "p99 ms", "CPU µs", "x SET", "ratio")
 NAMES = {"rafter": "rafter", "etcd": "etcd", "redis": "Redis"}
 FAILOVER_COLUMNS = ("leader killed", "server", "median s", "longest s")
 STORAGE_COLUMNS = ("keys", "server", "each a", "start s", "memory MiB", "bytes a key")
@@ -31,10 +31,20 @@ def cells(measured: Sequence[Measured]) -> list[tuple[str, ...]]:
         ratio = ours.get(one.row.name, 0) / rate
         lines.append((
             one.row.title, NAMES[one.server], f"{rate:,.0f}", f"{one.median('p50_ms'):.2f}",
-            f"{one.median('p99_ms'):.2f}", f"{one.median('cpu_us'):.1f}",
+            f"{one.median('p99_ms'):.2f}", f"{one.median('cpu_us'):.1f}", _times_set(one, measured),
             f"{ratio:.2f}" if ratio and one.server != "rafter" else "",
         ))  # fmt: skip
     return lines
+
+
+def _times_set(one: Measured, measured: Sequence[Measured]) -> str:
+    """Return how many times the CPU of SET another write takes: the median of the rounds."""
+    name = one.row.name.replace(one.row.writes, "set")
+    for plain in measured:
+        if plain is not one and (plain.row.name, plain.server) == (name, one.server):
+            pairs = zip(one.runs, plain.runs, strict=False)  # the last round may be unfinished
+            return f"{statistics.median(run.cpu_us / other.cpu_us for run, other in pairs):.2f}"
+    return ""
 
 
 def failover_cells(seconds: Mapping[str, Sequence[float]]) -> list[tuple[str, ...]]:
@@ -61,6 +71,8 @@ def notes(measured: Sequence[Measured]) -> list[str]:
     runs = [run for one in measured for run in one.runs]
     servers = {one.server for one in measured}
     lines = ["CPU µs: user and system time of all members together, for one command."]
+    if any(_times_set(one, measured) for one in measured):
+        lines.append("x SET: that CPU ÷ the CPU of SET with the same server and clients.")
     if len(servers) > 1:
         lines.append("ratio: ops/s of rafter ÷ ops/s of this server.")
     if "redis" in servers:

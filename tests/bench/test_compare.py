@@ -53,8 +53,24 @@ def test_a_line_shows_the_median_and_the_ratio_to_rafter() -> None:
         for server, found in rates.items()
     ]
     ours, etcd = table.cells(measured)
-    assert ours[1:] == ("rafter", "300", "1.00", "9.00", "50.0", "")
-    assert etcd[1:] == ("etcd", "150", "1.00", "9.00", "50.0", "2.00")
+    assert ours[1:] == ("rafter", "300", "1.00", "9.00", "50.0", "", "")
+    assert etcd[1:] == ("etcd", "150", "1.00", "9.00", "50.0", "", "2.00")
+
+
+def test_another_write_is_compared_with_the_set_of_its_round_server_and_clients() -> None:
+    rows = {row.name: row for row in ROWS}
+    measured = [
+        Measured(rows[name], server, tuple(RUN._replace(cpu_us=cpu_us) for cpu_us in found))
+        for name, server, found in (
+            ("set-512", "rafter", (1, 1, 1)),
+            ("set-64", "redis", (2, 2, 2)),
+            ("set-64", "rafter", (10, 40, 20)),
+            ("hset-64", "rafter", (12, 48, 100)),
+            ("lpush-rpop-64", "redis", (1, 1)),
+            ("zadd-50x16", "rafter", (9, 9, 9)),
+        )
+    ]
+    assert [line[6] for line in table.cells(measured)] == ["", "", "", "1.20", "0.50", ""]
 
 
 def test_commands_that_failed_are_told() -> None:
