@@ -46,7 +46,7 @@ def _place(member: bytes) -> int:
 class Table:
     """Members, each with a value that is never None. Values are immutable."""
 
-    __slots__ = ("_buckets", "_count", "_owned", "_round")
+    __slots__ = ("_buckets", "_count", "_only", "_owned", "_round")
 
     def __init__(self) -> None:
         self._buckets: list[dict[bytes, Any]] = [{}]
@@ -55,6 +55,8 @@ class Table:
         self._round = 1
         # Buckets that no fork shares; None for all.
         self._owned: set[int] | None = None
+        # The bucket of a table that has one and shares none: memory on the way to it is cold.
+        self._only: dict[bytes, Any] | None = self._buckets[0]
 
     def __len__(self) -> int:
         return self._count
@@ -66,10 +68,8 @@ class Table:
 
     def get(self, member: bytes) -> Any:  # noqa: ANN401 - what was put
         """Return the value of a member, None if it is not there."""
-        buckets = self._buckets
-        if len(buckets) == 1:
-            return buckets[0].get(member)
-        return buckets[self._number(member)].get(member)
+        only = self._only
+        return (self._buckets[self._number(member)] if only is None else only).get(member)
 
     def put(self, member: bytes, value: Any) -> bool:  # noqa: ANN401 - any but None
         """Set the value of a member; tell whether the member is new."""
@@ -78,22 +78,16 @@ class Table:
         bucket[member] = value
         if len(bucket) == size:
             return False
-        self._count += 1
-        if self._count > BUCKET_MEMBERS_MAX * len(self._buckets):
-            self._split()
+        self._count_new()
         return True
 
     def exchange(self, member: bytes, value: Any) -> Any:  # noqa: ANN401 - any but None
         """Set the value of a member and return the one that it had, None if the member is new."""
-        buckets = self._buckets
-        is_plain = self._owned is None and len(buckets) == 1
-        bucket = buckets[0] if is_plain else self._bucket_to_change(member)
+        bucket = self._bucket_to_change(member)
         old = bucket.get(member)
         bucket[member] = value
         if old is None:
-            self._count += 1
-            if self._count > BUCKET_MEMBERS_MAX * len(buckets):
-                self._split()
+            self._count_new()
         return old
 
     def pop(self, member: bytes) -> Any:  # noqa: ANN401 - what was put
@@ -211,6 +205,7 @@ class Table:
         other._count = self._count
         other._round = self._round
         other._owned = set()
+        other._only = None
         return other
 
     def begin_with(self, bucket_count: int) -> None:
@@ -221,7 +216,7 @@ class Table:
         if self._count or not 1 <= bucket_count <= 1 << 24:
             raise ValueError(f"{bucket_count!r} is no number of buckets")
         self._buckets = [{} for _ in range(bucket_count)]
-        self._round = _power_below(bucket_count)
+        self._reshaped()
 
     def restore(self, member: bytes, value: Any) -> None:  # noqa: ANN401 - any but None
         """Put a member behind all others, without a change of the buckets."""
@@ -260,7 +255,21 @@ class Table:
         return number if number < len(self._buckets) else number & (self._round - 1)
 
     def _bucket_to_change(self, member: bytes) -> dict[bytes, Any]:
-        return self._own(self._number(member))
+        only = self._only
+        return self._own(self._number(member)) if only is None else only
+
+    def _count_new(self) -> None:
+        count = self._count = self._count + 1
+        if count > BUCKET_MEMBERS_MAX and count > BUCKET_MEMBERS_MAX * len(self._buckets):
+            self._split()
+
+    def _reshaped(self) -> None:
+        """Set what follows from the number of buckets, and of those that forks share."""
+        count = len(self._buckets)
+        self._round = _power_below(count)
+        if self._owned is not None and len(self._owned) == count:
+            self._owned = None
+        self._only = self._buckets[0] if count == 1 and self._owned is None else None
 
     def _own(self, number: int) -> dict[bytes, Any]:
         """Return a bucket that no fork shares."""
@@ -268,6 +277,7 @@ class Table:
         if owned is not None and number not in owned:
             self._buckets[number] = self._buckets[number].copy()
             owned.add(number)
+            self._reshaped()
         return self._buckets[number]
 
     def _split(self) -> None:
@@ -282,7 +292,7 @@ class Table:
         self._buckets.append(bucket)
         if self._owned is not None:
             self._owned.add(added)
-        self._round = _power_below(added + 1)
+        self._reshaped()
 
     def _merge(self) -> None:
         """Give up the last bucket: its members go behind those of the bucket they came from."""
@@ -291,7 +301,7 @@ class Table:
         self._buckets.pop()
         if self._owned is not None:
             self._owned.discard(last)
-        self._round = _power_below(last)
+        self._reshaped()
 
 
 class Picker:
