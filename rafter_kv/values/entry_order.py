@@ -11,6 +11,8 @@ from typing import Any
 
 from sortedcontainers import SortedList
 
+from rafter_kv.values.untracked import untracked
+
 
 class EntryOrder:
     """Entries at the positions 0 to len - 1."""
@@ -105,7 +107,7 @@ class EntryOrder:
         for at in range(max(last - 1, 0), last + 1):
             if id(lists[at]) in shared:
                 shared.remove(id(lists[at]))
-                lists[at] = lists[at].copy()
+                lists[at] = untracked(lists[at].copy())
         return len(shared) < count
 
     def pieces(self) -> list[Sized]:

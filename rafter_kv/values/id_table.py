@@ -12,6 +12,8 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sized
 from typing import Any, Final
 
+from rafter_kv.values.untracked import untracked
+
 CHUNK_IDS_MAX: Final = 100
 """What a chunk gets at the end of a table, IDs that were removed from it included. As the nodes of
 Redis (`stream-node-max-entries`): so XTRIM with ~ removes as much."""
@@ -30,8 +32,8 @@ class Chunk:
         self, generation: int, ids: list[int], values: list[Any], removed: int, size_bytes: int
     ) -> None:
         self.generation = generation
-        self.ids = ids
-        self.values = values
+        self.ids = untracked(ids)
+        self.values = untracked(values)
         self.removed = removed
         self.size_bytes = size_bytes
 
@@ -140,8 +142,8 @@ class IdTable:
             chunk = self._own(number)
             size, size_bytes = len(chunk.ids), chunk.size_bytes
             kept = [at for at, entry_id in enumerate(chunk.ids) if entry_id not in gone]
-            chunk.ids = [chunk.ids[at] for at in kept]
-            chunk.values = [chunk.values[at] for at in kept]
+            chunk.ids[:] = [chunk.ids[at] for at in kept]
+            chunk.values[:] = [chunk.values[at] for at in kept]
             chunk.size_bytes = sum([_size(value) for value in chunk.values])
             chunk.removed += size - len(kept)
             self._count -= size - len(kept)

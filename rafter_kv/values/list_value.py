@@ -1,8 +1,7 @@
 """A list: elements in their order, quick at both ends.
 
 The elements lie in chunks of some CHUNK_MEMBERS. Only the first and the last chunk are lists; those
-between are tuples. So a fork shares nearly all of them, and the garbage collector, which does not
-track tuples of bytes, has little to walk.
+between are tuples. So a fork shares nearly all of them.
 
 How the elements are divided is no part of the state: it may differ between replicas.
 """
@@ -14,6 +13,7 @@ from typing import Any, Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
+from rafter_kv.values.untracked import untracked
 
 Chunk: TypeAlias = list[bytes] | tuple[bytes, ...]
 
@@ -36,7 +36,7 @@ class ListValue(Collection):
     def __init__(self, elements: Iterable[bytes] = ()) -> None:
         super().__init__()
         # None is empty, but for a single one.
-        self._chunks: list[Chunk] = [[]]
+        self._chunks: list[Chunk] = [untracked([])]
         self._count = 0
         self._bytes = 0
         for element in elements:
@@ -69,9 +69,9 @@ class ListValue(Collection):
         # Half of it stays open: pushes and pops in turns do not split and join each time.
         left, right = chunk[:CHUNK_MEMBERS], chunk[CHUNK_MEMBERS:]
         if at_left:
-            self._chunks[:1] = [left, tuple(right)]
+            self._chunks[:1] = [untracked(left), untracked(tuple(right))]
         else:
-            self._chunks[-1:] = [tuple(left), right]
+            self._chunks[-1:] = [untracked(tuple(left)), untracked(right)]
 
     def pop(self, at_left: bool) -> bytes:
         """Remove the first or the last element. The list must not be empty."""
@@ -101,7 +101,7 @@ class ListValue(Collection):
             removed, chunks = chunks[:whole], chunks[whole:]
         else:
             removed, chunks = chunks[len(chunks) - whole :], chunks[: len(chunks) - whole]
-        self._chunks = chunks or [[]]
+        self._chunks = chunks or [untracked([])]
         if rest:
             end = self._end(at_left)
             if at_left:
@@ -130,7 +130,7 @@ class ListValue(Collection):
         if isinstance(chunk, list):
             chunk[offset] = value
         else:
-            self._chunks[number] = (*chunk[:offset], value, *chunk[offset + 1 :])
+            self._chunks[number] = untracked((*chunk[:offset], value, *chunk[offset + 1 :]))
 
     def insert(self, index: int, value: bytes) -> None:
         """Put an element before that at `index`, or behind all if that is the length."""
@@ -139,11 +139,12 @@ class ListValue(Collection):
             return
         number, offset = self._find(index)
         chunk = self._chunks[number]
-        chunk = (*chunk[:offset], value, *chunk[offset:])
+        chunk = untracked((*chunk[:offset], value, *chunk[offset:]))
         if len(chunk) < 2 * CHUNK_MEMBERS:
             self._chunks[number] = chunk
         else:
-            self._chunks[number : number + 1] = [chunk[:CHUNK_MEMBERS], chunk[CHUNK_MEMBERS:]]
+            left, right = chunk[:CHUNK_MEMBERS], chunk[CHUNK_MEMBERS:]
+            self._chunks[number : number + 1] = [untracked(left), untracked(right)]
         self._count += 1
         self._bytes += len(value)
 
@@ -237,8 +238,8 @@ class ListValue(Collection):
         """See `Collection`."""
         other = ListValue()
         other._chunks = chunks = self._chunks.copy()
-        chunks[0] = tuple(chunks[0])
-        chunks[-1] = tuple(chunks[-1])
+        chunks[0] = untracked(tuple(chunks[0]))
+        chunks[-1] = untracked(tuple(chunks[-1]))
         other._count, other._bytes = self._count, self._bytes
         return other
 
@@ -273,7 +274,7 @@ class ListValue(Collection):
         chunk = self._chunks[number]
         if isinstance(chunk, list):
             return chunk
-        opened = [*chunk]
+        opened = untracked([*chunk])
         self._chunks[number] = opened
         return opened
 

@@ -6,6 +6,7 @@ import gc
 import itertools
 import weakref
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -185,7 +186,7 @@ def test_the_collector_takes_its_time_from_that_of_a_turn() -> None:
 
 
 @pytest.mark.parametrize("kind", [list, tuple, dict.fromkeys, lambda each: dict(enumerate(each))])
-def test_few_objects_are_freed_between_two_looks_at_the_clock(kind) -> None:
+def test_few_objects_are_freed_between_two_looks_at_the_clock(kind: Any) -> None:
     class Member:
         pass
 

@@ -1,0 +1,23 @@
+"""Hides the chunks of large values from the collector of cycles.
+
+It begins by the number of new containers, however long they are. A list of a million elements is
+only two thousand of them, and to look through these would stop the event loop for 40 ms.
+"""
+
+import ctypes
+from typing import Any, Final, TypeVar
+
+Container = TypeVar("Container", bound=list[Any] | tuple[Any, ...])
+
+_untrack: Final = ctypes.PYFUNCTYPE(None, ctypes.py_object)(
+    ("PyObject_GC_UnTrack", ctypes.pythonapi)
+)
+
+
+def untracked(chunk: Container) -> Container:
+    """Return a list or a tuple itself, which the collector will never look at.
+
+    It is still freed when nobody holds it. What it holds, now or later, must not refer back to it.
+    """
+    _untrack(chunk)
+    return chunk
