@@ -17,7 +17,7 @@ Work: TypeAlias = Generator[int, None, None]
 STEPS_PER_TURN: Final = 1024
 STEPS_PER_SLICE: Final = 128
 """About how many steps a generator does between two yields."""
-TURN_SECONDS: Final = 0.001
+TURN_SECONDS: Final = 0.0005
 FREED_AT_ONCE: Final = 8
 """Each of the last objects of a large value may be the last in a megabyte of Python's memory, which
 then goes back to the system: that takes a sixth of a millisecond."""
@@ -121,7 +121,7 @@ class Slices:
 def look_through_new_objects() -> None:
     """Have the collector of cycles do now what it would do later for many turns at once.
 
-    It waits until ten thousand more objects were made than freed. Work that frees about as many as
+    It waits until some thousand more objects were made than freed. Work that frees about as many as
     it makes leaves it hundreds of thousands to look through, which takes up to a third of a second.
     """
     if gc.isenabled():

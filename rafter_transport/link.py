@@ -15,7 +15,7 @@ from rafter_transport.peer_counters import round_trip_seconds
 from rafter_transport.tls import TlsRefusedError
 from rafter_transport.tls_session import TlsSession, describe
 
-TURN_SECONDS = 0.001
+TURN_SECONDS = 0.0005
 """How long a link delivers frames before other callbacks of the loop run."""
 SHORT_READ_BYTES: Final = 32 << 10
 """The frames of a read of up to this length are delivered at once."""

@@ -8,9 +8,9 @@ from typing import Final
 from rafter_core.long_bytes import PieceReader, pieces_of
 from rafter_kv.machine.batch import Batch, pack_piece
 
-ENTRY_PIECE_BYTES: Final = 128 << 10
+ENTRY_PIECE_BYTES: Final = 64 << 10
 """A leader copies a piece several times for each follower, in the round that proposes it."""
-PIECES_IN_FLIGHT_MAX: Final = 16
+PIECES_IN_FLIGHT_MAX: Final = 32
 """Together they are as long as the full entries that may be in flight."""
 
 

@@ -13,7 +13,7 @@ from rafterd.routing.requests import ReplyStatus, Request
 from tests.daemon.routing.test_group_service import DONE, A, B, Bench
 from tests.kv.machine.test_machine import restored
 
-VALUE = random.Random(1).randbytes(24 * ENTRY_PIECE_BYTES)
+VALUE = random.Random(1).randbytes(48 * ENTRY_PIECE_BYTES)
 SET = [b"SET", b"k", VALUE]
 
 
