@@ -18,6 +18,21 @@ values.clear()
 print(before - resident_mib())
 """
 
+SMALL_BLOCKS = """
+import ctypes
+from rafterd.shard.interpreter import prepare_process
+
+class Information(ctypes.Structure):
+    _fields_ = [("figures", ctypes.c_int * 10)]
+
+libc = ctypes.CDLL(None)
+libc.malloc.restype, libc.mallinfo.restype = ctypes.c_void_p, Information
+prepare_process()
+for block in [libc.malloc(64) for _ in range(200)]:
+    libc.free(ctypes.c_void_p(block))
+print(libc.mallinfo().figures[2])  # smblks
+"""
+
 pytestmark = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="there is no glibc")
 
 
@@ -28,6 +43,10 @@ def mib_given_back(**environment: str) -> int:
 
 def test_a_shard_keeps_the_memory_that_it_frees() -> None:
     assert mib_given_back() <= 1
+
+
+def test_no_small_blocks_wait_to_be_joined() -> None:
+    assert int(subprocess.check_output([sys.executable, "-c", SMALL_BLOCKS])) == 0
 
 
 def test_the_environment_can_have_the_memory_given_back() -> None:
