@@ -158,7 +158,7 @@ class LongList(Portions):
         """Return the same array, to be read once more."""
         return LongList(self.mark, self._parts, self.kept_bytes)
 
-    def pieces(self) -> list[list[Any]]:
+    def pieces(self) -> list[Any]:
         """Return the lists that it consists of, so that they can be freed one by one."""
         return [*self._parts]
 
@@ -185,10 +185,9 @@ class NestedList(LongList):
         values = [value.again() if isinstance(value, LongList) else value for value in self._values]
         return NestedList(self.mark, values)
 
-    def pieces(self) -> list[list[Any]]:
-        """See `LongList`."""
-        inner = [value.pieces() for value in self._values if isinstance(value, LongList)]
-        return [piece for pieces in inner for piece in pieces]
+    def pieces(self) -> list[Any]:
+        """Return the long arrays within it, which have pieces themselves."""
+        return [value for value in self._values if isinstance(value, LongList)]
 
     def parts(self) -> list[list[Any]]:
         """See `LongList`. Some of the values are long themselves."""

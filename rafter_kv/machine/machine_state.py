@@ -187,7 +187,7 @@ class MachineState(ServedMachine):
     def let_go_of_source(self, result: Portions) -> None:
         """Free a long result that was sent, and what it was made from, unless others hold them."""
         if isinstance(result, LongList):
-            self._databases.let_go([*result.pieces()])
+            self._databases.let_go(result.pieces())
         for source in result.take_sources():
             if isinstance(source, Collection) and source.is_dropped:
                 self._databases.let_go([source])

@@ -47,6 +47,8 @@ VALUE_STEPS: Final = 50
 """What an argument counts, and a value in a list that a command returns."""
 STEP_OF_SLICE: Final = 125
 """What a step of a long command counts (`rafter_core.slices`), as far as pauses are concerned."""
+_STEP_OF_COPY: Final = 2 * STEP_OF_SLICE
+"""The members of a bucket that is copied have to be fetched from memory."""
 
 NO_ARGUMENTS: Final = "-ERR Please specify at least one argument for this redis lib call"
 WRONG_ARGUMENTS: Final = "-ERR Lua redis lib command arguments must be strings or integers"
@@ -430,7 +432,7 @@ class RedisLibrary:
         """Make the copies that a write of a short script needs; too many end the script."""
         if keyspace.has_more_members(command[1], MEMBERS_AT_ONCE_MAX):
             for steps in make_copies(keyspace, command, now_ms):
-                self.steps += STEP_OF_SLICE * steps
+                self.steps += _STEP_OF_COPY * steps
                 if self.steps > self.steps_max:
                     raise ScriptEnded(self.too_long())
 

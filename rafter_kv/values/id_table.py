@@ -170,7 +170,7 @@ class IdTable:
             removed += size
             left -= size
             self.size_bytes -= chunk.size_bytes
-        parts: list[Sized] = [*chunks[:whole]]
+        parts: list[Any] = chunks[:whole]
         del chunks[:whole]
         self._count = left
         if is_exact and left > keep and chunks[0].ids[0] < below:

@@ -23,6 +23,9 @@ CHUNK_MEMBERS: Final = 512
 _SEARCHED_PER_SLICE: Final = 16
 """Chunks: to compare an element takes some nanoseconds."""
 
+_TRACKED_MAX: Final = 16
+"""A chunk is `untracked` when it gets so long: for a queue that is mostly empty it does not pay."""
+
 EMPTY_BYTES: Final = 240
 ELEMENT_BYTES: Final = 48
 """What an element takes besides its bytes."""
@@ -36,7 +39,7 @@ class ListValue(Collection):
     def __init__(self, elements: Iterable[bytes] = ()) -> None:
         super().__init__()
         # None is empty, but for a single one.
-        self._chunks: list[Chunk] = [untracked([])]
+        self._chunks: list[Chunk] = [[]]
         self._count = 0
         self._bytes = 0
         for element in elements:
@@ -64,6 +67,8 @@ class ListValue(Collection):
             chunk.insert(0, value)
         else:
             chunk.append(value)
+        if len(chunk) == _TRACKED_MAX:
+            untracked(chunk)
         if len(chunk) < 2 * CHUNK_MEMBERS:
             return
         # Half of it stays open: pushes and pops in turns do not split and join each time.
@@ -101,7 +106,7 @@ class ListValue(Collection):
             removed, chunks = chunks[:whole], chunks[whole:]
         else:
             removed, chunks = chunks[len(chunks) - whole :], chunks[: len(chunks) - whole]
-        self._chunks = chunks or [untracked([])]
+        self._chunks = chunks or [[]]
         if rest:
             end = self._end(at_left)
             if at_left:

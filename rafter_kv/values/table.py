@@ -287,7 +287,8 @@ class Table:
         mask = 2 * self._round - 1
         digest: Any = xxh3_64_intdigest  # a call of `_hash` for each would take twice as long
         bucket: dict[bytes, Any] = {}
-        for member in [member for member in old if digest(member) & mask == added]:
+        members = [*old]  # the processor fetches many of them from memory at once
+        for member in [member for member in members if digest(member) & mask == added]:
             bucket[member] = old.pop(member)
         self._buckets.append(bucket)
         if self._owned is not None:

@@ -6,7 +6,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, freeing
 from rafter_kv.results import BY_KEY, MAP, SET, LongList, finish, in_parts, kept_bytes
 from rafter_kv.state.image_frames import CHUNK_BYTES, bodies_in, body_of, chunks_of, unpacked
 from rafter_kv.state.sessions import IDLE_MILLISECONDS_MAX, Sessions
@@ -38,7 +38,7 @@ def test_a_body_is_that_of_msgpack_in_short_pieces(result: Any) -> None:
 def test_a_long_result_from_an_image_is_in_parts_and_weighs_the_same(result: Any) -> None:
     found = kept(result)
     assert isinstance(found, LongList)
-    assert max(map(len, found.pieces())) <= STEPS_PER_SLICE
+    assert 1 < max(freeing([found])) <= STEPS_PER_SLICE
     assert kept_bytes([found]) == kept_bytes([result])
     assert found.whole() == result
 
