@@ -1,8 +1,10 @@
 """The commands on the entries of streams."""
 
-from collections.abc import Sized
+from collections.abc import Callable, Generator, Sized
+from functools import partial
 from typing import Final
 
+from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.command_spec import Division
 from rafter_kv.data_commands.rows import (
     GROW_FAST,
@@ -31,6 +33,7 @@ from rafter_kv.results import (
     SYNTAX_ERROR,
     Arguments,
     CommandError,
+    LongCommand,
     Result,
     wrong_arity,
 )
@@ -39,6 +42,7 @@ from rafter_kv.values.id_table import CHUNK_IDS_MAX, ID_MAX, SEQUENCE_BITS, SEQU
 from rafter_kv.values.stream import Stream
 
 _LIMIT_DEFAULT: Final = 100 * CHUNK_IDS_MAX
+_TRIMMED_PER_SLICE: Final = 500 * CHUNK_IDS_MAX
 _PARTS_AT_ONCE: Final = 10
 """Parts of a stream that are freed in one step."""
 
@@ -101,13 +105,31 @@ class _Trimming:
                 "-ERR syntax error, LIMIT cannot be used without the special ~ option"
             )
 
-    def trim(self, keyspace: KeySpace, stream: Stream) -> int:
-        """Remove what is too much; return how many entries that were."""
-        before = len(stream)
-        limit = self.limit if self.limit >= 0 or self.is_exact else _LIMIT_DEFAULT
-        parts = stream.entries.trim(self.keep, self.below, max(0, limit), self.is_exact)
-        let_go(keyspace, parts)
-        return before - len(stream)
+    def takes_long(self, stream: Stream) -> bool:
+        """Tell whether there is more to remove than in two slices."""
+        if not self.is_given or 0 < self._limit() <= 2 * _TRIMMED_PER_SLICE:
+            return False
+        return stream.entries.surplus(self.keep, self.below) > 2 * _TRIMMED_PER_SLICE
+
+    def trim_most(
+        self, keyspace: KeySpace, stream: Stream, finish: Callable[[], Result]
+    ) -> Generator[int, None, Result]:
+        """Remove in slices most of what is too much; `finish` has to call `trim` for the rest."""
+        while self.takes_long(stream):
+            before = len(stream)
+            let_go(keyspace, stream.entries.trim(self.keep, self.below, _TRIMMED_PER_SLICE, False))
+            if self._limit():
+                self.limit = self._limit() - (before - len(stream))
+            yield STEPS_PER_TURN
+        return finish()
+
+    def _limit(self) -> int:
+        """Return how many entries may be removed, 0 for any number."""
+        return max(0, self.limit) if self.limit >= 0 or self.is_exact else _LIMIT_DEFAULT
+
+    def trim(self, keyspace: KeySpace, stream: Stream) -> None:
+        """Remove what is too much."""
+        let_go(keyspace, stream.entries.trim(self.keep, self.below, self._limit(), self.is_exact))
 
 
 def let_go(keyspace: KeySpace, parts: list[Sized]) -> None:
@@ -143,10 +165,26 @@ def xadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
             return None
         stream = Stream()
     entry_id = _new_id(stream.last_id, text, now_ms)
-    stream.append(entry_id, arguments[at + 1 :])
+    fields, length = arguments[at + 1 :], len(stream) + 1
+    if trimming.takes_long(stream):
+        add = partial(_add, keyspace, key, stream, entry_id, fields, trimming, length)
+        return LongCommand(trimming.trim_most(keyspace, stream, add))
+    return _add(keyspace, key, stream, entry_id, fields, trimming, length)
+
+
+def _add(
+    keyspace: KeySpace,
+    key: bytes,
+    stream: Stream,
+    entry_id: int,
+    fields: Arguments,
+    trimming: _Trimming,
+    untrimmed: int,
+) -> Result:
+    stream.append(entry_id, fields)
     keyspace.changed(key, stream)
-    if trimming.is_given and trimming.trim(keyspace, stream):
-        keyspace.changed(key, stream)
+    if trimming.is_given:
+        _trim(keyspace, key, stream, trimming, untrimmed)
     return id_text(entry_id)
 
 
@@ -184,10 +222,20 @@ def xtrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     stream = take_stream(keyspace, arguments[1], now_ms)
     if stream is None:
         return 0
-    removed = trimming.trim(keyspace, stream)
-    if removed:
-        keyspace.changed(arguments[1], stream)
-    return removed
+    trim = partial(_trim, keyspace, arguments[1], stream, trimming, len(stream))
+    if trimming.takes_long(stream):
+        return LongCommand(trimming.trim_most(keyspace, stream, trim))
+    return trim()
+
+
+def _trim(
+    keyspace: KeySpace, key: bytes, stream: Stream, trimming: _Trimming, untrimmed: int
+) -> int:
+    """Trim a stream; return how many it has lost of its `untrimmed` entries, in slices or now."""
+    trimming.trim(keyspace, stream)
+    if len(stream) < untrimmed:
+        keyspace.changed(key, stream)
+    return untrimmed - len(stream)
 
 
 def xlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:

@@ -153,6 +153,10 @@ class IdTable:
             else:
                 del chunks[number]
 
+    def surplus(self, keep: int, below: int) -> int:
+        """Return about how many IDs `trim` would remove without a limit: rather more than fewer."""
+        return min(self._count - keep, self._find(below) * CHUNK_IDS_MAX)
+
     def trim(self, keep: int, below: int, limit: int, is_exact: bool) -> list[Sized]:
         """Remove the IDs under `below`, lowest first, and leave at least `keep`.
 

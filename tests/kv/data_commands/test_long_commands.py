@@ -18,6 +18,7 @@ from rafter_kv.data_commands import (
     long_commands,
     shared_members,
     stream_groups,
+    streams,
 )
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
 from rafter_kv.data_commands.plain_values import keep_parts
@@ -191,6 +192,28 @@ def test_a_write_does_the_same_as_at_once(line: str, monkeypatch: pytest.MonkeyP
     assert whole.run(command) == result
     assert not whole.slices
     assert whole.machine.hash() == sliced.machine.hash()
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize("command", ["XTRIM x2 {}", "XADD x2 {} * f v"])
+@pytest.mark.parametrize(
+    "options",
+    split(
+        "MAXLEN 0|MAXLEN 10|MAXLEN ~ 10|MAXLEN ~ 10 LIMIT 0|MAXLEN ~ 0 LIMIT 7050|MINID 9050|"
+        "MINID ~ 9050|MINID 9999999|MINID ~ 9999999 LIMIT 0"
+    ),
+)
+def test_a_stream_is_trimmed_in_slices_as_at_once(
+    command: str, options: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    line = command.format(options)
+    sliced, whole = Replica(line), Replica(line)
+    result = whole.run(tuple(line.encode().split()))
+    assert not whole.slices
+    monkeypatch.setattr(streams, "_TRIMMED_PER_SLICE", 1000)
+    assert sliced.run(tuple(line.encode().split())) == result
+    assert len(sliced.slices) > 4
+    assert sliced.machine.hash() == whole.machine.hash()
 
 
 @pytest.mark.interpreted
