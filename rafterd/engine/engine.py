@@ -156,7 +156,7 @@ class Engine(RoundScheduler):
         """Run a round soon; calling it again before then changes nothing."""
         if not self._is_scheduled and not self._is_stopped:
             self._is_scheduled = True
-            self._loop.call_soon(self._round)
+            self._loop.call_soon(self._scheduled_round)
 
     def schedule_flush(self) -> None:
         """See `RoundScheduler`."""
@@ -345,8 +345,11 @@ class Engine(RoundScheduler):
 
     # The round --------------------------------------------------------------------------------
 
-    def _round(self) -> None:
+    def _scheduled_round(self) -> None:
         self._is_scheduled = False
+        self._round()
+
+    def _round(self) -> None:
         if self._is_stopped:
             return
         self._is_flush_ahead = True

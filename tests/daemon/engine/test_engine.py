@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -290,6 +291,24 @@ def test_the_round_runs_its_steps_in_order_and_once_for_many_marks(tmp_path: Pat
         await turns()
         order = [event for event in bench.events if event != "sync"]
         assert order == ["before", "flush", "after"]
+        bench.close()
+
+    run(main())
+
+
+def test_writes_that_end_add_no_rounds_to_the_later_turns_of_a_busy_loop(tmp_path: Path) -> None:
+    async def main() -> None:
+        bench = EngineBench(tmp_path, (1,), members=(1,))
+        await bench.lead(1)
+        rounds: list[None] = []
+        bench.owner.before_round = lambda: rounds.append(None)
+        bench.owner.after_round = bench.engine.schedule
+        for number in range(5):
+            bench.propose(f"p{number}")
+            await until(lambda count=2 * number + 2: len(bench.heard) == count)
+        rounds.clear()
+        await asyncio.sleep(0)
+        assert len(rounds) == 1
         bench.close()
 
     run(main())
