@@ -8,7 +8,7 @@ from rafter_kv.results import INVALID_CURSOR, NOT_AN_INTEGER, SYNTAX_ERROR, Argu
 from rafter_kv.values.table import Table
 
 COUNT_DEFAULT: Final = 10
-COUNT_MAX: Final = 1000
+COUNT_MAX: Final = 500
 """Members that one call looks at, whatever its COUNT says: it may not hold the shard up."""
 
 

@@ -11,8 +11,10 @@ the same order.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterator, Sized
 from itertools import islice
+from struct import unpack
 from typing import Any, Final
 
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
@@ -37,10 +39,16 @@ def _hash(member: bytes) -> int:
     return low
 
 
-def _place(member: bytes) -> int:
-    """Return the hash with its bits in reverse: a bucket is a range of places, however many."""
-    digest: bytes = xxh3_64_digest(member)
-    return int.from_bytes(digest[:3:-1].translate(_REVERSED_BITS), "big")
+def _placed(bucket: dict[bytes, Any], first: int) -> list[Any]:
+    """Return (place, member) for the members from the place `first` on, in their order.
+
+    A place is the hash with its bits in reverse: a bucket is a range of places, however many.
+    """
+    members = [*bucket]
+    digests = b"".join(map(xxh3_64_digest, members)).translate(_REVERSED_BITS)
+    pairs: list[Any] = [*zip(unpack(f"<{2 * len(members)}I", digests)[1::2], members, strict=True)]
+    pairs.sort()
+    return pairs[bisect_left(pairs, (first,)) :]
 
 
 class Table:
@@ -187,9 +195,7 @@ class Table:
                 continue
             if 2 * len(found) >= count:
                 break  # to divide a bucket takes longer than all before
-            placed = sorted(
-                (place, member) for member in bucket if (place := _place(member)) >= position
-            )
+            placed = _placed(bucket, position)
             for at, (place, member) in enumerate(placed):
                 # Members that share their place cannot be told apart: all or none.
                 if len(found) >= count and (not at or placed[at - 1][0] != place):
