@@ -304,8 +304,9 @@ def test_writes_that_end_add_no_rounds_to_the_later_turns_of_a_busy_loop(tmp_pat
         bench.owner.before_round = lambda: rounds.append(None)
         bench.owner.after_round = bench.engine.schedule
         for number in range(5):
+            bench.heard.clear()
             bench.propose(f"p{number}")
-            await until(lambda count=2 * number + 2: len(bench.heard) == count)
+            await until(lambda: len(bench.heard) == 2)
         rounds.clear()
         await asyncio.sleep(0)
         assert len(rounds) == 1
