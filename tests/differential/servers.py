@@ -113,8 +113,6 @@ class Servers:
                     _reply(client, command)
         if found is not None and NO_SCORE in found.theirs and CLEARS_ERRNO not in commands:
             return self.compare([each for command in commands for each in _cleared(command)])
-        if found is not None and _keeps_minus_zero(found):
-            return self.compare([_without_minus_zero(command) for command in commands])
         return None if found is None or self._lists_a_set(found) else found
 
     def _lists_a_set(self, difference: Difference) -> bool:
@@ -137,24 +135,6 @@ class Servers:
                 difference = found
             at = min(at, len(difference.commands) - 1) - 1
         return difference
-
-
-def _keeps_minus_zero(difference: Difference) -> bool:
-    """Tell whether SORT has given a sorted set of Redis its large form, which keeps a score of -0.
-
-    docs/commands.md says that ZADD always does as with a small one.
-    """
-    commands = difference.commands
-    return (
-        b"-0\r\n" in difference.theirs
-        and any(command[0].upper().startswith(b"SORT") for command in commands)
-        and any(_without_minus_zero(command) != [*command] for command in commands)
-    )
-
-
-def _without_minus_zero(command: Sequence[bytes]) -> list[bytes]:
-    is_scoring = command[0].upper() in (b"ZADD", b"ZINCRBY")
-    return [b"0" if is_scoring and word == b"-0" else word for word in command]
 
 
 def _cleared(command: Sequence[bytes]) -> list[Sequence[bytes]]:

@@ -31,13 +31,6 @@ def test_sort_is_compared_without_the_error_that_another_command_left_in_redis(
         assert servers.compare([line.split() for line in lines]) is None
 
 
-@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
-def test_minus_zero_is_not_compared_in_a_set_that_sort_has_made_large(tmp_path: Path) -> None:
-    lines = (b"ZADD zset 1 1", b"SORT zset", b"ZADD zset -0 2", b"ZSCORE zset 2")
-    with running_servers(tmp_path) as servers:
-        assert servers.compare([line.split() for line in lines]) is None
-
-
 @pytest.mark.parametrize(
     ("command", "ours", "theirs"),
     [
