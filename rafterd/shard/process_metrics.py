@@ -20,16 +20,16 @@ class ProcessMetrics:
         self._lag_max_seconds = 0.0
         # Open until the process ends: a process that has run out of descriptors must still report.
         self._memory_file = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
-        self._memory_at_start_bytes = self._resident_bytes()
+        _, self._own_at_start_bytes = self._memory_bytes()
 
     def record_lag(self, lag_seconds: float) -> None:
         """Record how late the event loop has run a tick."""
         self._lag_max_seconds = max(self._lag_max_seconds, lag_seconds)
 
     def publish_memory(self) -> None:
-        """Write the resident memory, and its growth since the start."""
-        resident_bytes = self._resident_bytes()
-        growth_bytes = max(0, resident_bytes - self._memory_at_start_bytes)
+        """Write the resident memory, and the growth of the process's own since the start."""
+        resident_bytes, own_bytes = self._memory_bytes()
+        growth_bytes = max(0, own_bytes - self._own_at_start_bytes)
         self._counters[Counter.MEMORY_BYTES] = resident_bytes
         self._counters[Counter.MEMORY_GROWTH_BYTES] = growth_bytes
 
@@ -42,5 +42,11 @@ class ProcessMetrics:
         counters[Counter.LOOP_LAG_MICROSECONDS_MAX] = int(self._lag_max_seconds * 1_000_000)
         self._lag_max_seconds = 0.0
 
-    def _resident_bytes(self) -> int:
-        return int(os.pread(self._memory_file, 256, 0).split()[1]) * PAGE_BYTES
+    def _memory_bytes(self) -> tuple[int, int]:
+        """Return the resident memory, and the part of it that is neither a file nor shared.
+
+        A forked process maps the code of its libraries anew, megabytes of it, as it comes to run
+        it. The kernel may take such pages back at any time.
+        """
+        resident, shared = map(int, os.pread(self._memory_file, 256, 0).split()[1:3])
+        return resident * PAGE_BYTES, (resident - shared) * PAGE_BYTES

@@ -272,7 +272,7 @@ SHARD_GAUGES = (
     ShardMetric(
         "rafter_memory_growth_bytes",
         Counter.MEMORY_GROWTH_BYTES,
-        "What the process has grown by since it started.",
+        "What the process has grown by since it started, without mapped files.",
     ),
     ShardMetric(
         "rafter_memory_used_bytes",

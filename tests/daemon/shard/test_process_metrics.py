@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -34,6 +36,21 @@ def test_memory_and_its_growth_since_the_start_are_published(
     metrics.publish_memory()
     # Memory that was free in the process before does not count as growth.
     assert words[Counter.MEMORY_GROWTH_BYTES] - before > len(data) // 2
+
+
+def test_pages_of_a_mapped_file_are_resident_but_no_growth(
+    metrics: ProcessMetrics, words: memoryview, tmp_path: Path
+) -> None:
+    size_bytes = 64 << 20
+    with (tmp_path / "library").open("w+b") as file:
+        file.truncate(size_bytes)
+        metrics.publish_memory()
+        resident, growth = words[Counter.MEMORY_BYTES], words[Counter.MEMORY_GROWTH_BYTES]
+        with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as pages:
+            assert pages.find(b"x") == -1
+            metrics.publish_memory()
+    assert words[Counter.MEMORY_BYTES] - resident > size_bytes // 2
+    assert words[Counter.MEMORY_GROWTH_BYTES] - growth < size_bytes // 8
 
 
 def test_cpu_time_grows_and_the_system_has_a_part_of_it(
