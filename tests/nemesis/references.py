@@ -22,17 +22,27 @@ from tests.nemesis.clients import Address, Client, Connect, Connection, Recorder
 from tests.nemesis.etcd import EtcdCluster, EtcdConnection
 from tests.nemesis.judge import RECOVERY_SECONDS, Check, check_history, final_value, within
 from tests.nemesis.redis_replicas import RedisReplicas
-from tests.nemesis.workload import TEAM_CLIENTS, Object, Team, reading
+from tests.nemesis.workload import (
+    OBJECTS_AT_A_TIME,
+    OPERATIONS_MAX,
+    TEAM_CLIENTS,
+    Object,
+    Team,
+    reading,
+)
 
 THINK_SECONDS = 0.01
 READER = 900
+CUT_OFF_OPERATIONS = 2 * OBJECTS_AT_A_TIME * OPERATIONS_MAX
+"""Operations that use several objects up: later writes hide the loss on those that stay in use."""
+CUT_OFF_SECONDS_MAX = 120.0
 SORTS = {"etcd": ("register", "exchange"), "redis": ("register",)}
 
 
 async def run_clients(
     addresses: Sequence[Address],
     sorts: Sequence[str],
-    happen: Callable[[], Awaitable[None]],
+    happen: Callable[[Recorder], Awaitable[None]],
     *,
     seed: int,
     connect: Connect = Connection.open,
@@ -52,7 +62,7 @@ async def run_clients(
     async with asyncio.TaskGroup() as group:
         for client in clients:
             group.create_task(client.run(is_over))
-        await happen()
+        await happen(recorder)
         is_over.set()
     final: dict[str, Any] = {}
     for each in team.objects:
@@ -89,7 +99,7 @@ def judge_etcd(directory: Path, *, seconds: float, seed: int) -> tuple[Recorder,
     generator = random.Random(seed)
     with EtcdCluster(directory) as cluster:
 
-        async def happen() -> None:
+        async def happen(_: Recorder) -> None:
             loop = asyncio.get_running_loop()
             end = loop.time() + seconds
             while loop.time() < end:
@@ -114,20 +124,22 @@ def judge_etcd(directory: Path, *, seconds: float, seed: int) -> tuple[Recorder,
 def judge_redis(
     directory: Path, *, seconds: float, seed: int, is_failing_over: bool = True
 ) -> tuple[Recorder, list[Check]]:
-    """Cut the replicas off, kill the primary a moment later, and promote a replica by force."""
+    """Cut the replicas off, kill the primary some writes later, and promote a replica by force."""
     with RedisReplicas(directory) as servers:
         addresses = [servers.address(0)]
 
-        async def happen() -> None:
-            await asyncio.sleep(seconds / 3)
+        async def happen(recorder: Recorder) -> None:
+            await asyncio.sleep(seconds / 2)
             if is_failing_over:
                 servers.cut_replication()
-            await asyncio.sleep(seconds / 3)
-            if is_failing_over:
+                enough = len(recorder.history.operations) + CUT_OFF_OPERATIONS
+                async with asyncio.timeout(CUT_OFF_SECONDS_MAX):
+                    while len(recorder.history.operations) < enough:  # noqa: ASYNC110 - no event
+                        await asyncio.sleep(THINK_SECONDS)
                 servers.kill_primary()
                 servers.promote(1)
                 addresses[0] = servers.address(1)
-            await asyncio.sleep(seconds / 3)
+            await asyncio.sleep(seconds / 2)
 
         return asyncio.run(run_clients(addresses, SORTS["redis"], happen, seed=seed))
 

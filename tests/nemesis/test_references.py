@@ -25,7 +25,7 @@ def test_etcd_whose_nodes_are_killed_and_paused_violates_nothing(tmp_path: Path)
 def test_redis_that_fails_over_by_force_loses_writes_and_is_caught(tmp_path: Path) -> None:
     if reason := redis_replicas.why_absent():
         pytest.skip(reason)
-    _, checks = judge_redis(tmp_path, seconds=3.0, seed=1)
+    _, checks = judge_redis(tmp_path, seconds=2.0, seed=1)
     cheaply, linear = checks
     assert cheaply.lost > 0
     assert linear.problems
