@@ -87,8 +87,7 @@ def _encoding(value: Value) -> bytes:
             is_packed = len(value) <= _PACKED_MEMBERS_MAX and _are_short(value.table.members())
             return b"listpack" if is_packed else b"hashtable"
         case SortedSet():
-            is_packed = len(value) <= _PACKED_MEMBERS_MAX and _are_short(value.table.members())
-            return b"listpack" if is_packed else b"skiplist"
+            return b"listpack" if value.fits_listpack() else b"skiplist"
         case Stream():
             return b"stream"
     return b"raw"

@@ -79,7 +79,7 @@ def keep_parts(parts: Iterator[plain.Value]) -> Generator[int, None, Value]:
                     is_sound &= fields.put(field, text)
             case plain.SortedSetData(numbers):
                 for member, score in numbers.items():
-                    is_sound &= scores.put(member, score + 0.0)
+                    is_sound &= scores.put(member, score)
             case plain.SetData(each):
                 for member in each:
                     is_sound &= members.add(member)
@@ -93,6 +93,7 @@ def keep_parts(parts: Iterator[plain.Value]) -> Generator[int, None, Value]:
         yield STEPS_PER_SLICE
     ordered = SortedSet()
     yield from ordered.adopt(scores)
+    ordered.settle_zeros()
     found: list[Collection] = [each for each in (fields, ordered, members, elements) if len(each)]
     if not found or not is_sound:
         raise RdbError("it has no members, or one of them twice")
@@ -118,6 +119,7 @@ def kept_value(data: plain.Value) -> Value:
         case plain.SortedSetData(scores):
             ordered = SortedSet()
             ordered.fill((score, member) for member, score in scores.items())
+            ordered.settle_zeros()
             return ordered
         case plain.SetData(members):
             return SetValue(members)

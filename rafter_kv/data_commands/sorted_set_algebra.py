@@ -252,9 +252,7 @@ def _union_in_slices(request: _Request) -> Generator[int, None, SortedSet]:
             for member, score in items:
                 weighted = source.weighted(score)
                 total: float | None = scores.get(member)
-                scores.put(
-                    member, (weighted if total is None else aggregate(total, weighted)) + 0.0
-                )
+                scores.put(member, weighted if total is None else aggregate(total, weighted))
             yield PUT_STEPS * STEPS_PER_SLICE
     result = SortedSet()
     yield from result.adopt(scores)

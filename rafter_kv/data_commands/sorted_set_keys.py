@@ -51,7 +51,7 @@ def gather(parts: Iterable[list[Entry]]) -> Generator[int, None, SortedSet]:
     scores = Table()
     for entries in parts:
         for score, member in entries:
-            scores.put(member, score + 0.0)
+            scores.put(member, score)
         yield PUT_STEPS * STEPS_PER_SLICE
     result = SortedSet()
     yield from result.adopt(scores)
@@ -60,6 +60,7 @@ def gather(parts: Iterable[list[Entry]]) -> Generator[int, None, SortedSet]:
 
 def _keep(keyspace: KeySpace, key: bytes, result: SortedSet, now_ms: int) -> int:
     if len(result):
+        result.settle_zeros()
         keyspace.put(key, result)
     else:
         # As any write, it counts a key past its deadline as one that has expired.

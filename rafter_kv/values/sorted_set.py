@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator, Sized
 from itertools import islice
+from math import copysign
 from typing import Any, Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE
@@ -27,6 +28,8 @@ SORTED_AT_ONCE_MAX: Final = 2048
 """Members that are sorted in one step: a millisecond."""
 _CHANGES_SHARE: Final = 8
 """A change to each so many members is more than sorting them again takes."""
+_LISTPACK_MEMBERS_MAX: Final = 128
+_LISTPACK_MEMBER_BYTES_MAX: Final = 64
 _SCORE_BYTES: Final = 9
 _PAGE_MEMBERS: Final = 1024
 
@@ -84,9 +87,10 @@ class SortedSet(Collection):
     def put(self, member: bytes, score: float) -> float | None:
         """Give a member a score; return the one that it had, None if it was not there.
 
-        A score of -0 becomes 0.
+        As in Redis, a score of -0 does not replace 0, and becomes 0 if the set `fits_listpack`.
         """
-        score += 0.0
+        if score == 0.0:
+            score = self._zero_of(member, score)
         old: float | None = self.table.exchange(member, score)
         if old is None:
             self._bytes += len(member)
@@ -102,18 +106,42 @@ class SortedSet(Collection):
             self.order()
         return old
 
+    def _zero_of(self, member: bytes, zero: float) -> float:
+        """Return the score that a member has after it is given 0 or -0."""
+        old = self.score(member)
+        if old is not None and old == 0.0:
+            return old
+        return 0.0 if copysign(1.0, zero) > 0 or self.fits_listpack(member) else zero
+
+    def fits_listpack(self, member: bytes | None = None) -> bool:
+        """Tell whether Redis would load the set in its compact form, also with a further member."""
+        if len(self.table) > _LISTPACK_MEMBERS_MAX:
+            return False
+        members = {*self.table.members()}
+        if member is not None:
+            members.add(member)
+        longest_bytes = max(map(len, members), default=0)
+        return len(members) <= _LISTPACK_MEMBERS_MAX and longest_bytes <= _LISTPACK_MEMBER_BYTES_MAX
+
+    def settle_zeros(self) -> None:
+        """Turn -0 into 0 where `put` would; for a set that `fill` or `adopt` has made."""
+        if self.fits_listpack():
+            for member in [member for member, score in self.table.items() if score == 0.0]:
+                self.table.put(member, 0.0)
+                self._order = None
+
     def fill(self, entries: Iterable[Entry]) -> None:
         """Put different members into an empty set: faster than one by one."""
         table = self.table
         for score, member in entries:
-            table.put(member, score + 0.0)
+            table.put(member, score)
             self._bytes += len(member)
         self.order()
 
     def adopt(self, table: Table) -> Generator[int, None, None]:
         """Put the members of a table with their scores into an empty set, in slices.
 
-        The table is the set's from then on. None of the scores may be -0.
+        The table is the set's from then on.
         """
         self.table = table
         parts: list[list[Any]] = []

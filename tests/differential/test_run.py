@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -29,6 +30,24 @@ def test_sort_is_compared_without_the_error_that_another_command_left_in_redis(
     lines = (b"RPUSH list 3 1e1", b"ZADD zset 1e999 member", b"SORT list")
     with running_servers(tmp_path) as servers:
         assert servers.compare([line.split() for line in lines]) is None
+
+
+@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
+@pytest.mark.parametrize("groups", [1, 8])
+def test_a_score_of_minus_zero_stays_where_it_does_in_redis(tmp_path: Path, groups: int) -> None:
+    lines = (
+        b"ZADD z -0 new|ZADD z 0 new|ZADD z -0 1|ZADD z -0 0|ZINCRBY z -0 next|ZSCORE z new",
+        b"ZADD z -0 " + b"x" * 65,
+        b"ZUNIONSTORE z 1 z WEIGHTS -1",
+        b"ZINTERSTORE z 1 z WEIGHTS -0|COPY z other|DEL z|RENAME other z",
+        b"ZADD other 0 0|ZINTER 2 z other WEIGHTS -1 -1 WITHSCORES",
+        b"ZADD other 0 0|ZINTERSTORE z 2 z other WEIGHTS -1 -1",
+    )
+    with running_servers(tmp_path, groups=groups) as servers:
+        for count, line in product((3, 100, 127, 128, 129, 4500), lines):
+            filling = [b"ZADD", b"z", *(b"%d" % (at // 2) for at in range(2 * count))]
+            commands = [each.split() for each in (line + b"|ZRANGE z 0 -1 WITHSCORES").split(b"|")]
+            assert servers.compare([filling, *commands]) is None, (count, line)
 
 
 @pytest.mark.parametrize(

@@ -78,7 +78,7 @@ def test_a_fork_and_another_one_go_on_from_the_same_members(count: int) -> None:
     assert first.score(b"m0") == -1.0
 
 
-def test_minus_zero_becomes_zero() -> None:
+def test_minus_zero_becomes_zero_in_a_small_set() -> None:
     members = SortedSet()
     members.put(b"a", -0.0)
     assert str(members.score(b"a")) == "0.0"
