@@ -132,16 +132,23 @@ def judge_redis(
             await asyncio.sleep(seconds / 2)
             if is_failing_over:
                 servers.cut_replication()
-                enough = len(recorder.history.operations) + CUT_OFF_OPERATIONS
-                async with asyncio.timeout(CUT_OFF_SECONDS_MAX):
-                    while len(recorder.history.operations) < enough:  # noqa: ASYNC110 - no event
-                        await asyncio.sleep(THINK_SECONDS)
+                await _use_objects_up(recorder)
                 servers.kill_primary()
                 servers.promote(1)
                 addresses[0] = servers.address(1)
             await asyncio.sleep(seconds / 2)
 
         return asyncio.run(run_clients(addresses, SORTS["redis"], happen, seed=seed))
+
+
+async def _use_objects_up(recorder: Recorder) -> None:
+    enough = len(recorder.history.operations) + CUT_OFF_OPERATIONS
+
+    async def has_enough() -> bool | None:
+        return len(recorder.history.operations) >= enough or None
+
+    answer = await within(CUT_OFF_SECONDS_MAX, "the clients use objects up", has_enough)
+    assert answer is True, answer
 
 
 def violations(checks: Sequence[Check]) -> int:
