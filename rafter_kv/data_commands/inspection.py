@@ -7,7 +7,7 @@ from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.rows import READ, VARIES, Row
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, Result
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.values.collection import Value
+from rafter_kv.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
 from rafter_kv.values.set_value import SetValue
@@ -16,8 +16,6 @@ from rafter_kv.values.stream import Stream
 
 # The limits of Redis, as they are by default.
 _EMBEDDED_BYTES_MAX: Final = 44
-_PACKED_MEMBERS_MAX: Final = 128
-_PACKED_MEMBER_BYTES_MAX: Final = 64
 _PACKED_LIST_BYTES_MAX: Final = 8192
 _PACKED_FIELDS_MAX: Final = 512
 _INTEGERS_MAX: Final = 512
@@ -84,7 +82,7 @@ def _encoding(value: Value) -> bytes:
             members = value.table.members()
             if len(value) <= _INTEGERS_MAX and all(parse_integer(m) is not None for m in members):
                 return b"intset"
-            is_packed = len(value) <= _PACKED_MEMBERS_MAX and _are_short(value.table.members())
+            is_packed = len(value) <= LISTPACK_MEMBERS_MAX and _are_short(value.table.members())
             return b"listpack" if is_packed else b"hashtable"
         case SortedSet():
             return b"listpack" if value.fits_listpack() else b"skiplist"
@@ -94,7 +92,7 @@ def _encoding(value: Value) -> bytes:
 
 
 def _are_short(members: Iterable[bytes]) -> bool:
-    return all(len(member) <= _PACKED_MEMBER_BYTES_MAX for member in members)
+    return all(len(member) <= LISTPACK_MEMBER_BYTES_MAX for member in members)
 
 
 def _fits_listpack(value: ListValue) -> bool:

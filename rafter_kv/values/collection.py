@@ -13,6 +13,9 @@ PART_BYTES: Final = 256 << 10
 PART_ITEMS: Final = 1280
 """A part of an image ends behind the member that makes it as large as one of these. The event loop
 waits while a part is made; a collection that is packed has to fit one."""
+LISTPACK_MEMBERS_MAX: Final = 128
+LISTPACK_MEMBER_BYTES_MAX: Final = 64
+"""Up to these Redis keeps a set or a sorted set in its compact form, by default."""
 
 
 class Collection:

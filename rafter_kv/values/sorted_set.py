@@ -14,7 +14,13 @@ from math import copysign
 from typing import Any, Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
+from rafter_kv.values.collection import (
+    LISTPACK_MEMBER_BYTES_MAX,
+    LISTPACK_MEMBERS_MAX,
+    PART_BYTES,
+    PART_ITEMS,
+    Collection,
+)
 from rafter_kv.values.entry_order import EntryOrder
 from rafter_kv.values.long_sort import sort_in_slices
 from rafter_kv.values.table import Table
@@ -28,8 +34,6 @@ SORTED_AT_ONCE_MAX: Final = 2048
 """Members that are sorted in one step: a millisecond."""
 _CHANGES_SHARE: Final = 8
 """A change to each so many members is more than sorting them again takes."""
-_LISTPACK_MEMBERS_MAX: Final = 128
-_LISTPACK_MEMBER_BYTES_MAX: Final = 64
 _SCORE_BYTES: Final = 9
 _PAGE_MEMBERS: Final = 1024
 
@@ -87,14 +91,16 @@ class SortedSet(Collection):
     def put(self, member: bytes, score: float) -> float | None:
         """Give a member a score; return the one that it had, None if it was not there.
 
-        As in Redis, a score of -0 does not replace 0, and becomes 0 if the set `fits_listpack`.
+        As in Redis, 0 and -0 do not replace each other, and -0 is 0 if the set `fits_listpack`.
         """
-        if score == 0.0:
-            score = self._zero_of(member, score)
+        if score == 0.0 and copysign(1.0, score) < 0 and self.fits_listpack(member):
+            score = 0.0
         old: float | None = self.table.exchange(member, score)
         if old is None:
             self._bytes += len(member)
         elif old == score:
+            if score == 0.0:
+                self.table.put(member, old)  # its sign stays
             return old
         if self._order is not None:
             order = self._order_to_change()
@@ -106,22 +112,15 @@ class SortedSet(Collection):
             self.order()
         return old
 
-    def _zero_of(self, member: bytes, zero: float) -> float:
-        """Return the score that a member has after it is given 0 or -0."""
-        old = self.score(member)
-        if old is not None and old == 0.0:
-            return old
-        return 0.0 if copysign(1.0, zero) > 0 or self.fits_listpack(member) else zero
-
     def fits_listpack(self, member: bytes | None = None) -> bool:
         """Tell whether Redis would load the set in its compact form, also with a further member."""
-        if len(self.table) > _LISTPACK_MEMBERS_MAX:
+        if len(self.table) > LISTPACK_MEMBERS_MAX:
             return False
         members = {*self.table.members()}
         if member is not None:
             members.add(member)
         longest_bytes = max(map(len, members), default=0)
-        return len(members) <= _LISTPACK_MEMBERS_MAX and longest_bytes <= _LISTPACK_MEMBER_BYTES_MAX
+        return len(members) <= LISTPACK_MEMBERS_MAX and longest_bytes <= LISTPACK_MEMBER_BYTES_MAX
 
     def settle_zeros(self) -> None:
         """Turn -0 into 0 where `put` would; for a set that `fill` or `adopt` has made."""
