@@ -298,6 +298,8 @@ def test_a_node_that_comes_late_is_brought_up_by_a_snapshot_and_can_lead(tmp_pat
             await nodes.cut_logs()
             await nodes.start(3)
             await nodes.until(lambda: nodes.keys() == {nodes.sequence})
+            # A thread has put the keys in place; the loop counts that later.
+            await nodes.until(lambda: nodes.count(3, Counter.SNAPSHOTS_INSTALLED_TOTAL))
             assert nodes.count(3, Counter.SNAPSHOTS_RECEIVED_TOTAL) == 1
             assert nodes.count(3, Counter.SNAPSHOTS_INSTALLED_TOTAL) == 1
             assert nodes.count(3, Counter.SNAPSHOT_BYTES_RECEIVED_TOTAL) > 4096
