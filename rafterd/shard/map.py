@@ -69,6 +69,7 @@ class ShardMap:
         config = boot.config
         self.is_shut_out = False
         self._is_given_up = False
+        self._was_in_map = False
         self._own_identity = config.node.id, boot.identity.incarnation
         self._boot = boot
         self._registry = registry
@@ -178,7 +179,8 @@ class ShardMap:
         rejecting = self._exchanger.nodes_rejecting_us()
         if not self._is_given_up:
             self._look_whether_given_up()
-        is_shut_out = self._is_given_up or (bool(rejecting) and not self._is_in_map())
+        self._was_in_map = self._is_in_map()
+        is_shut_out = self._is_given_up or (bool(rejecting) and not self._was_in_map)
         if is_shut_out and not (self.is_shut_out or self._is_given_up):
             logger.error(
                 LogEvent(
@@ -276,6 +278,16 @@ class ShardMap:
     def replacements(self) -> list[Replacement]:
         """Return the replacements in this shard's copy of the map."""
         return self._distribution.publication.replacements
+
+    def takes_part(self) -> bool:
+        """Whether the groups may act and vote. Quick for a node that is in the map.
+
+        Any other node waits until it has tried all the others, and stops at the first rejection,
+        not at the next tick: with a single vote two empty nodes would begin a second history.
+        """
+        if self.is_shut_out:
+            return False
+        return self._was_in_map or (self.is_welcome() and not self._exchanger.nodes_rejecting_us())
 
     def may_lead(self) -> bool:
         """Whether replicas here may stand for election.

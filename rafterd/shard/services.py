@@ -322,8 +322,8 @@ class ShardServices:
     # Calls of the host (`HostOwner`) ----------------------------------------------------------
 
     def takes_part(self) -> bool:
-        """Return whether the groups may act: not while other nodes reject this incarnation."""
-        return not self._map.is_shut_out
+        """Return whether the groups may act: not while others may reject this incarnation."""
+        return self._map.takes_part()
 
     def may_lead(self) -> bool:
         """Return whether the groups may stand for election: not while this node joins."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from pathlib import Path
 
 import pytest
@@ -22,7 +23,7 @@ from tests.daemon.shard_kit import (
     send_raft,
     write_log,
 )
-from tests.transport.support import HOST
+from tests.transport.support import HOST, Peer
 
 
 def announced(node: int, incarnation: int) -> bytes:
@@ -91,6 +92,39 @@ def test_a_node_that_another_node_rejects_takes_no_part_in_any_group(
             own = [1, INCARNATION, HOST, config.peer.port, 1, HOST, config.client.port]
             peer.send(1, 0, Channel.CLUSTER_MAP, ["map", 9, [own]])
             await running.tick_until(lambda: node.role is not Role.FOLLOWER)
+
+    run(main())
+
+
+async def term_after_a_request_for_its_vote(running: RunningServices, peer: Peer) -> int:
+    exchanger = running.services.exchanger
+    await peer.until_up(1)
+    send_raft(peer, 1, Message(kind=MessageKind.VOTE, to=1, sender=2, term=7))
+    await until(lambda: exchanger.counters.frames_received_total)
+    await turns(10)
+    return running.services.engine.replicas[1].node.term
+
+
+def test_an_empty_node_does_not_vote_between_its_rejection_and_the_next_tick(
+    tmp_path: Path,
+) -> None:
+    async def main() -> None:
+        config = make_config(tmp_path, nodes=3, groups=1)
+        judge = make_peer(config, 3)
+        judge.registry.update([NodeInfo(1, HOST, config.peer.port, 1, 5, HOST, config.client.port)])
+        async with RunningServices(config) as running, make_peer(config, 2) as peer, judge:
+            await until(lambda: running.services.exchanger.nodes_rejecting_us() == {3})
+            assert await term_after_a_request_for_its_vote(running, peer) == 0
+
+    run(main())
+
+
+def test_an_empty_node_does_not_vote_while_another_node_may_yet_reject_it(tmp_path: Path) -> None:
+    async def main() -> None:
+        config = make_config(tmp_path, nodes=3, groups=1)
+        with socket.create_server((HOST, config.nodes[3].port)):  # it is slow to answer
+            async with RunningServices(config) as running, make_peer(config, 2) as peer:
+                assert await term_after_a_request_for_its_vote(running, peer) == 0
 
     run(main())
 
