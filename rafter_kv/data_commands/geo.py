@@ -144,7 +144,11 @@ def geodist(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     one, other = _scores(keyspace, arguments[:4], now_ms)
     if one is None or other is None:
         return None
-    return _length_text(distance(place_of(one), place_of(other), QUICK), unit)
+    return _length_text(distance(place_of(one), place_of(other), _for_reads(keyspace)), unit)
+
+
+def _for_reads(keyspace: KeySpace) -> Trigonometry:
+    return SAME_EVERYWHERE if keyspace.repeats_reads else QUICK
 
 
 class _Search:
@@ -382,7 +386,8 @@ def search(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
     Also GEORADIUS_RO and GEORADIUSBYMEMBER_RO.
     """
-    wanted = _Search(arguments[0], read_sorted_set(keyspace, arguments[1], now_ms), QUICK)
+    members = read_sorted_set(keyspace, arguments[1], now_ms)
+    wanted = _Search(arguments[0], members, _for_reads(keyspace))
     wanted.parse(arguments)
     return begin(_reply(wanted))
 

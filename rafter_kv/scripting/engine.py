@@ -162,8 +162,8 @@ class ScriptEngine(ScriptHost):
                 store.use(name, source)
         elif self.find_source is not None:
             source = self.find_source(name)
-        elif not context.is_logged and name in self._by_name:
-            return self._by_name[name]  # another has sent it, for reading only
+        elif not (context.is_logged or context.keyspace.repeats_reads) and name in self._by_name:
+            return self._by_name[name]  # another has sent it, for reading only and to this replica
         if source is None:
             raise CommandError(_NO_SCRIPT)
         return self._by_name.get(name) or self._learn(source)

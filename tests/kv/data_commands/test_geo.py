@@ -6,8 +6,13 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from rafter_kv.data_commands.geo_shapes import distance
+from rafter_kv.data_commands.geohash import Place, place_of, score_of
+from rafter_kv.data_commands.trigonometry import QUICK, SAME_EVERYWHERE
+from rafter_kv.machine.steps import TOGETHER
 from tests.differential.geo import COMMAND, MEMBERS, PLACE, nearly
 from tests.kv.differential import Pair
+from tests.kv.scripting.kit import Group
 
 
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -67,3 +72,21 @@ def test_any_sorts_only_the_first_that_were_found(pair: Pair, order: bytes, coun
     search = (b"GEOSEARCH", b"g", b"FROMLONLAT", b"21.3", b"17.7", b"BYRADIUS", b"9000", b"km")
     pair.run([(b"GEOADD", b"g", *place) for place in places])
     pair.run([(*search, order, b"COUNT", count, b"ANY")])
+
+
+def test_a_search_that_all_replicas_execute_does_not_depend_on_the_sines_of_the_machine() -> None:
+    center, chance = Place(13.0, 52.0), Random(1)
+    for _ in range(100_000):
+        score = score_of(Place(chance.uniform(-60, 60), chance.uniform(-60, 60)))
+        quick, exact = (
+            distance(center, place_of(score), each) for each in (QUICK, SAME_EVERYWHERE)
+        )
+        if quick != exact:
+            break
+    else:
+        pytest.skip("the sines of this machine are the nearest doubles")
+    group, radius = Group(), min(quick, exact)
+    group.run("ZADD", "g", int(score), "edge")
+    search = [b"GEOSEARCH", b"g", b"FROMLONLAT", b"13", b"52", b"BYRADIUS", b"%r" % radius, b"m"]
+    _, found = group.write([TOGETHER], search)
+    assert found == ([b"edge"] if exact == radius else []) != group.run(*search)

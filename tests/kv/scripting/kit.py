@@ -28,18 +28,22 @@ class Group:
         if not DATA_COMMANDS[words[0]].is_write:
             (read,) = self.machines[0].lookup(([words], NOW_MS))
             return read
+        return self.write(words)[0]
+
+    def write(self, *commands: list[bytes]) -> list[Result]:
+        """Execute commands as one batch of the log; return what all replicas have answered."""
         self.index += 1
-        batch = Batch(1, 7, self.index, self.index, [words])
+        batch = Batch(1, 7, self.index, self.index, commands)
         payload = pack_payload(NOW_MS, [batch])
         results = []
         for machine in self.machines:
             context = [batch] if machine is self.machines[0] else None
             (outcomes,) = machine.update([Update(self.index, payload, context)])
             assert isinstance(outcomes, list)
-            results.append(outcomes[0].results[0])
+            results.append(outcomes[0].results)
         assert len({machine.hash() for machine in self.machines}) == 1
         assert all(result == results[0] for result in results)
-        first: Result = results[0]
+        first: list[Result] = results[0]
         return first
 
     def eval(self, script: str, *keys: str, arguments: tuple[str, ...] = ()) -> Result:

@@ -8,6 +8,7 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_core.state_machine import Update
 from rafter_kv.machine.batch import Batch, pack_payload, without_growth
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.scripting import engine
 from rafter_kv.scripting.long_run import SLICE_STEPS
 from rafter_kv.scripting.redis_library import COMMAND_STEPS, STEP_OF_SLICE
@@ -50,6 +51,15 @@ def test_a_script_that_only_reads_leaves_nothing_and_is_found_by_name() -> None:
     script = "return redis.call('incr','a')"
     refused = "ERR Write commands are not allowed from read-only scripts."
     assert group.run("EVAL_RO", script, 0) == error(refused, script)
+
+
+def test_in_the_log_a_script_that_one_replica_knows_is_unknown_to_all() -> None:
+    """Its chance would be drawn at that replica alone, and the next SPOP would differ."""
+    group, script = Group(replicas=2), b"return redis.call('srandmember','set')"
+    group.run("SADD", "set", *range(100))
+    group.run("EVAL_RO", script, 0)
+    reading = [b"EVALSHA_RO", script_name(script), b"0"]
+    assert group.write([TOGETHER], reading, [b"SPOP", b"set", b"5"])[1] == engine._NO_SCRIPT
 
 
 def test_an_image_brings_scripts_and_libraries_along() -> None:
