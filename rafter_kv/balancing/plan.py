@@ -47,6 +47,8 @@ def planned_moves(
     yield from _even_leading(spread, movable)
     if loads:
         yield from even_leading_loads(spread, movable, loads)
+        # Where numbers still differed by two, an exchange may have opened a way to even them.
+        yield from _even_leading(spread, movable)
 
 
 def next_move(

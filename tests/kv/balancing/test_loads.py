@@ -86,6 +86,13 @@ def test_the_only_busy_group_of_a_cluster_is_not_sent_round() -> None:
     assert planned(members, {1: Load(GIB, 90000, 90000)}) == members
 
 
+def test_leaders_are_evened_where_an_exchange_has_made_it_possible() -> None:
+    """Node 3 leads two groups and node 4 none, but at first they have no group in common."""
+    members: Members = {1: [3, 1], 2: [3, 2], 3: [2, 4], 4: [1, 4]}
+    after = planned(members, dict.fromkeys((1, 2, 4), Load(0, 0, 9000)), 2)
+    assert sorted(nodes[0] for nodes in after.values()) == [1, 2, 3, 4]
+
+
 @given(data=st.data(), replication=st.integers(1, 3))
 def test_a_plan_keeps_the_numbers_even_and_leaves_nothing_for_the_next(
     data: st.DataObject, replication: int
