@@ -33,7 +33,12 @@ from rafter_kv.results import (
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
 from rafter_kv.values.collection import Value
 from rafter_kv.values.long_string import LONG_BYTES, LongString
+from rafter_kv.values.sorted_set import SortedSet
 from rafter_kv.values.stream import Stream
+
+EXACT_DUMP: Final = b"RAFTER.DUMP"
+_CONVERTED: Final = b"RAFTER.CONVERTED"
+"""Stands before the payload of a sorted set that `is_converted`: Redis's format cannot say that."""
 
 _BUSY_KEY: Final = "-BUSYKEY Target key name already exists."
 _INVALID_TTL: Final = "-ERR Invalid TTL value, must be >= 0"
@@ -48,12 +53,14 @@ _PART_BYTES: Final = 16 << 10
 
 
 def dump_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """DUMP key."""
+    """DUMP key, and RAFTER.DUMP, by which a sorted set keeps its encoding."""
     value = keyspace.read(arguments[1], now_ms)
     if value is None:
         return None
     if isinstance(value, Stream):
         return begin(dump_stream_in_slices(plain_parts_of_stream(value)))
+    if arguments[0] == EXACT_DUMP and isinstance(value, SortedSet) and value.is_converted:
+        return _CONVERTED + dump(plain_value(value))
     count = len(value)
     if count > LONG_BYTES if isinstance(value, (bytes, LongString)) else is_long(value, count):
         parts = plain_parts(value)
@@ -82,7 +89,8 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if len(payload) > _PAYLOAD_AT_ONCE_BYTES:
         return LongCommand(_restore_in_slices(keyspace, key, payload, deadline_ms, now_ms))
     try:
-        value = kept_value(load(payload))
+        data = load(payload.removeprefix(_CONVERTED))
+        value = kept_value(data, is_converted=payload.startswith(_CONVERTED))
     except RdbError as error:
         return _refusal(error)
     return _keep(keyspace, key, value, deadline_ms, now_ms)
@@ -148,6 +156,9 @@ GENERIC_ROWS: Final = (
         categories=DANGEROUS_TO_KEYS),
 )  # fmt: skip
 SERVER_ROWS: Final = (
+    Row("RAFTER.DUMP", 2, READ, dump_, "7.2.4",
+        "Does as DUMP, for values that travel between groups: RESTORE keeps their encoding.",
+        _PER_MEMBER, tips=VARIES),
     Row("RESTORE-ASKING", -4, (*GROW, "asking"), restore, "3.0.0",
         "Does as RESTORE: MIGRATE of Redis Cluster sends it.", _PER_MEMBER,
         categories=DANGEROUS_TO_KEYS),

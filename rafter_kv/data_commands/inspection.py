@@ -30,7 +30,10 @@ _NO_IDLE_TIME: Final = "-ERR idle time not tracked"
 
 
 def encoding(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """OBJECT ENCODING key: the form in which Redis would load the value from a dump."""
+    """OBJECT ENCODING key: the form in which Redis would load the value from a dump.
+
+    Of a sorted set it is the form that Redis would have by now.
+    """
     value = keyspace.look_at(arguments[2], now_ms)
     return None if value is None else _encoding(value)
 
@@ -85,7 +88,7 @@ def _encoding(value: Value) -> bytes:
             is_packed = len(value) <= LISTPACK_MEMBERS_MAX and _are_short(value.table.members())
             return b"listpack" if is_packed else b"hashtable"
         case SortedSet():
-            return b"listpack" if value.fits_listpack() else b"skiplist"
+            return b"listpack" if value.is_compact else b"skiplist"
         case Stream():
             return b"stream"
     return b"raw"

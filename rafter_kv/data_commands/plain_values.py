@@ -106,8 +106,11 @@ def _streams(parts: Iterator[plain.Value]) -> Iterator[plain.StreamData]:
         yield part
 
 
-def kept_value(data: plain.Value) -> Value:
-    """Return a value for the key space. Equal data become equal values, in the same order."""
+def kept_value(data: plain.Value, *, is_converted: bool = False) -> Value:
+    """Return a value for the key space. Equal data become equal values, in the same order.
+
+    With `is_converted` a sorted set is not compact, however small it is.
+    """
     match data:
         case bytes():
             return data
@@ -118,6 +121,7 @@ def kept_value(data: plain.Value) -> Value:
             return fresh
         case plain.SortedSetData(scores):
             ordered = SortedSet()
+            ordered.is_compact = not is_converted
             ordered.fill((score, member) for member, score in scores.items())
             ordered.settle_zeros()
             return ordered

@@ -419,9 +419,6 @@ _LOG_EACH: Final = "O(M*log(N)) where N is the size of the sorted set and M the 
 ROWS: Final = (
     Row("ZADD", -4, GROW_FAST, zadd, "1.2.0",
         "Adds members to a sorted set, or updates their scores.", _LOG_EACH,
-        differs="A score of -0 is stored as 0 while the set has up to 128 members of up to 64 "
-        "bytes. Redis keeps it if the set was larger once or SORT has read it; here no read "
-        "changes a replica.",
         division=Division(
             step=2, find_first=_first_divisible, check=lambda words: _parse_score(words[0])
         )),

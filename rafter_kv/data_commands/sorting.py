@@ -12,6 +12,7 @@ from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.doubles import parse_double
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, slices_of, taken
 from rafter_kv.data_commands.rows import GROW, MOVABLE, READ, Row
+from rafter_kv.data_commands.sorted_set_encoding import convert
 from rafter_kv.results import (
     NOT_AN_INTEGER,
     SYNTAX_ERROR,
@@ -116,12 +117,22 @@ class _Options:
                 raise CommandError(SYNTAX_ERROR)
 
 
+def has_valid_options(arguments: Arguments) -> bool:
+    """Tell whether a SORT or SORT_RO gets as far as to look at its key."""
+    try:
+        _Options(arguments[0], arguments[2:])
+    except CommandError:
+        return False
+    return True
+
+
 def sort(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SORT key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC|DESC] [ALPHA] [STORE key].
 
     SORT_RO has no STORE.
     """
     options = _Options(arguments[0], arguments[2:])
+    convert(keyspace, arguments[1], now_ms, is_write=arguments[0] == b"SORT")
     value = keyspace.read(arguments[1], now_ms)
     if value is None:
         value = ListValue()
@@ -324,7 +335,8 @@ ROWS: Final = (
     Row("SORT_RO", -2, (*READ, MOVABLE), sort, "7.0.0",
         "Returns the elements of a list, set or sorted set in another order.",
         _PER_ELEMENT, routing=Routing.TOGETHER, find_keys=lambda _: [1],
-        find_patterns=_find_patterns,
-        categories=_CATEGORIES),
+        find_patterns=_find_patterns, categories=_CATEGORIES,
+        differs="Leaves the [encoding](kv.md#encodings-of-sorted-sets) of a sorted set as it is in "
+                "`EVAL_RO` and `FCALL_RO`, and while writes are refused."),
 )  # fmt: skip
 """The commands that sort."""

@@ -10,8 +10,9 @@ from collections.abc import Callable, Container, Generator, Mapping, Sequence, S
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE, freeing
-from rafter_kv.data_commands.dumping import dump_, restore
+from rafter_kv.data_commands.dumping import EXACT_DUMP, dump_, restore
 from rafter_kv.data_commands.scripts import SOURCE
+from rafter_kv.data_commands.sorted_set_encoding import converting
 from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS
 from rafter_kv.front_end.reply_slot import Replies, deliver
 from rafter_kv.resp.long_array import LongArray
@@ -37,7 +38,7 @@ from rafter_kv.several_groups.joint_names import (
 )
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import DATABASES, Databases, with_mark, without_mark
-from rafter_kv.state.key_changes import FLUSHED
+from rafter_kv.state.key_changes import CONVERTED, FLUSHED
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.removed import dropped
 
@@ -171,7 +172,8 @@ class JointCommands:
             elif self._move is not None:
                 commands += [with_mark(database, read) for read in self._move.reads(key)]
             else:
-                commands += [with_mark(database, [name, key]) for name in (b"DUMP", b"PEXPIRETIME")]
+                names = EXACT_DUMP, b"PEXPIRETIME"
+                commands += [with_mark(database, [name, key]) for name in names]
         held = [
             place[1]
             for place in self.keys.get(group, ())
@@ -279,7 +281,7 @@ class JointCommands:
         for database, keyspace in databases.numbered():
             assert keyspace.brought is not None, "all of them know but some keys"
             changes = keyspace.changes or ()
-            changed = dict.fromkeys([key for change, key in changes if change != FLUSHED])
+            changed = {key: None for change, key in changes if change not in (FLUSHED, CONVERTED)}
             # All that the commands have asked for, though some of it would not be, had the first
             # been there: to bring keys one by one would take longer.
             for key in [*keyspace.missing, *changed]:
@@ -288,11 +290,15 @@ class JointCommands:
                     is_complete = False
             for key in changed if is_complete else ():
                 command = [b"DEL", key]
-                payload = yield from _gathered(dump_(keyspace, (b"DUMP", key), now_ms))
+                payload = yield from _gathered(dump_(keyspace, (EXACT_DUMP, key), now_ms))
                 if isinstance(payload, bytes):
                     command = restoring(key, payload, keyspace.deadline_ms(key))
                     yield len(payload) // _BYTES_PER_STEP
                 self._add_change(commands, database, command)
+            for change, key in changes:
+                if change == CONVERTED and key not in changed:
+                    # Unlike SORT, it is not refused for lack of memory.
+                    self._add_change(commands, database, converting(b"SORT_RO", key))
         for source in databases.scripts.sources() if self.keys else ():
             # Where the next EVALSHA looks for it.
             load = [b"SCRIPT|LOAD", b"LOAD", source]

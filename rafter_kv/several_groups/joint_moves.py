@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from rafter_kv.data_commands.dumping import EXACT_DUMP
 from rafter_kv.results import NO_ARRAY, NO_SUCH_KEY, OK, WRONG_TYPE, Result
 
 if TYPE_CHECKING:
@@ -82,7 +83,7 @@ class _ValueMove(Move):
     """RENAME, RENAMENX, and COPY within a database."""
 
     def reads(self, key: bytes) -> list[list[bytes]]:
-        return [[b"DUMP" if key == self.source else b"EXISTS", key], [b"PEXPIRETIME", key]]
+        return [[EXACT_DUMP if key == self.source else b"EXISTS", key], [b"PEXPIRETIME", key]]
 
     def execute(self, source: Brought, destination: Brought) -> Moved:
         name, (payload, deadline_ms) = self._command[0], source
@@ -116,6 +117,6 @@ def move_of(command: Arguments) -> Move | None:
 
 
 def restoring(key: bytes, payload: bytes, deadline_ms: Result) -> list[bytes]:
-    """Return the command that sets a key to what DUMP and PEXPIRETIME have answered."""
+    """Return the command that sets a key to what RAFTER.DUMP and PEXPIRETIME have answered."""
     time = max(0, deadline_ms) if isinstance(deadline_ms, int) else 0
     return [b"RESTORE", key, b"%d" % time, payload, b"REPLACE", b"ABSTTL"]

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 Place: TypeAlias = tuple[int, bytes]
 """A database and a key. Numbers beyond those of the databases stand for something else."""
 Brought: TypeAlias = tuple[Result, Result]
-"""What the two reads for a place have answered: DUMP and PEXPIRETIME for a key."""
+"""What the two reads for a place have answered: RAFTER.DUMP and PEXPIRETIME for a key."""
 
 NAMES: Final = DATABASES + 1
 """What is added to the number of a database in places that stand for the names of keys."""

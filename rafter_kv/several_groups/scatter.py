@@ -16,6 +16,7 @@ from rafter_kv.several_groups.blocking import block
 from rafter_kv.several_groups.keyless import ask_groups
 from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX, divide
 from rafter_kv.several_groups.many_members import divide_members
+from rafter_kv.several_groups.read_only_sort import sort_read_only
 from rafter_kv.several_groups.recorded_groups import SEVERAL
 from rafter_kv.slots import slot_of, slot_of_pattern
 
@@ -57,9 +58,12 @@ def scatter(
     if not parts:  # the operation says what is wrong with the command
         parts = {front_end.groups[0]: []}
     if len(parts) == 1 and not is_wide:
-        front_end.submit(next(iter(parts)), command, spec.is_write, slot, position)
-        return 0
-    if routing in _IN_ONE_GROUP and not slot.connection.is_transaction:
+        (group,) = parts
+        if spec.name == b"SORT_RO":
+            sort_read_only(front_end, group, command, slot, position)
+        else:
+            front_end.submit(group, command, spec.is_write, slot, position)
+    elif routing in _IN_ONE_GROUP and not slot.connection.is_transaction:
         slot.connection.execute_alone(slot, position, command)
     elif routing in _IN_ONE_GROUP and spec.name != b"MSET":
         front_end.submit(SEVERAL, command, spec.is_write, slot, position)

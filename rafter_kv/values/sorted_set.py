@@ -44,15 +44,18 @@ Entry: TypeAlias = tuple[float, bytes]
 class SortedSet(Collection):
     """Members, which are bytes, with scores, which are never NaN.
 
-    For reading use `table` and `order`, and change it here alone.
+    For reading use `table` and `order`, and change the members here alone.
     """
 
-    __slots__ = ("_bytes", "_changes", "_order", "table")
+    __slots__ = ("_bytes", "_changes", "_order", "is_compact", "table")
 
     def __init__(self) -> None:
         super().__init__()
         self.table = Table()
         """Member -> score."""
+        self.is_compact = True
+        """Whether Redis would keep it as a listpack, which stores a score of -0 as 0. That ends for
+        good with a member beyond the limits of a listpack, or when SORT converts the set."""
         self._bytes = 0
         self._order: EntryOrder | None = None
         # Since the last look at the order.
@@ -91,17 +94,18 @@ class SortedSet(Collection):
     def put(self, member: bytes, score: float) -> float | None:
         """Give a member a score; return the one that it had, None if it was not there.
 
-        As in Redis, 0 and -0 do not replace each other, and -0 is 0 if the set `fits_listpack`.
+        As in Redis, 0 and -0 do not replace each other, and -0 is 0 if the set `is_compact`.
         """
-        if score == 0.0 and copysign(1.0, score) < 0 and self.fits_listpack(member):
-            score = 0.0
         old: float | None = self.table.exchange(member, score)
         if old is None:
-            self._bytes += len(member)
+            self._count(member)
         elif old == score:
             if score == 0.0:
                 self.table.put(member, old)  # its sign stays
             return old
+        if score == 0.0 and self.is_compact and copysign(1.0, score) < 0:
+            score = 0.0
+            self.table.put(member, score)
         if self._order is not None:
             order = self._order_to_change()
             if order is not None:
@@ -112,19 +116,27 @@ class SortedSet(Collection):
             self.order()
         return old
 
-    def fits_listpack(self, member: bytes | None = None) -> bool:
-        """Tell whether Redis would load the set in its compact form, also with a further member."""
-        if len(self.table) > LISTPACK_MEMBERS_MAX:
-            return False
-        members = {*self.table.members()}
-        if member is not None:
-            members.add(member)
-        longest_bytes = max(map(len, members), default=0)
-        return len(members) <= LISTPACK_MEMBERS_MAX and longest_bytes <= LISTPACK_MEMBER_BYTES_MAX
+    def _count(self, member: bytes) -> None:
+        """Take note of a member that was added to the table."""
+        self._bytes += len(member)
+        if self.is_compact and (
+            len(member) > LISTPACK_MEMBER_BYTES_MAX or len(self.table) > LISTPACK_MEMBERS_MAX
+        ):
+            self.is_compact = False
+
+    def _fits_listpack(self) -> bool:
+        return len(self.table) <= LISTPACK_MEMBERS_MAX and (
+            max(map(len, self.table.members()), default=0) <= LISTPACK_MEMBER_BYTES_MAX
+        )
+
+    @property
+    def is_converted(self) -> bool:
+        """Whether it is not compact although a new set with the same members would be."""
+        return not self.is_compact and self._fits_listpack()
 
     def settle_zeros(self) -> None:
         """Turn -0 into 0 where `put` would; for a set that `fill` or `adopt` has made."""
-        if self.fits_listpack():
+        if self.is_compact:
             for member in [member for member, score in self.table.items() if score == 0.0]:
                 self.table.put(member, 0.0)
                 self._order = None
@@ -134,7 +146,7 @@ class SortedSet(Collection):
         table = self.table
         for score, member in entries:
             table.put(member, score)
-            self._bytes += len(member)
+            self._count(member)
         self.order()
 
     def adopt(self, table: Table) -> Generator[int, None, None]:
@@ -143,6 +155,7 @@ class SortedSet(Collection):
         The table is the set's from then on.
         """
         self.table = table
+        self.is_compact = self._fits_listpack()
         parts: list[list[Any]] = []
         for bucket in table.pieces():
             assert isinstance(bucket, dict), "a bucket has scores by members"
@@ -199,6 +212,7 @@ class SortedSet(Collection):
         other = SortedSet()
         other.table = self.table.fork()
         other._bytes = self._bytes
+        other.is_compact = self.is_compact
         if self.readers:
             other._order = None if self._order is None else self._order.fork()
         else:
@@ -219,8 +233,12 @@ class SortedSet(Collection):
         return has_copied
 
     def image_parts(self) -> Iterator[list[Any]]:
-        """Yield `[buckets, member, score, …]`, and then `[member, score, …]`."""
-        part: list[Any] = [self.table.bucket_count]
+        """Yield `[buckets, member, score, …]`, and then `[member, score, …]`.
+
+        The number of buckets is negative if the set `is_converted`.
+        """
+        buckets = self.table.bucket_count
+        part: list[Any] = [-buckets if self.is_converted else buckets]
         size_bytes = 0
         for member, score in self.table.items():
             part += (member, score)
@@ -235,12 +253,13 @@ class SortedSet(Collection):
         """See `Collection`. The order grows with each member, as sorting all would take long."""
         first = len(part) % 2
         if first:
-            self.table.begin_with(part[0])
+            self.table.begin_with(abs(part[0]))
+            self.is_compact = part[0] > 0
         for member, score in zip(part[first::2], part[first + 1 :: 2], strict=True):
             if type(member) is not bytes or type(score) is not float or score != score:
                 raise TypeError("members are bytes, and scores are doubles but not NaN")
             self.table.restore(member, score)
-            self._bytes += len(member)
+            self._count(member)
             if self._order is not None:
                 self._order.add((score, member))
             elif len(self.table) > SORTED_AT_ONCE_MAX:

@@ -200,3 +200,25 @@ def test_data_open_whose_log_has_a_long_batch_in_one_entry(tmp_path: Path) -> No
             assert client.get("{a}text") == b"x" * (3 << 19)
     finally:
         cluster.stop()
+
+
+def test_data_open_whose_sorted_sets_do_not_tell_their_encoding(tmp_path: Path) -> None:
+    """The snapshot has the sets of {a}; the log has those of {b}, and a RENAME between groups."""
+    limits = {"storage": "segment_bytes = 4194304", "client": "value_bytes_max = 2097152"}
+    cluster = Cluster(tmp_path, 1, groups=2, extra=limits)
+    with tarfile.open(Path(__file__).with_name("data-0cb0c60.tar.xz")) as archive:
+        archive.extractall(cluster[1].data_directory, filter="data")
+    small, large = ("{a}small", "{b}small"), ("{a}large", "{b}large")
+    try:
+        cluster.start()
+        with connect(cluster[1].client_port) as client:
+            for keys, member, expected in (
+                (small, "zero", (2, "0.0", b"listpack")),
+                (large, "zero", (201, "-0.0", b"skiplist")),
+                (("{a}long", "{a}moved"), "x" * 65, (1, "-0.0", b"skiplist")),
+            ):
+                for key in keys:
+                    score = str(client.zscore(key, member))
+                    assert (client.zcard(key), score, client.object("encoding", key)) == expected
+    finally:
+        cluster.stop()

@@ -50,6 +50,34 @@ def test_a_score_of_minus_zero_stays_where_it_does_in_redis(tmp_path: Path, grou
             assert servers.compare([filling, *commands]) is None, (count, line)
 
 
+CONVERSIONS = (
+    b"SORT z|SORT_RO z|SORT z nonsense|SORT_RO z STORE to|SORT z STORE to|SORT z BY w_*|"
+    b"SORT_RO z BY w_*|SORT_RO z GET {z}*|ZADD z 2 text;SORT_RO z|ZADD z 2 text;SORT z STORE to|"
+    b"MULTI;SORT_RO z;EXEC|MULTI;SORT_RO z;GET to;EXEC|MULTI;SORT_RO z;ZUNION 2 z to;EXEC|"
+    b"MULTI;SORT z;ZADD z -0 3;RENAME z to;RENAME to z;EXEC|EVAL redis.call('SORT_RO',KEYS[1]) 1 z|"
+    b"EVAL redis.call('SORT_RO',KEYS[1]) 2 z to|ZADD z 2 %b;ZPOPMAX z" % (b"x" * 65)
+).split(b"|")
+RELOCATIONS = (
+    b"RENAME z to;RENAME to z|COPY z to;COPY to z REPLACE|ZUNIONSTORE z 2 z nothing|"
+    b"ZRANGESTORE z z 0 -1|MULTI;ZADD z -0 4;ZUNIONSTORE to 1 z;EXEC|MOVE z 2;SELECT 2"
+).split(b"|")
+
+
+@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
+@pytest.mark.parametrize("groups", [1, 8])
+def test_a_sorted_set_has_the_encoding_that_its_history_gives_it_in_redis(
+    tmp_path: Path, groups: int
+) -> None:
+    looking = b"OBJECT ENCODING z;ZADD z -0 new;ZRANGE z 0 -1 WITHSCORES"
+    lines = [b"%b;%b" % (line, looking) for line in CONVERSIONS]
+    lines += [b"SORT z;ZADD z -0 2;%b;%b" % (line, looking) for line in RELOCATIONS]
+    lines += [b"WATCH z;%b;MULTI;ZCARD z;EXEC" % line for line in CONVERSIONS]
+    with running_servers(tmp_path, groups=groups) as servers:
+        for database, line in product((0, 1), lines):
+            commands = (b"SELECT %d;ZADD z 1 1;%b" % (database, line)).split(b";")
+            assert servers.compare([command.split() for command in commands]) is None
+
+
 @pytest.mark.parametrize(
     ("command", "ours", "theirs"),
     [

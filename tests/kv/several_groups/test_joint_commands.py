@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sized
 
+from rafter_kv.data_commands.dumping import EXACT_DUMP
 from rafter_kv.data_commands.scripts import SOURCE
 from rafter_kv.data_commands.table import OPERATIONS
 from rafter_kv.rdb.payload import dump
@@ -73,9 +74,9 @@ def test_a_key_that_was_not_brought_is_asked_for() -> None:
     assert run(joint, {(0, b"a"): value, (0, b"b"): (None, -2)}) is None
     assert (3, b"b") in {place for keys in joint.keys.values() for place in keys}
     (read,) = [
-        command for command in joint.reads(1) + joint.reads(2) if command[:2] == [b"@3", b"DUMP"]
+        command for command in joint.reads(1) + joint.reads(2) if command[:2] == [b"@3", EXACT_DUMP]
     ]
-    assert read == [b"@3", b"DUMP", b"b"]
+    assert read == [b"@3", EXACT_DUMP, b"b"]
     assert replies == [None]
 
 
@@ -151,7 +152,7 @@ def test_further_keys_are_asked_for_beside_the_names_of_those_that_are_held() ->
     brought: dict[Place, Brought] = {(0, b"a"): (None, -2)}
     assert execute(joint, brought) is None
     (group,) = joint.groups_to_ask(brought)
-    assert joint.reads(group, brought)[:2] == [[b"DUMP", b"b"], [b"PEXPIRETIME", b"b"]]
+    assert joint.reads(group, brought)[:2] == [[EXACT_DUMP, b"b"], [b"PEXPIRETIME", b"b"]]
     joint.add_key((0, b"c"))  # where a is
     of_a = next(group for group, places in joint.keys.items() if (0, b"a") in places)
     assert joint.reads(of_a, brought)[-1] == [b"EXISTS", b"a"]

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from rafter_core.state_machine import Update
 from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.values.packed_collection import pack
 from rafter_kv.values.sorted_set import UNSORTED_MAX, SortedSet
 
 LARGE = 100_000
@@ -82,6 +83,22 @@ def test_minus_zero_becomes_zero_in_a_small_set() -> None:
     members = SortedSet()
     members.put(b"a", -0.0)
     assert str(members.score(b"a")) == "0.0"
+
+
+@pytest.mark.parametrize("members", [[b"x" * 65], [b"%d" % number for number in range(128)]])
+def test_a_set_that_was_beyond_a_listpack_once_keeps_minus_zero(members: list[bytes]) -> None:
+    shrunk = filled(1)
+    for member in members:
+        shrunk.put(member, 1.0)
+    assert not restored(shrunk).is_compact
+    for member in members:
+        shrunk.remove(member)
+    packed = pack(shrunk)
+    assert packed is not None
+    for each in (restored(shrunk), packed.unpack(), shrunk.fork()):
+        assert isinstance(each, SortedSet)
+        each.put(b"a", -0.0)
+        assert str(each.score(b"a")) == "-0.0"
 
 
 @pytest.mark.parametrize("part", [[1, b"a", 5], [1, b"a", float("nan")], [1, "a", 5.0]])

@@ -1,0 +1,60 @@
+"""SORT_RO within one group: a read, which converts a compact sorted set as that of Redis does.
+
+No read may change a replica. So the group is also asked whether the key has such a set, and only
+then the conversion is written to the log: once in the life of the set.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rafter_kv.data_commands.sorted_set_encoding import IS_COMPACT, converting
+from rafter_kv.data_commands.sorting import has_valid_options
+from rafter_kv.front_end.reply_slot import Replies
+
+if TYPE_CHECKING:
+    from rafter_kv.front_end.front_end import Groups
+    from rafter_kv.front_end.reply_slot import ReplySlot
+
+
+def sort_read_only(
+    groups: Groups, group: int, command: list[bytes], slot: ReplySlot, position: int
+) -> None:
+    """Submit a SORT_RO whose keys are all in one group. A transaction with it is logged."""
+    is_transaction = slot.connection.is_transaction
+    if not is_transaction and has_valid_options(command):
+        _Conversion(groups, group, command[1], slot).begin()
+    groups.submit(group, command, is_transaction, slot, position)
+
+
+class _Conversion(Replies):
+    """Keeps back the reply to a SORT_RO, and later commands, until its key is converted.
+
+    If the group refuses the write, as with a full disk, the reply is the same.
+    """
+
+    __slots__ = ("_group", "_groups", "_key", "_slot")
+
+    def __init__(self, groups: Groups, group: int, key: bytes, slot: ReplySlot) -> None:
+        super().__init__(slot.connection, 1)
+        self._groups = groups
+        self._group = group
+        self._key = key
+        self._slot = slot
+
+    def begin(self) -> None:
+        """Ask the group."""
+        self._slot.waiting += 1
+        self.connection.hold()
+        self._groups.submit(self._group, [IS_COMPACT, self._key], False, self, 0)
+
+    def complete(self) -> None:
+        """Take the answer to the question, or the result of the write, which is no number."""
+        if self.replies[0] == 1:
+            self.waiting = 1
+            self._groups.submit(self._group, converting(b"SORT", self._key), True, self, 0)
+            return
+        self._slot.waiting -= 1
+        if not self._slot.waiting:
+            self._slot.complete()
+        self.connection.release()

@@ -1,0 +1,36 @@
+"""SORT_RO writes to the log only to convert a compact sorted set."""
+
+from rafter_kv.results import OUT_OF_MEMORY, Result
+from tests.kv.fake_front_end import FakeFrontEnd, serving
+from tests.kv.raw_client import RawClient, request
+
+SORTED = b"*1\r\n$1\r\n1\r\n"
+
+
+def writes(front: FakeFrontEnd) -> list[bytes]:
+    return [command[0] for _, command, is_write in front.submitted if is_write]
+
+
+def test_it_writes_once_for_a_sorted_set_and_never_for_other_values() -> None:
+    front = FakeFrontEnd()
+    with serving(front) as server, RawClient(server.port) as client:
+        client.command(b"RPUSH", b"list", b"1")
+        client.command(b"ZADD", b"zset", b"1", b"1")
+        assert client.command(b"SORT_RO", b"zset", b"nonsense") == b"-ERR syntax error\r\n"
+        assert writes(front) == [b"RPUSH", b"ZADD"]
+        keys = [b"list", b"zset"] * 3
+        client.send(b"".join(request(b"SORT_RO", key) for key in keys))
+        assert [client.reply() for _ in keys] == [SORTED] * len(keys)
+        assert writes(front) == [b"RPUSH", b"ZADD", b"SORT"]
+
+
+class RefusingSort(FakeFrontEnd):
+    def execute(self, group: int, command: list[bytes], now_ms: int) -> Result:
+        return OUT_OF_MEMORY if command[0] == b"SORT" else super().execute(group, command, now_ms)
+
+
+def test_it_is_answered_although_the_conversion_is_refused() -> None:
+    with serving(RefusingSort()) as server, RawClient(server.port) as client:
+        client.command(b"ZADD", b"zset", b"1", b"1")
+        assert client.command(b"SORT_RO", b"zset") == SORTED
+        assert client.command(b"OBJECT", b"ENCODING", b"zset") == b"$8\r\nlistpack\r\n"
