@@ -1,6 +1,6 @@
 """How the commands of sorted sets find and keep their values, and form their replies."""
 
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Iterator
 from itertools import chain
 from operator import itemgetter
 
@@ -8,7 +8,7 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.long_replies import long_reply
 from rafter_kv.results import PAIRS, WRONG_TYPE, CommandError, Portions, Result
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.values.collection import Value
+from rafter_kv.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
 from rafter_kv.values.sorted_set import Entry, SortedSet
 from rafter_kv.values.table import PUT_STEPS, Table
 
@@ -37,6 +37,20 @@ def store(keyspace: KeySpace, key: bytes, entries: Iterable[Entry], now_ms: int)
     result = SortedSet()
     result.fill(entries)
     return _keep(keyspace, key, result, now_ms)
+
+
+def as_added(entries: Iterable[Entry], expected: int) -> Iterator[Entry]:
+    """Yield entries as a set keeps them that is made for `expected` members and filled in order.
+
+    A score of -0 is 0 as long as the set is compact.
+    """
+    remaining = iter(entries)
+    for count, (score, member) in enumerate(remaining, 1):
+        if max(count, expected) > LISTPACK_MEMBERS_MAX or len(member) > LISTPACK_MEMBER_BYTES_MAX:
+            yield score, member
+            break
+        yield score or 0.0, member
+    yield from remaining
 
 
 def store_in_slices(

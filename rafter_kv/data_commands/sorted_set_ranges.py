@@ -15,6 +15,7 @@ from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, removes_l
 from rafter_kv.data_commands.long_replies import is_long
 from rafter_kv.data_commands.rows import GROW, READ, READ_FAST, TWO, WRITE, Row
 from rafter_kv.data_commands.sorted_set_keys import (
+    as_added,
     gather,
     long_range,
     members_of,
@@ -237,10 +238,13 @@ def zrangestore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     """ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]."""
     options = _Options(arguments[0], arguments[5:])
     members, (first, end) = _find(keyspace, arguments[2:5], options, now_ms)
+    # Redis counts the members beforehand only if they are asked for by rank.
+    expected = end - first if options.kind == _RANK else 0
     if members is not None and end - first > MEMBERS_AT_ONCE_MAX:
-        parts = slices_of(members.between(first, end, options.is_reverse))
+        parts = slices_of(as_added(members.between(first, end, options.is_reverse), expected))
         return LongCommand(store_in_slices(keyspace, arguments[1], gather(parts), now_ms))
-    return store(keyspace, arguments[1], _selected(members, first, end, options), now_ms)
+    entries = as_added(_selected(members, first, end, options), expected)
+    return store(keyspace, arguments[1], entries, now_ms)
 
 
 def _find(
