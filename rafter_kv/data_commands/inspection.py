@@ -1,9 +1,10 @@
 """OBJECT and MEMORY: how a value is kept, and the memory that it takes."""
 
-from collections.abc import Iterable
+from collections.abc import Generator, Iterable
 from typing import Final
 
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.long_commands import begin, slices_of
 from rafter_kv.data_commands.rows import READ, VARIES, Row
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, Result
 from rafter_kv.state.keyspace import KeySpace
@@ -35,6 +36,8 @@ def encoding(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     Of a sorted set it is the form that Redis would have by now.
     """
     value = keyspace.look_at(arguments[2], now_ms)
+    if isinstance(value, ListValue):
+        return begin(_list_encoding(value))
     return None if value is None else _encoding(value)
 
 
@@ -79,8 +82,6 @@ def _encoding(value: Value) -> bytes:
                 _are_short(pair) for pair in value.table.items()
             )
             return b"listpack" if is_packed else b"hashtable"
-        case ListValue():
-            return b"listpack" if _fits_listpack(value) else b"quicklist"
         case SetValue():
             members = value.table.members()
             if len(value) <= _INTEGERS_MAX and all(parse_integer(m) is not None for m in members):
@@ -98,11 +99,16 @@ def _are_short(members: Iterable[bytes]) -> bool:
     return all(len(member) <= LISTPACK_MEMBER_BYTES_MAX for member in members)
 
 
-def _fits_listpack(value: ListValue) -> bool:
-    if len(value) > _PACKED_LIST_BYTES_MAX or value.size_bytes > 64 * _PACKED_LIST_BYTES_MAX:
-        return False
-    elements = sum(map(_listpack_bytes, value.range(0, len(value))))
-    return elements + _LISTPACK_BYTES <= _PACKED_LIST_BYTES_MAX
+def _list_encoding(value: ListValue) -> Generator[int, None, Result]:
+    if len(value) > _PACKED_LIST_BYTES_MAX:
+        return b"quicklist"
+    size_bytes = _LISTPACK_BYTES
+    for elements in slices_of(value.between(0, len(value))):
+        size_bytes += sum(map(_listpack_bytes, elements))
+        if size_bytes > _PACKED_LIST_BYTES_MAX:
+            return b"quicklist"
+        yield len(elements)
+    return b"listpack"
 
 
 def _listpack_bytes(element: bytes) -> int:
@@ -124,8 +130,8 @@ _SUBCOMMAND: Final = (2, 2, 1)
 ROWS: Final = (
     Row("OBJECT|ENCODING", 3, READ, encoding, "2.2.3",
         "Returns the internal encoding of a value.",
-        "O(N) where N is the number of members, up to 512.", _SUBCOMMAND, tips=VARIES,
-        differs="Tells how Redis would keep the value with its default settings."),
+        "O(N) where N is the number of members, up to 512, or 4,096 of a list.", _SUBCOMMAND,
+        tips=VARIES, differs="Tells how Redis would keep the value with its default settings."),
     Row("OBJECT|FREQ", 3, READ, frequency, "4.0.0",
         "Returns the logarithmic access frequency of a key.", positions=_SUBCOMMAND, tips=VARIES,
         differs="Refused: the use of keys is not tracked."),

@@ -2,6 +2,8 @@
 
 import pytest
 
+from rafter_kv.data_commands.inspection import encoding
+from rafter_kv.results import LongCommand
 from rafter_kv.state.databases import Databases
 from tests.kv.data_commands.test_keys import run
 from tests.kv.differential import Pair
@@ -53,6 +55,15 @@ def test_small_sets_and_lists_are_listpacks_as_since_7_2() -> None:
     run(keyspace, b"RPUSH list 1")
     run(keyspace, b"RPUSH list 1 200 5000 100000 3000000000")
     assert run(keyspace, b"OBJECT|ENCODING ENCODING list") == b"quicklist"
+
+
+@pytest.mark.parametrize(("count", "expected"), [(4092, b"listpack"), (4093, b"quicklist")])
+def test_a_list_of_thousands_of_elements_is_measured_in_slices(count: int, expected: bytes) -> None:
+    keyspace = Databases().first
+    run(keyspace, b"RPUSH list" + b" 1" * count)
+    result = encoding(keyspace, [b"OBJECT|ENCODING", b"ENCODING", b"list"], 0)
+    assert isinstance(result, LongCommand)
+    assert result.whole() == expected
 
 
 def test_errors_and_the_answers_without_a_key_are_those_of_redis(pair: Pair) -> None:
