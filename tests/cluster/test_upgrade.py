@@ -185,12 +185,18 @@ def test_an_old_node_gets_long_values_whole_from_a_new_one(
         cluster.stop()
 
 
+def with_data_of(commit: str, directory: Path) -> Cluster:
+    """Return a cluster of one node, not started, with the data that a commit has stored."""
+    limits = {"storage": "segment_bytes = 4194304", "client": "value_bytes_max = 2097152"}
+    cluster = Cluster(directory, 1, groups=2, extra=limits)
+    with tarfile.open(Path(__file__).with_name(f"data-{commit}.tar.xz")) as archive:
+        archive.extractall(cluster[1].data_directory, filter="data")
+    return cluster
+
+
 def test_data_open_whose_log_has_a_long_batch_in_one_entry(tmp_path: Path) -> None:
     """The snapshot has the first hash, the list and a long result; the log has the rest."""
-    limits = {"storage": "segment_bytes = 4194304", "client": "value_bytes_max = 2097152"}
-    cluster = Cluster(tmp_path, 1, groups=2, extra=limits)
-    with tarfile.open(Path(__file__).with_name("data-2fb380e.tar.xz")) as archive:
-        archive.extractall(cluster[1].data_directory, filter="data")
+    cluster = with_data_of("2fb380e", tmp_path)
     try:
         cluster.start()
         with connect(cluster[1].client_port) as client:
@@ -204,10 +210,7 @@ def test_data_open_whose_log_has_a_long_batch_in_one_entry(tmp_path: Path) -> No
 
 def test_data_open_whose_sorted_sets_do_not_tell_their_encoding(tmp_path: Path) -> None:
     """The snapshot has the sets of {a}; the log has those of {b}, and a RENAME between groups."""
-    limits = {"storage": "segment_bytes = 4194304", "client": "value_bytes_max = 2097152"}
-    cluster = Cluster(tmp_path, 1, groups=2, extra=limits)
-    with tarfile.open(Path(__file__).with_name("data-0cb0c60.tar.xz")) as archive:
-        archive.extractall(cluster[1].data_directory, filter="data")
+    cluster = with_data_of("0cb0c60", tmp_path)
     small, large = ("{a}small", "{b}small"), ("{a}large", "{b}large")
     try:
         cluster.start()
