@@ -163,4 +163,4 @@ SERVER_ROWS: Final = (
         "Does as RESTORE: MIGRATE of Redis Cluster sends it.", _PER_MEMBER,
         categories=DANGEROUS_TO_KEYS),
 )  # fmt: skip
-"""Both: the commands that move single keys between servers, by their groups."""
+"""Both: the commands that move single keys between servers or raft groups."""

@@ -79,4 +79,4 @@ QUICK: Final = Trigonometry(math.sin, math.cos, math.asin)
 """Those of this machine, for reads that one replica executes."""
 
 SAME_EVERYWHERE: Final = Trigonometry(_exact_sin, _exact_cos, _exact_asin)
-"""The nearest doubles to the true values, on any machine, for writes. Angles up to a circle."""
+"""The nearest doubles to the true values, on any machine, for the log. Angles up to a circle."""

@@ -1,9 +1,9 @@
 """A sorted set: members with scores, in the order of the scores.
 
-The members with their scores are in a table, which is all that an image holds. The order follows
-from it. Sets of up to UNSORTED_MAX members have none; it is made for each look at their order. Up
-to SORTED_AT_ONCE_MAX members it is given up when much has changed since the last look, so that
-only those pay for it who ask for it.
+The members with their scores are in a table; an image holds the table and the encoding. The order
+follows from the table. Sets of up to UNSORTED_MAX members have none; it is made for each look at
+their order. Up to SORTED_AT_ONCE_MAX members it is given up when much has changed since the last
+look, so that only those pay for it who ask for it.
 """
 
 from __future__ import annotations
