@@ -116,25 +116,22 @@ class SnapshotCourier(SnapshotHandler):
     # Sending ----------------------------------------------------------------------------------
 
     def send(self, group: int, message: Message) -> None:
-        """Send the snapshot that the core asks for, or report soon that it cannot be."""
+        """Send a snapshot, as the core asks, or report soon that none can be sent."""
         if not self._send(group, message):
             self._loop.call_soon(self._report, group, node_of(message.to), False)
 
     def _send(self, group: int, message: Message) -> bool:
-        assert message.snapshot is not None, "the core sends none without"
         node = node_of(message.to)
         if self._now_seconds() < self._retry_at_seconds.get((group, node), 0.0):
             return False
         shards = self._shard_counts.shard_count(node)
-        info = self._snapshot_to_send(group, message.snapshot.index)
+        info = self._snapshot_to_send(group)
         if shards is None or info is None or self._buggify("courier.refusal"):
             return False
         if message.to not in info.membership.nodes:
             # It was taken before that node joined the group, which would receive all of it and not
             # install it.
-            newest = self._store.newest(group)
-            if newest is None or message.to not in newest.membership.nodes:
-                self._take_snapshot(group)
+            self._take_snapshot(group)
             return False
         message.snapshot = info.snapshot
         packed = pack_item(messages_to_wire([(group, message)]))
@@ -152,8 +149,13 @@ class SnapshotCourier(SnapshotHandler):
         source.close()
         return False
 
-    def _snapshot_to_send(self, group: int, index: int) -> SnapshotInfo | None:
-        """Return the snapshot of `index`, or, if that has proved damaged, the newest before it."""
+    def _snapshot_to_send(self, group: int) -> SnapshotInfo | None:
+        """Return the newest sound snapshot of the replica's state.
+
+        The core asks for the snapshot that the log names. That may have proved damaged, or a crash
+        may have kept the log from naming a newer one.
+        """
+        index = self._engine.replicas[group].snapshot_index
         found = [info for info in self._store.snapshots(group) if info.index <= index]
         return found[-1] if found else None
 

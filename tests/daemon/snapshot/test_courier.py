@@ -19,7 +19,7 @@ from rafter_transport.express.send_machine import Ending, Outcome
 from rafter_transport.payload import unpack
 from rafterd.snapshot.courier import RETRY_SECONDS
 from rafterd.words import Counter
-from tests.daemon.engine_bench import run, until
+from tests.daemon.engine_bench import run, turns, until
 from tests.daemon.snapshot_bench import SnapshotBench
 
 APPEND_RESPONSE = MessageKind.APPEND_RESPONSE
@@ -135,6 +135,40 @@ def test_for_a_new_member_that_no_snapshot_knows_another_one_is_taken(tmp_path: 
         assert snapshot is not None
         assert 4 in snapshot.membership.nodes
         await bench.stop()
+
+    run(main())
+
+
+def test_a_new_member_gets_a_snapshot_that_a_crash_has_kept_the_log_from_naming(
+    tmp_path: Path,
+) -> None:
+    async def main() -> None:
+        bench = SnapshotBench(tmp_path)
+        await lead_with_cut_log(bench)
+        bench.replica().node.propose_conf_change(ConfChange((Change(ChangeKind.ADD_LEARNER, 4),)))
+        await bench.commit("c")
+        bench.engine.loses_changes = True
+        assert bench.taker.request(1)
+        await until(lambda: bench.indexes() == [2, 3, 5])
+        bench.working.cancel()
+        await turns()
+        bench.close()
+        again = SnapshotBench(tmp_path)
+        assert again.store.metadata(1).snapshot_index == 3
+        again.replica().node.campaign()
+        again.engine.mark(again.replica())
+        await again.settle()
+        again.hear(2, MessageKind.VOTE_RESPONSE)
+        await again.settle()
+        previous = again.replica().node.status().progress[4].next - 1
+        again.hear(4, APPEND_RESPONSE, index=previous, reject=True)  # it has nothing
+        await again.settle()
+        assert sent_message(again)[1].snapshot == again.snapshots.snapshots(1)[-1].snapshot
+        again.express.end(node=4)
+        again.hear(4, APPEND_RESPONSE, index=5)
+        await again.settle()
+        assert mode(again, 4) == "REPLICATE"
+        await again.stop()
 
     run(main())
 
