@@ -3,7 +3,7 @@
 Three nodes replicate a counter, each in a process of its own, and all in one. The program with the
 leader proposes, one command after the other, and 100 at once. What rafter acknowledges is on the
 disks of a majority; PySyncObj keeps its log in memory, as it does by default. Then it is measured
-what a thousand groups take in which nothing happens.
+what a thousand groups take in which nothing happens, and what a small simulation takes.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from rafterd import Group, Node, NodeConfig
+from rafterd.testing import simulate
+from tests.daemon.testing.faulty import Store, commands
 from tests.ports import free_ports
 
 NODES = 3
@@ -35,6 +37,9 @@ IDLE_GROUPS = 1000
 SETTLE_SECONDS = 25.0
 """By then all groups are asleep. Each needs two seconds without work, and a thousand some to start.
 """
+SEEDS = 3
+SIMULATION_CPU_SECONDS_MAX = 1.0
+"""The goal for all seeds together, so that a simulation fits into any test suite."""
 
 
 class Counter:
@@ -200,6 +205,13 @@ def measure(kind: str, nodes: Sequence[int], seconds: float) -> dict[int, tuple[
     return {line["at_once"]: (line["rate"], line["cpu"]) for line in lines}
 
 
+def simulation_cpu_seconds() -> float:
+    """Simulate a small machine; return the CPU time of this process and of its children."""
+    before = os.times()
+    simulate(Store, commands, seeds=range(SEEDS))
+    return sum(os.times()[:4]) - sum(before[:4])
+
+
 def main() -> None:
     """Measure both in turns, and print a table."""
     parser = argparse.ArgumentParser(prog="python -m bench.library", description=__doc__)
@@ -237,6 +249,9 @@ def main() -> None:
         print(f"| {kind} | {processes} | {at_once} | {rate:,.0f} | {cpu:,.0f} |")
     ((rate, cpu),) = measure("idle", APART, options.seconds).values()
     print(f"{IDLE_GROUPS} idle groups take {cpu * rate / 1e4:.1f} % of a core on each node")
+    simulation_cpu_seconds()  # all is loaded then
+    cpu = statistics.median(simulation_cpu_seconds() for _ in range(options.rounds))
+    print(f"{SEEDS} simulated seeds take {cpu:.2f} s of CPU; goal: {SIMULATION_CPU_SECONDS_MAX} s")
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import cProfile
 import importlib
 import json
 import os
@@ -22,9 +23,8 @@ from tests.daemon.testing import faulty
 from tests.daemon.testing.faulty import AnswersByNumber, Notes, Store, commands, questions
 
 ROOT = Path(__file__).parents[3]
-CPU_SECONDS_MAX = 1.0
-TRIES = 10
-"""Other programs make each instruction take longer: the best try counts."""
+CALLS_MAX = 1_000_000
+"""Of functions, in three seeds. `make bench-library` says how long they take."""
 
 
 def failure(make: Callable[[], Any], seed: int = 0) -> str:
@@ -50,14 +50,20 @@ def test_results_and_answers_travel_as_between_real_nodes() -> None:
     simulate(AnswersByNumber, commands, seeds=[0], questions=questions)
 
 
-def test_a_small_simulation_takes_less_than_a_second() -> None:
+@pytest.mark.interpreted
+def test_a_small_simulation_does_little_work() -> None:
     simulate(Store, commands, seeds=[9])  # all is loaded then
-    for _ in range(TRIES):
-        before = os.times()
+    with cProfile.Profile() as profile:
         simulate(Store, commands, seeds=range(3))
-        if sum(os.times()[:4]) - sum(before[:4]) < CPU_SECONDS_MAX:
-            return
-    pytest.fail(f"{CPU_SECONDS_MAX} s of CPU are not enough for three seeds")
+    assert sum(function.callcount for function in profile.getstats()) < CALLS_MAX
+
+
+def test_the_other_process_of_a_simulation_loads_no_node() -> None:
+    program = (
+        "import sys, rafterd.testing.elsewhere\n"
+        "assert not {'asyncio', 'rafter_core', 'rafter_kv'} & sys.modules.keys()\n"
+    )
+    subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True)
 
 
 @pytest.mark.parametrize(
