@@ -12,7 +12,7 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.entries import new_tuple
 from rafter_core.long_bytes import LongBytes
-from rafter_core.slices import STEPS_PER_TURN, slice_end
+from rafter_core.slices import slice_end
 from rafter_core.state_machine import Update
 from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
 from rafter_kv.machine.batch import (
@@ -456,7 +456,8 @@ def _set_plainly(keyspace: KeySpace, command: Arguments) -> bool:
 
 
 def _after_a_turn(result: Result) -> Generator[int, None, Result]:
-    yield STEPS_PER_TURN
+    """Return the result of a command behind which the time was over; that ends the turn."""
+    yield 1
     return result
 
 

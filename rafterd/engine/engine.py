@@ -10,6 +10,9 @@ the end of a sync, a tick) only marks groups as dirty. One `call_soon` later a *
 4. one frame leaves for each destination shard, then the replies, one write per connection.
 
 There are no timers for batching: under load rounds grow by themselves, idle they are immediate.
+The entries that a round has no time to apply go on in slices, and the next round waits a little
+for them.
+
 A leader's appends leave in step 4, while its own sync runs; the leader counts itself as having
 them when that sync returns (`RawNode.storage_done`; Raft thesis, 10.2.1). Messages that promise
 something to others, such as votes and append responses, also leave only then.
@@ -55,6 +58,12 @@ logger: Final = logging.getLogger(f"rafter.{__name__}")
 
 APPLY_SECONDS: Final = 0.0015
 """How long the state machines execute commands within a round. The rest is done in slices."""
+REST_TURNS_MAX: Final = 7
+"""How many turns of the loop the next round waits for that rest: 5 ms of work in all.
+
+A round after each slice would answer the groups one by one. Their next batches would be small and
+leave at different times, each with frames and syncs of its own: see `rafterd.routing.waves`.
+"""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -106,6 +115,9 @@ class Engine(RoundScheduler):
         self._dirty: list[Replica] = []
         # Replicas whose work goes on in slices, each with the snapshot to be installed behind it.
         self._working: dict[Replica, Snapshot | None] = {}
+        # Those for which the last round had no time, and how long the next still waits for them.
+        self._rest: set[Replica] = set()
+        self._rest_turns = 0
         # What is durable and waits for a snapshot to be in the state machine, by group.
         self._held: dict[int, list[PendingReady]] = {}
         self._is_flush_ahead = False  # a round runs, and has not sent anything yet
@@ -347,6 +359,12 @@ class Engine(RoundScheduler):
 
     def _scheduled_round(self) -> None:
         self._is_scheduled = False
+        if self._rest:
+            if self._rest_turns:
+                self._rest_turns -= 1
+                self.schedule()
+                return
+            self._rest.clear()
         self._round()
 
     def _round(self) -> None:
@@ -427,6 +445,9 @@ class Engine(RoundScheduler):
             work = self._continue_work(replica)
             if self.slices.is_late():
                 self.slices.begin_soon(work)
+                self._rest.add(replica)
+                self._rest_turns = REST_TURNS_MAX
+                self.schedule()
             else:
                 self.slices.begin(work)
         if node.has_ready():
@@ -438,6 +459,7 @@ class Engine(RoundScheduler):
             yield from replica.continue_work()
         except CorruptionError as error:
             self._condemn(replica, error)
+        self._rest.discard(replica)
         snapshot = self._working.pop(replica)
         if snapshot is not None and not replica.is_condemned:
             self.snapshots.install(replica, snapshot)
@@ -477,8 +499,9 @@ class Engine(RoundScheduler):
         except Exception as failure:  # noqa: BLE001 - no ack may follow a failed write
             self._stop_for(failure)
             return
-        # In this very callback: what the sync released should not wait for another turn.
-        self._round()
+        if not self._rest:  # or else a round is scheduled
+            # In this very callback: what the sync released should not wait for another turn.
+            self._round()
 
     def _release(self, released: list[PendingReady]) -> None:
         """Go on with Readys that are durable, unless their replica installs a snapshot."""

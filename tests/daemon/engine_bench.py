@@ -36,6 +36,7 @@ from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.write_job import WriteJob
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.engine.engine import Engine
+from rafterd.engine.environment import elapsed_seconds
 from rafterd.engine.interfaces import EngineOwner
 from rafterd.engine.raft_sender import GroupMessage, JoinMessages, decode_items
 from rafterd.engine.replica import LOG_START, Proposal, Replica, ReplicaListener
@@ -347,12 +348,17 @@ class EngineBench:
             counters=self.shared.counter_words(0),
             sync_mode=sync_mode,
             on_fatal=self.fatal.append,
+            now_seconds=self.elapsed_seconds,
         )
         self.machines: dict[int, Journal] = {}
         self.listeners: dict[int, Listener] = {}
         for group in groups:
             self._add(group, members)
         self.events.clear()
+
+    def elapsed_seconds(self) -> float:
+        """The engine's clock."""
+        return elapsed_seconds()
 
     def _add(self, group: int, members: tuple[int, ...]) -> None:
         founding = Membership(members)

@@ -11,6 +11,7 @@ from rafter_core import Change, ChangeKind, ConfChange, Entry, EntryKind, Messag
 from rafter_core.conf_change import encode
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_storage.group_log import GroupLog
+from rafterd.engine.engine import APPLY_SECONDS, REST_TURNS_MAX
 from rafterd.engine.replica import APPLIED_BYTES_MAX, LOG_START
 from rafterd.snapshot.service import Recovered
 from tests.daemon.engine.test_engine_snapshots import Handler, take_in
@@ -51,6 +52,14 @@ class StoppingJournal(SlowJournal):
         return super().update(updates)
 
 
+class BriefJournal(StoppingJournal):
+    """Needs a single slice for the rest of the entry."""
+
+    def update_in_slices(self, update: Update) -> Generator[int, None, object]:
+        self.may_end = True
+        return super().update_in_slices(update)
+
+
 class SlowBench(EngineBench):
     """A group whose machine is slow with large entries."""
 
@@ -66,6 +75,28 @@ class StoppingBench(SlowBench):
     """A group whose machine stops within entries that take long."""
 
     make_machine = StoppingJournal
+
+
+class LateBench(StoppingBench):
+    """Groups for which a round never has enough time, nor a turn for more than one slice."""
+
+    seconds = 0.0
+
+    def elapsed_seconds(self) -> float:
+        self.seconds += 2 * APPLY_SECONDS
+        return self.seconds
+
+    async def commit_long(self) -> None:
+        """Have the next round stop within an entry of each group; its log has that entry."""
+        for group in self.machines:
+            self.hear(2, APPEND, group, term=1, entries=[entry(1, 1, LONG)])
+        await self.settle()
+        for group in self.machines:
+            self.hear(2, HEARTBEAT, group, term=1, commit=1)
+
+
+class BriefBench(LateBench):
+    make_machine = BriefJournal
 
 
 async def begin_large(bench: SlowBench) -> None:
@@ -142,6 +173,41 @@ def test_an_entry_within_which_the_machine_stops_is_ended_in_slices(
         assert bench.machine.payloads == payloads
         assert [*replica.changes] == [b"change"]
         assert states[0] > len(before)
+        bench.close()
+
+    run(main())
+
+
+def test_groups_for_which_a_round_had_no_time_are_in_the_next_round_together(
+    tmp_path: Path,
+) -> None:
+    async def main() -> None:
+        bench = BriefBench(tmp_path, groups=(1, 2, 3))
+        applied: set[int] = set()
+        machines = bench.machines.values()
+        bench.owner.after_round = lambda: applied.add(sum(len(each.updates) for each in machines))
+        await bench.commit_long()
+        await until(lambda: 3 in applied)
+        assert applied == {0, 3}
+        bench.close()
+
+    run(main())
+
+
+def test_a_round_waits_only_once_and_for_a_few_slices_for_what_takes_long(tmp_path: Path) -> None:
+    async def main() -> None:
+        bench = LateBench(tmp_path)
+        slices: list[int] = []
+        bench.owner.after_round = lambda: slices.append(bench.machine.slices)
+        await bench.commit_long()
+        await until(lambda: any(slices))
+        assert min(filter(None, slices)) <= REST_TURNS_MAX + 1
+        slices.clear()
+        before = bench.machine.slices
+        bench.forget()
+        bench.hear(2, HEARTBEAT, term=1, commit=1)
+        await until(lambda: HEARTBEAT_RESPONSE in bench.post.kinds())
+        assert slices[0] <= before + 1
         bench.close()
 
     run(main())

@@ -1,18 +1,18 @@
 """The state machine as a replica runs it: the same log, the same state, however it came by it."""
 
 import threading
-from collections.abc import Sequence, Sized
+from collections.abc import Callable, Sequence, Sized
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from typing import cast
+from typing import Any, cast
 
 import msgpack
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, TURN_SECONDS, Slices
+from rafter_core.slices import STEPS_PER_SLICE, TURN_SECONDS, Slices
 from rafter_core.state_machine import StateMachine, Update
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.batch import Batch, PayloadError, pack_payload
@@ -70,10 +70,10 @@ def image(machine: KeyValueMachine) -> bytes:
     return b"".join(machine.save_snapshot(machine.prepare_snapshot()))
 
 
-def slices_late_after(commands: int) -> Slices:
+def slices_late_after(commands: int, call_soon: Callable[[Any], object] = print) -> Slices:
     """Return slices whose clock goes on with each look, so that a turn has so many commands."""
     looks = count()
-    slices = Slices(print, print, lambda: next(looks) * TURN_SECONDS / (commands - 0.5))
+    slices = Slices(call_soon, print, lambda: next(looks) * TURN_SECONDS / (commands - 0.5))
     slices.give_time()
     return slices
 
@@ -341,14 +341,14 @@ def test_an_entry_goes_on_in_the_next_turn_when_the_time_is_over(is_leader: bool
         apply(machine, filling)
     whole, sliced = machines
     sliced.may_stop = True
-    slices = sliced.slices = slices_late_after(100)
+    turns: list[Callable[[], None]] = []
+    slices = sliced.slices = slices_late_after(100, turns.append)
     assert sliced.update([update]) == []
-    pauses = 0
-    for steps in sliced.update_in_slices(update):
-        if steps == STEPS_PER_TURN:
-            pauses += 1
-            slices.give_time()
-    assert pauses == 1000 // 100
+    slices.begin_soon(steps for steps in sliced.update_in_slices(update))
+    for turn in turns:
+        turn()
+    # The rest takes ten turns, since slices look at the clock too. The last turn finds no work.
+    assert len(turns) == 11
     assert apply(whole, update)[0].results == [OK] * 1000
     assert sliced.hash() == whole.hash()
 
