@@ -64,6 +64,8 @@ REST_TURNS_MAX: Final = 7
 A round after each slice would answer the groups one by one. Their next batches would be small and
 leave at different times, each with frames and syncs of its own: see `rafterd.routing.waves`.
 """
+REST_SECONDS_MAX: Final = 0.02
+"""It waits no longer, whatever the turns take: heartbeats leave with rounds, too."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -91,6 +93,7 @@ class Engine(RoundScheduler):
         # Those to which something has happened since `release_sleeping`, and all that do not sleep.
         self.active: list[Replica] = []
         self.slices = Slices(loop.call_soon, self._stop_for, now_seconds)
+        self._now_seconds = now_seconds
         self._buggify = buggify
         self._loop = loop
         self._owner = owner
@@ -118,6 +121,7 @@ class Engine(RoundScheduler):
         # Those for which the last round had no time, and how long the next still waits for them.
         self._rest: set[Replica] = set()
         self._rest_turns = 0
+        self._rest_end_seconds = 0.0
         # What is durable and waits for a snapshot to be in the state machine, by group.
         self._held: dict[int, list[PendingReady]] = {}
         self._is_flush_ahead = False  # a round runs, and has not sent anything yet
@@ -360,7 +364,7 @@ class Engine(RoundScheduler):
     def _scheduled_round(self) -> None:
         self._is_scheduled = False
         if self._rest:
-            if self._rest_turns:
+            if self._rest_turns and self._now_seconds() < self._rest_end_seconds:
                 self._rest_turns -= 1
                 self.schedule()
                 return
@@ -445,13 +449,19 @@ class Engine(RoundScheduler):
             work = self._continue_work(replica)
             if self.slices.is_late():
                 self.slices.begin_soon(work)
-                self._rest.add(replica)
-                self._rest_turns = REST_TURNS_MAX
-                self.schedule()
+                self._wait_for_rest(replica)
             else:
                 self.slices.begin(work)
         if node.has_ready():
             self.mark(replica)
+
+    def _wait_for_rest(self, replica: Replica) -> None:
+        """Have the next round wait a little for what this round has left of a replica's work."""
+        if not self._rest:
+            self._rest_turns = REST_TURNS_MAX
+            self._rest_end_seconds = self._now_seconds() + REST_SECONDS_MAX
+            self.schedule()
+        self._rest.add(replica)
 
     def _continue_work(self, replica: Replica) -> Work:
         """Let a replica do what takes long, in slices; see `Replica.is_busy`."""

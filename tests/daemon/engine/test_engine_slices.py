@@ -11,7 +11,7 @@ from rafter_core import Change, ChangeKind, ConfChange, Entry, EntryKind, Messag
 from rafter_core.conf_change import encode
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_storage.group_log import GroupLog
-from rafterd.engine.engine import APPLY_SECONDS, REST_TURNS_MAX
+from rafterd.engine.engine import APPLY_SECONDS, REST_SECONDS_MAX, REST_TURNS_MAX
 from rafterd.engine.replica import APPLIED_BYTES_MAX, LOG_START
 from rafterd.snapshot.service import Recovered
 from tests.daemon.engine.test_engine_snapshots import Handler, take_in
@@ -44,10 +44,13 @@ class SlowJournal(Journal):
 class StoppingJournal(SlowJournal):
     """Finds out within an entry that it takes long."""
 
+    stops = 0
+
     def update(self, updates: list[Update]) -> list[object]:
         """Apply entries, up to one that takes long."""
         for count, update in enumerate(updates):
             if update.payload == LONG and not self.may_end:
+                self.stops += 1
                 return [*super().update(updates[:count])]
         return super().update(updates)
 
@@ -78,13 +81,16 @@ class StoppingBench(SlowBench):
 
 
 class LateBench(StoppingBench):
-    """Groups for which a round never has enough time, nor a turn for more than one slice."""
+    """Groups for which a round never has enough time. A slice takes `slice_seconds`."""
 
-    seconds = 0.0
+    slice_seconds = 0.0
 
     def elapsed_seconds(self) -> float:
-        self.seconds += 2 * APPLY_SECONDS
-        return self.seconds
+        machines = [each for each in self.machines.values() if isinstance(each, StoppingJournal)]
+        return sum(
+            APPLY_SECONDS * (each.stops + len(each.updates)) + self.slice_seconds * each.slices
+            for each in machines
+        )
 
     async def commit_long(self) -> None:
         """Have the next round stop within an entry of each group; its log has that entry."""
@@ -194,14 +200,20 @@ def test_groups_for_which_a_round_had_no_time_are_in_the_next_round_together(
     run(main())
 
 
-def test_a_round_waits_only_once_and_for_a_few_slices_for_what_takes_long(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("slice_seconds", "slices_max"), [(0.0, REST_TURNS_MAX + 1), (REST_SECONDS_MAX, 1)]
+)
+def test_a_round_waits_only_once_and_briefly_for_what_takes_long(
+    tmp_path: Path, slice_seconds: float, slices_max: int
+) -> None:
     async def main() -> None:
         bench = LateBench(tmp_path)
+        bench.slice_seconds = slice_seconds
         slices: list[int] = []
         bench.owner.after_round = lambda: slices.append(bench.machine.slices)
         await bench.commit_long()
         await until(lambda: any(slices))
-        assert min(filter(None, slices)) <= REST_TURNS_MAX + 1
+        assert min(filter(None, slices)) <= slices_max
         slices.clear()
         before = bench.machine.slices
         bench.forget()
