@@ -24,6 +24,7 @@ from rafter_kv.values.sparse_registers import REGISTERS, CorruptError
 
 _VALUE_STEPS: Final = 512
 """What it takes to look at all registers of a value, in steps of `rafter_core.slices`."""
+_RUN_BYTES_PER_STEP: Final = 16
 _CORRUPT: Final = "-INVALIDOBJ Corrupted HLL object detected"
 
 
@@ -46,8 +47,20 @@ def pfadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """PFADD key [element ...]."""
     key = arguments[1]
     old = _checked(keyspace.take_string(key, now_ms))
+    return begin(_add(keyspace, key, old, arguments[2:]))
+
+
+def _add(
+    keyspace: KeySpace, key: bytes, old: bytes | None, elements: Arguments
+) -> Generator[int, None, Result]:
+    value, done = old or EMPTY, 0
     try:
-        value = raised(old or EMPTY, [place_of(element) for element in arguments[2:]])
+        # The register of each element is searched for in the runs of a sparse value.
+        while done < len(elements) - 1 and not is_dense(value):
+            value = raised(value, [place_of(elements[done])])
+            done += 1
+            yield len(value) // _RUN_BYTES_PER_STEP
+        value = raised(value, [place_of(element) for element in elements[done:]])
     except CorruptError:
         return _CORRUPT
     if value is old:
@@ -94,7 +107,8 @@ def _merge(
     keyspace: KeySpace, key: bytes, old: bytes, values: list[bytes]
 ) -> Generator[int, None, Result]:
     try:
-        value = merged(old, (yield from _union(values)), any(map(is_dense, values)))
+        union = yield from _union(values)
+        value = yield from merged(old, union, any(map(is_dense, values)))
     except CorruptError:
         return _CORRUPT
     keyspace.replace(key, value)

@@ -64,6 +64,19 @@ def test_registers_that_no_elements_lead_to_are_counted_as_in_redis(
     pair.run([[b"SET", b"a", value], [b"PFCOUNT", b"a"], [b"PFCOUNT", b"a", b"none"]])
 
 
+def test_many_changes_of_a_sparse_value_go_in_slices() -> None:
+    keyspace = KeySpace()
+    elements = [b"%d" % number for number in range(1200)]
+    adding = pfadd(keyspace, [b"PFADD", b"a", *elements], 0)
+    assert isinstance(adding, LongCommand)
+    assert sum(1 for _ in adding.executed()) > 1000
+    merging = pfmerge(keyspace, [b"PFMERGE", b"b", b"a"], 0)
+    assert isinstance(merging, LongCommand)
+    assert sum(1 for _ in merging.executed()) > 30
+    assert pfcount(keyspace, [b"PFCOUNT", b"b"], 0) == pytest.approx(1200, rel=0.02)
+    assert pfadd(keyspace, [b"PFADD", b"a", elements[0]], 0) == 0
+
+
 DENSE = EMPTY[:4] + b"\0" + EMPTY[5:16] + bytes(REGISTERS * 6 // 8)
 DAMAGE = st.lists(
     st.tuples(st.integers(16, 12_303), st.binary(min_size=1, max_size=40)), max_size=5

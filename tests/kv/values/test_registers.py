@@ -1,6 +1,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
+from rafter_kv.results import finish
 from rafter_kv.values.registers import (
     EMPTY,
     SPARSE_BYTES_MAX,
@@ -29,7 +30,7 @@ def test_registers_are_the_same_in_both_encodings(
         value = raised(value, places)
         for index, count in places:
             model[index] = max(model[index], count)
-    dense = merged(value, bytes(model), is_dense_wanted=True)
+    dense = finish(merged(value, bytes(model), is_dense_wanted=True))
     assert is_valid(value)
     assert is_dense(dense)
     assert registers_of(value) == registers_of(dense) == model
