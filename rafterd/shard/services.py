@@ -120,6 +120,9 @@ class ShardServices:
         self._keeper = self._make_keeper(owned, environment, on_fatal)
         if boot.shard == 0:
             self._open_system_group()
+        # Before the loop goes on: a link that the supervisor has sent since the fork is newer.
+        for shard, end in boot.links.items():
+            self.exchanger.attach_shard(shard, end)
 
     # Construction -----------------------------------------------------------------------------
 
@@ -300,8 +303,6 @@ class ShardServices:
 
         Raises OSError if the port is not available.
         """
-        for shard, stream in self._boot.links.items():
-            self.exchanger.attach_shard(shard, stream)
         await self._map.wait_for_map()
         self._keeper.open_present()
         peer = self._config.peer

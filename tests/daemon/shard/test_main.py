@@ -28,7 +28,7 @@ from rafterd.shared import COUNTER_WORDS, SharedState
 from rafterd.words import Counter, GroupState, GroupWord, ShardState
 from tests.daemon.engine_bench import turns
 from tests.daemon.shard_kit import ForkedShard, make_config, segment_of
-from tests.daemon.waiting import DEADLINE_SECONDS, wait_until
+from tests.daemon.waiting import DEADLINE_SECONDS, wait_readable, wait_until
 from tests.kv.tls_kit import client_tls
 from tests.transport.support import HOST
 from tests.transport.tls_support import Authority
@@ -434,6 +434,28 @@ def test_the_new_link_to_a_restarted_shard_is_used(start: StartShard, tmp_path: 
     again.wait_serving()
     wait_until(lambda: all(again.shared.route(group)[0] for group in (2, 4)))
     assert client.ask(b"GET", key) == b"v"
+
+
+def test_a_link_that_comes_during_the_start_replaces_the_link_of_the_fork(
+    start: StartShard, tmp_path: Path
+) -> None:
+    def start_after_a_message(boot: ShardBoot) -> int:
+        wait_readable(boot.control)
+        return run_shard(boot)
+
+    config, shared = make_config(tmp_path, shards=2, groups=4), SharedState(2, 4)
+    stale, dead = socket.socketpair()
+    dead.close()
+    second = start(
+        config=config, shard=1, shared=shared, links={0: stale}, entry_point=start_after_a_message
+    )
+    one, other = socket.socketpair()
+    start(config=config, shard=0, shared=shared, links={1: one})
+    send_control(second.control, "link", 0, descriptors=(other.fileno(),))
+    other.close()
+    second.wait_serving()
+    (key,) = keys_of_shard(0, 1)
+    assert second.client().ask(b"SET", key, b"v") == b"+OK"
 
 
 def test_commands_for_another_shard_are_answered_when_both_drain(
