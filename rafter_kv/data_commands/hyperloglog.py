@@ -3,6 +3,7 @@
 from collections.abc import Generator
 from typing import Final
 
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Division, Joining, Routing
 from rafter_kv.data_commands.long_commands import begin
 from rafter_kv.data_commands.rows import EACH, GROW, GROW_FAST, READ, Row
@@ -25,6 +26,7 @@ from rafter_kv.values.sparse_registers import REGISTERS, CorruptError
 _VALUE_STEPS: Final = 512
 """What it takes to look at all registers of a value, in steps of `rafter_core.slices`."""
 _RUN_BYTES_PER_STEP: Final = 16
+_DENSE_ELEMENTS_PER_SLICE: Final = 32
 _CORRUPT: Final = "-INVALIDOBJ Corrupted HLL object detected"
 
 
@@ -47,20 +49,23 @@ def pfadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """PFADD key [element ...]."""
     key = arguments[1]
     old = _checked(keyspace.take_string(key, now_ms))
-    return begin(_add(keyspace, key, old, arguments[2:]))
+    return begin(_add(keyspace, key, old, arguments))
 
 
 def _add(
-    keyspace: KeySpace, key: bytes, old: bytes | None, elements: Arguments
+    keyspace: KeySpace, key: bytes, old: bytes | None, arguments: Arguments
 ) -> Generator[int, None, Result]:
-    value, done = old or EMPTY, 0
+    value, at = old or EMPTY, 2
     try:
-        # The register of each element is searched for in the runs of a sparse value.
-        while done < len(elements) - 1 and not is_dense(value):
-            value = raised(value, [place_of(elements[done])])
-            done += 1
-            yield len(value) // _RUN_BYTES_PER_STEP
-        value = raised(value, [place_of(element) for element in elements[done:]])
+        while at < len(arguments):
+            count, steps = _DENSE_ELEMENTS_PER_SLICE, STEPS_PER_SLICE
+            if not is_dense(value):
+                # The register of each element is searched for in the runs.
+                count, steps = 1, len(value) // _RUN_BYTES_PER_STEP
+            value = raised(value, [place_of(element) for element in arguments[at : at + count]])
+            at += count
+            if at < len(arguments):
+                yield steps
     except CorruptError:
         return _CORRUPT
     if value is old:

@@ -78,6 +78,17 @@ def test_many_changes_of_a_sparse_value_go_in_slices() -> None:
 
 
 DENSE = EMPTY[:4] + b"\0" + EMPTY[5:16] + bytes(REGISTERS * 6 // 8)
+
+
+def test_many_elements_are_added_to_a_dense_value_in_slices() -> None:
+    keyspace = KeySpace()
+    keyspace.replace(b"a", DENSE)
+    adding = pfadd(keyspace, [b"PFADD", b"a", *(b"%d" % number for number in range(10_000))], 0)
+    assert isinstance(adding, LongCommand)
+    assert sum(1 for _ in adding.executed()) > 200
+    assert pfcount(keyspace, [b"PFCOUNT", b"a"], 0) == pytest.approx(10_000, rel=0.02)
+
+
 DAMAGE = st.lists(
     st.tuples(st.integers(16, 12_303), st.binary(min_size=1, max_size=40)), max_size=5
 )
