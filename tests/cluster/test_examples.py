@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import socket
 import subprocess
 import sys
 import urllib.error
@@ -49,6 +50,11 @@ def test_the_lock_is_held_by_one_node_at_a_time_with_growing_tokens(tmp_path: Pa
     assert [line.rpartition(" ")[2] for line in lines[::2]] == ["1", "2", "3"]
 
 
+def is_listening(port: int) -> bool:
+    with socket.socket() as client:
+        return client.connect_ex(("127.0.0.1", port)) == 0
+
+
 def test_a_web_server_with_a_node_inside_serves_what_another_one_was_told(tmp_path: Path) -> None:
     pytest.importorskip("starlette")
     pytest.importorskip("uvicorn")
@@ -65,7 +71,10 @@ def test_a_web_server_with_a_node_inside_serves_what_another_one_was_told(tmp_pa
             return True
 
         wait_for(is_stored, "a server takes a value", DEADLINE_SECONDS)
-        for port in (8081, 8082, 8083):
+        # Two nodes are enough for that.
+        ports = (8081, 8082, 8083)
+        wait_for(lambda: all(map(is_listening, ports)), "all servers listen", DEADLINE_SECONDS)
+        for port in ports:
             answer = urllib.request.urlopen(f"http://127.0.0.1:{port}/greeting", timeout=10)
             assert answer.read() == b"hello"
         with pytest.raises(urllib.error.HTTPError, match="404"):
