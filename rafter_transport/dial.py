@@ -79,11 +79,11 @@ async def dial(
                 await loop.create_connection(lambda: cast("asyncio.Protocol", link), host, port)
             else:
                 await connect(lambda: link, host, port)
-    except TimeoutError:
+    except BaseException as error:
         link.abort()
-        raise TimeoutError(f"{attempt.address} did not accept in time") from None
-    except BaseException:
-        link.abort()
+        link.forget_owner()
+        if isinstance(error, TimeoutError):
+            raise TimeoutError(f"{attempt.address} did not accept in time") from None
         raise
     try:
         if link.is_connected_to_itself():
@@ -104,6 +104,7 @@ async def dial(
     except BaseException:
         link.abort()
         await asyncio.shield(link.lost)
+        link.error = None  # it may be the error that is raised, whose frames refer to the link
         raise
     attempt.is_done = True
     return Dialled(link, remote)

@@ -24,6 +24,16 @@ _RECORD_BEGINNINGS: Final = (b"\x15\x03", b"\x16\x03")
 """The first bytes of TLS: an alert or a hello. As the length of a frame they exceed any limit."""
 
 
+def ignore(_argument: object) -> None:
+    """Replace the callbacks of a lost link, which would keep link and owner in a cycle."""
+
+
+def drop_traceback(error: Exception | None) -> None:
+    """Take the stack frames from the error of a lost link: they refer to the link."""
+    if error is not None:
+        error.__traceback__ = error.__cause__ = error.__context__ = None
+
+
 @mypyc_attr(native_class=False)
 class Link(Protocol):
     """Carries frames to one other shard, in order, over a socket or a ring in shared memory."""
@@ -190,6 +200,12 @@ class SocketLink:
         if self._transport is not None:
             self._transport.abort()
 
+    def forget_owner(self) -> None:
+        """Drop all callbacks. For a link that never got a socket; a lost link does it itself."""
+        self.on_frame = ignore
+        self._on_lost = ignore
+        self._on_made = self._on_secure = None
+
     # Called by the loop ---------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -285,6 +301,8 @@ class SocketLink:
         if self._budget is not None:
             self._charge(self._budget, 0)
         self._on_lost(self)
+        self.forget_owner()
+        drop_traceback(self.error)
         if not self.lost.done():
             self.lost.set_result(None)
 

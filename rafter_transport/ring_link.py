@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable
 
 from rafter_transport.framing import FrameError
+from rafter_transport.link import drop_traceback, ignore
 from rafter_transport.ring_pair import MappedRings, RingEnd
 
 FRAMES_PER_POP = 256
@@ -332,5 +333,9 @@ class RingLink:
 
     def _report_lost(self) -> None:
         self._on_lost(self)
+        self.on_frame = ignore
+        self._on_lost = ignore
+        self._on_made = None
+        drop_traceback(self.error)
         if not self.lost.done():
             self.lost.set_result(None)

@@ -155,6 +155,7 @@ class BackupImages:
         image.is_dropped = True
         # Behind whoever writes it and reads it.
         image.writing.add_done_callback(lambda _: self._reader.submit(_close, image))
+        del image.writing  # its callbacks refer to the image
 
     def _write(self, image: _Image, machine: KeyValueMachine, prepared: PreparedSnapshot) -> None:
         """Write an image. On a thread."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import time
 from collections import deque
@@ -14,6 +15,7 @@ import pytest
 from rafter_kv.machine.machine import KeyValueMachine
 from rafterd.clients import backup_images
 from rafterd.clients.backup_images import IDLE_SECONDS, LET_GO, PART_BYTES, BackupImages
+from tests.garbage import uncollected
 from tests.kv.machine.test_machine import Log, image, read, write
 
 VALUE = b"x" * (PART_BYTES + 1000)
@@ -127,3 +129,11 @@ def test_an_image_that_would_fill_the_disk_is_refused(
     shard.keep()
     shard.wait(lambda: not shard.lent)
     assert "are free on the disk of the node" in str(shard.read(0))
+
+
+def test_a_dropped_image_leaves_no_reference_cycle(shard: Shard) -> None:
+    with uncollected():
+        shard.keep()
+        shard.wait(lambda: not shard.lent)
+        shard.images.close()
+        assert gc.collect() == 0
