@@ -303,7 +303,12 @@ def kept_bytes(results: Sequence[Any]) -> int:
 
 def joining(pieces: list[bytes]) -> Generator[int, None, bytes]:
     """Join pieces in slices, and take them out of the list."""
-    assembly = Assembly(sum(map(len, pieces)))
+    length = 0
+    for begin in range(0, len(pieces), STEPS_PER_SLICE):
+        lengths = [*map(len, pieces[begin : begin + STEPS_PER_SLICE])]
+        length += sum(lengths)
+        yield len(lengths)
+    assembly = Assembly(length)
     pieces.reverse()
     while pieces:
         yield from assembly.adding(pieces.pop())

@@ -36,7 +36,7 @@ def write_stream(parts: Iterator[StreamData]) -> Generator[int, None, tuple[int,
     entries.
     """
     stream = StreamData([])
-    nodes: list[bytes] = []
+    pieces: list[bytes] = []
     node: list[StreamEntry] = []
     count, size_bytes, first_id = 0, 0, ID_ZERO
     for stream in parts:
@@ -45,15 +45,15 @@ def write_stream(parts: Iterator[StreamData]) -> Generator[int, None, tuple[int,
                 first_id = entry.id
             count += 1
             if len(node) == _NODE_ENTRIES_MAX or size_bytes >= _NODE_BYTES_MAX:
-                nodes.append((yield from _stream_node(node)))
+                pieces.append((yield from _stream_node(node)))
                 node, size_bytes = [], 0
             node.append(entry)
             size_bytes += sum(map(len, entry.fields))
         yield STEPS_PER_SLICE
     if node:
-        nodes.append((yield from _stream_node(node)))
+        pieces.append((yield from _stream_node(node)))
     kind = ValueType.STREAM if _is_plain(stream, count, first_id) else ValueType.STREAM_2
-    pieces = [write_length(len(nodes)), *nodes]
+    pieces.insert(0, write_length(len(pieces)))  # each is a node so far
     pieces += (write_length(count), _write_id(stream.last_id))
     if kind == ValueType.STREAM_2:
         pieces += (_write_id(first_id), _write_id(stream.max_deleted_id))

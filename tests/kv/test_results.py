@@ -1,7 +1,19 @@
+from itertools import islice
+
 import msgpack
 import pytest
 
-from rafter_kv.results import OK, Result, invalid_expire, is_error, printable, wrong_arity
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.results import (
+    OK,
+    Result,
+    finish,
+    invalid_expire,
+    is_error,
+    joining,
+    printable,
+    wrong_arity,
+)
 
 
 @pytest.mark.parametrize("result", [OK, b"-ERR in a value", None, 1, 1.5, [], {}, True])
@@ -20,3 +32,11 @@ def test_client_bytes_in_an_error_line_stay_one_line_that_can_be_packed() -> Non
     assert "\r" not in text
     assert "\n" not in text
     assert msgpack.unpackb(msgpack.packb(text)) == text
+
+
+def test_many_pieces_are_measured_in_slices_before_they_are_joined() -> None:
+    pieces = [b"%d" % number for number in range(10 * STEPS_PER_SLICE)]
+    whole = b"".join(pieces)
+    work = joining(pieces)
+    assert [*islice(work, 10)] == [STEPS_PER_SLICE] * 10
+    assert finish(work) == whole
