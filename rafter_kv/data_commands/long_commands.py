@@ -150,7 +150,10 @@ def sample_in_parts(table: Table, count: int, below: Callable[[int], int]) -> It
     else:
         chosen = Table()
         while len(chosen) < count:
+            chosen.postpone_splits()
             yield [each for each in _picks(picker, count - len(chosen)) if chosen.put(each, True)]
+            for _ in chosen.split_in_slices():
+                yield []
         pieces += chosen.pieces()
         chosen = Table()
     pieces += picker.release()

@@ -71,8 +71,11 @@ def keep_parts(parts: Iterator[plain.Value]) -> Generator[int, None, Value]:
     Raises RdbError if a member comes twice.
     """
     fields, scores, members, elements = HashValue(), Table(), SetValue(), ListValue()
+    tables = fields.table, scores, members.table
     is_sound = True
     for part in parts:
+        for table in tables:
+            table.postpone_splits()
         match part:
             case plain.HashData(texts):
                 for field, text in texts.items():
@@ -91,6 +94,8 @@ def keep_parts(parts: Iterator[plain.Value]) -> Generator[int, None, Value]:
             case _:
                 return kept_value(part)
         yield STEPS_PER_SLICE
+        for table in tables:
+            yield from table.split_in_slices()
     ordered = SortedSet()
     yield from ordered.adopt(scores)
     ordered.settle_zeros()

@@ -307,7 +307,10 @@ def _union_in_parts(sets: list[SetValue | None]) -> Iterator[list[bytes]]:
 def _unseen(parts: Iterator[list[bytes]], seen: SetValue) -> Iterator[list[bytes]]:
     """Yield the members that are not `seen` yet, and add them there."""
     for members in parts:
+        seen.table.postpone_splits()
         yield [member for member in members if seen.add(member)]
+        for _ in seen.table.split_in_slices():
+            yield []
 
 
 def _difference_in_parts(sets: list[SetValue | None]) -> Iterator[list[bytes]]:
@@ -324,9 +327,11 @@ def _store_in_slices(
     """Do as `_store`."""
     found = SetValue()
     for members in parts:
+        found.table.postpone_splits()
         for member in members:
             found.add(member)
         yield PUT_STEPS * STEPS_PER_SLICE
+        yield from found.table.split_in_slices()
     if len(found):
         keyspace.put(key, found)
     else:

@@ -249,11 +249,13 @@ def _union_in_slices(request: _Request) -> Generator[int, None, SortedSet]:
     aggregate = request.aggregate
     for source in _smallest_first(request.sources):
         for items in slices_of(source.items()):
+            scores.postpone_splits()
             for member, score in items:
                 weighted = source.weighted(score)
                 total: float | None = scores.get(member)
                 scores.put(member, weighted if total is None else aggregate(total, weighted))
             yield PUT_STEPS * STEPS_PER_SLICE
+            yield from scores.split_in_slices()
     result = SortedSet()
     yield from result.adopt(scores)
     return result

@@ -64,9 +64,11 @@ def gather(parts: Iterable[list[Entry]]) -> Generator[int, None, SortedSet]:
     """Return a sorted set of all entries in short lists, or empty ones. The members must differ."""
     scores = Table()
     for entries in parts:
+        scores.postpone_splits()
         for score, member in entries:
             scores.put(member, score)
         yield PUT_STEPS * STEPS_PER_SLICE
+        yield from scores.split_in_slices()
     result = SortedSet()
     yield from result.adopt(scores)
     return result

@@ -24,7 +24,7 @@ from rafter_core.slices import STEPS_PER_SLICE
 BUCKET_MEMBERS_MAX: Final = 1024
 """Members in a bucket, on average, before the next bucket splits."""
 PUT_STEPS: Final = 2
-"""What it counts to put a member into a large table: now and then this splits a bucket."""
+"""What it counts to put a member into a large table, or to take one out."""
 _BUCKET_MEMBERS_MIN: Final = 128
 _POSITION_BITS: Final = 32
 WHOLE_MAX: Final = 128
@@ -54,7 +54,7 @@ def _placed(bucket: dict[bytes, Any], first: int) -> list[Any]:
 class Table:
     """Members, each with a value that is never None. Values are immutable."""
 
-    __slots__ = ("_buckets", "_count", "_only", "_owned", "_round")
+    __slots__ = ("_buckets", "_count", "_only", "_owned", "_round", "_splits_later")
 
     def __init__(self) -> None:
         self._buckets: list[dict[bytes, Any]] = [{}]
@@ -65,6 +65,7 @@ class Table:
         self._owned: set[int] | None = None
         # The bucket of a table that has one and shares none: memory on the way to it is cold.
         self._only: dict[bytes, Any] | None = self._buckets[0]
+        self._splits_later = False
 
     def __len__(self) -> int:
         return self._count
@@ -229,6 +230,20 @@ class Table:
         self._buckets[self._number(member)][member] = value
         self._count += 1
 
+    def postpone_splits(self) -> None:
+        """Split no bucket until `split_in_slices`: a split takes up to 3 ms.
+
+        For work that puts some hundred members, and takes none out, into a table that nobody else
+        uses yet. The members end up in the same order.
+        """
+        self._splits_later = True
+
+    def split_in_slices(self) -> Generator[int, None, None]:
+        """Make the splits that were postponed, and postpone no more."""
+        while self._is_crowded():
+            yield from self._splitting()
+        self._splits_later = False
+
     def copies(self, changes: int) -> int:
         """Return how many buckets so many changes may have to copy, because forks share them.
 
@@ -266,8 +281,12 @@ class Table:
 
     def _count_new(self) -> None:
         count = self._count = self._count + 1
-        if count > BUCKET_MEMBERS_MAX and count > BUCKET_MEMBERS_MAX * len(self._buckets):
-            self._split()
+        if count > BUCKET_MEMBERS_MAX and self._is_crowded() and not self._splits_later:
+            for _ in self._splitting():
+                pass
+
+    def _is_crowded(self) -> bool:
+        return self._count > BUCKET_MEMBERS_MAX * len(self._buckets)
 
     def _reshaped(self) -> None:
         """Set what follows from the number of buckets, and of those that forks share."""
@@ -286,7 +305,7 @@ class Table:
             self._reshaped()
         return self._buckets[number]
 
-    def _split(self) -> None:
+    def _splitting(self) -> Generator[int, None, None]:
         """Add a bucket, and move to it what belongs there: about half of one other."""
         added = len(self._buckets)
         old = self._own(added - self._round)
@@ -294,8 +313,12 @@ class Table:
         digest: Any = xxh3_64_intdigest  # a call of `_hash` for each would take twice as long
         bucket: dict[bytes, Any] = {}
         members = [*old]  # the processor fetches many of them from memory at once
-        for member in [member for member in members if digest(member) & mask == added]:
-            bucket[member] = old.pop(member)
+        while members:
+            part = members[:STEPS_PER_SLICE]
+            del members[:STEPS_PER_SLICE]
+            for member in [member for member in part if digest(member) & mask == added]:
+                bucket[member] = old.pop(member)
+            yield len(part)
         self._buckets.append(bucket)
         if self._owned is not None:
             self._owned.add(added)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence, Sized
+from collections.abc import Callable, Sequence, Sized
 from itertools import pairwise
 from typing import cast
 
@@ -30,6 +30,7 @@ from rafter_kv.results import LongCommand, LongList, Portions, Result, finish, k
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.sessions import BatchStatus
+from rafter_kv.values.table import Table
 from tests.garbage import uncollected
 
 MEMBERS = 12 * MEMBERS_AT_ONCE_MAX
@@ -247,6 +248,38 @@ def test_what_a_copy_shares_is_copied_in_slices_before_members_are_taken_out(
         results.append((replica.run(command), replica.machine.hash()))
         assert bool(replica.slices) is (copies_max == 4)
     assert results[0] == results[1]
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize(
+    "line",
+    split(
+        "SUNION s1 s2|SUNIONSTORE to s1 s2|SRANDMEMBER large 5000|ZUNION 2 z1 z2|"
+        "ZRANGESTORE to z1 0 -1|DUMP s1|DUMP z1|DUMP h1"
+    ),
+)
+def test_the_buckets_of_a_large_result_are_split_in_slices(
+    line: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replica = Replica(line)
+    splits: list[int] = []
+
+    def watched(change: Callable[..., object]) -> Callable[..., object]:
+        def call(table: Table, member: bytes, value: object) -> object:
+            before = table.bucket_count
+            result = change(table, member, value)
+            splits.append(table.bucket_count - before)
+            return result
+
+        return call
+
+    monkeypatch.setattr(Table, "put", watched(Table.put))
+    monkeypatch.setattr(Table, "exchange", watched(Table.exchange))
+    (result,) = replica.run(tuple(line.encode().split()))
+    if isinstance(result, bytes):
+        assert replica.run((b"RESTORE", b"to", b"0", result)) == ["+OK"]
+    assert len(splits) >= 5000
+    assert not any(splits)
 
 
 def test_the_pending_entries_of_a_dump_are_read_in_slices() -> None:

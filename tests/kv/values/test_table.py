@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.state.chance import Chance
 from rafter_kv.values.table import BUCKET_MEMBERS_MAX, Table
 
@@ -49,6 +50,23 @@ def test_buckets_split_and_merge_so_that_none_grows_large() -> None:
     for number in range(50 * BUCKET_MEMBERS_MAX - 10):
         table.pop(b"m%d" % number)
     assert table.bucket_count == 1
+
+
+@pytest.mark.parametrize("part", [100, 3000])
+def test_postponed_splits_are_short_slices_and_leave_the_same_order(part: int) -> None:
+    table, slices = Table(), list[int]()
+    for begin in range(0, 9000, part):
+        buckets = table.bucket_count
+        table.postpone_splits()
+        for number in range(begin, begin + part):
+            table.put(b"m%d" % number, number)
+        assert table.bucket_count == buckets
+        slices += table.split_in_slices()
+    assert max(slices) == STEPS_PER_SLICE
+    assert [*table.items()] == [*filled(9000).items()]
+    for number in range(9000, 12_000):
+        table.put(b"m%d" % number, number)
+    assert [*table.items()] == [*filled(12_000).items()]
 
 
 def test_a_copy_by_way_of_an_image_goes_on_in_the_same_order() -> None:
