@@ -26,7 +26,7 @@ The default of Python is ten times as long.
 # From glibc's malloc.h.
 _M_MXFAST: Final = 1
 _M_TRIM_THRESHOLD: Final = -1
-_M_MMAP_THRESHOLD: Final = -3
+_M_MMAP_MAX: Final = -4
 _M_ARENA_MAX: Final = -8
 
 
@@ -34,16 +34,16 @@ def prepare_process() -> None:
     """Have threads give way, and glibc keep freed memory. Call it before threads start.
 
     glibc would give all free memory at the end of its heap back in one step, which takes 10 to 20
-    ms for 128 MiB. With one arena all threads can use what any of them has freed. Small blocks are
-    joined as they are freed, and not all at once later. The allocator is left alone if
-    MALLOC_TRIM_THRESHOLD_ is set.
+    ms for 128 MiB, and likewise a large block that it has mapped by itself. With one arena all
+    threads can use what any of them has freed. Small blocks are joined as they are freed, and not
+    all at once later. The allocator is left alone if MALLOC_TRIM_THRESHOLD_ is set.
     """
     sys.setswitchinterval(SWITCH_SECONDS)
     giving_way.rest = rest_beside_loop
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None and "MALLOC_TRIM_THRESHOLD_" not in os.environ:
         mallopt(_M_TRIM_THRESHOLD, -1)
-        mallopt(_M_MMAP_THRESHOLD, 32 << 20)
+        mallopt(_M_MMAP_MAX, 0)
         mallopt(_M_ARENA_MAX, 1)
         mallopt(_M_MXFAST, 0)
 

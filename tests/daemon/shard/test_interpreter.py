@@ -12,7 +12,7 @@ def resident_mib():
     return int(open("/proc/self/statm").read().split()[1]) >> 8
 
 prepare_process()
-values = [b"v" * (1 << 20) for _ in range(64)]
+values = [b"v" * ({mib} << 20) for _ in range(64 // {mib})]
 before = resident_mib()
 values.clear()
 print(before - resident_mib())
@@ -36,13 +36,14 @@ print(libc.mallinfo().figures[2])  # smblks
 pytestmark = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="there is no glibc")
 
 
-def mib_given_back(**environment: str) -> int:
-    output = subprocess.check_output([sys.executable, "-c", PROGRAM], env=os.environ | environment)
-    return int(output)
+def mib_given_back(block_mib: int = 1, **environment: str) -> int:
+    command = [sys.executable, "-c", PROGRAM.format(mib=block_mib)]
+    return int(subprocess.check_output(command, env=os.environ | environment))
 
 
-def test_a_shard_keeps_the_memory_that_it_frees() -> None:
-    assert mib_given_back() <= 1
+@pytest.mark.parametrize("block_mib", [1, 64])
+def test_a_shard_keeps_the_memory_that_it_frees(block_mib: int) -> None:
+    assert mib_given_back(block_mib) <= 1
 
 
 def test_no_small_blocks_wait_to_be_joined() -> None:
