@@ -25,12 +25,12 @@ from tests.transport.support import (
 from tests.transport.test_dial import User, dial
 
 
-def links():
+def links() -> int:
     return sum(type(each) in (SocketLink, RingLink) for each in gc.get_objects())
 
 
-def test_lost_links_between_nodes_are_freed_at_both_ends():
-    async def main():
+def test_lost_links_between_nodes_are_freed_at_both_ends() -> None:
+    async def main() -> None:
         nodes = addresses(1, 2)
         with uncollected():
             async with Peer(make_hello(1), nodes) as one, Peer(make_hello(2), nodes) as two:
@@ -46,8 +46,8 @@ def test_lost_links_between_nodes_are_freed_at_both_ends():
 
 
 @every_kind_of_link
-def test_a_lost_link_between_shards_is_freed(kind):
-    async def main():
+def test_a_lost_link_between_shards_is_freed(kind: str) -> None:
+    async def main() -> None:
         ours, theirs = socket.socketpair() if kind == "socket" else make_ring_pair(0, 1 << 12)
         with uncollected():
             async with Peer(make_hello(1, 0, 2), addresses(1, shards=2), shard_ends={1: ours}):
@@ -59,13 +59,13 @@ def test_a_lost_link_between_shards_is_freed(kind):
 
 
 @pytest.mark.parametrize("answer", [None, b"", b"\x15\x03\x01\x02\x02", b"\xff" * 8])
-def test_a_failed_attempt_to_connect_leaves_no_cycles(answer):
-    async def attempt(nodes):
+def test_a_failed_attempt_to_connect_leaves_no_cycles(answer: bytes | None) -> None:
+    async def attempt(nodes: dict[int, tuple[str, int]]) -> None:
         with contextlib.suppress(*FAILURES):
             await dial(nodes, User())
             pytest.fail("it has connected")
 
-    async def main():
+    async def main() -> None:
         nodes, server = addresses(1, 2), RawServer()
         await server.start(0 if answer is None else nodes[2][1])
         with uncollected():
