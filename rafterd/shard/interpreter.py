@@ -9,12 +9,11 @@ from typing import Final
 from rafter_kv.state import giving_way
 from rafterd.snapshot.taker import rest_beside_loop
 
-GC_THRESHOLDS: Final = (2500, 1, 10_000_000)
-"""Short garbage collections, and hardly ever one of everything, which may take seconds.
+GC_THRESHOLDS: Final = (2500, 1, 2**31 - 1)
+"""Short garbage collections, and never one of everything, which may take seconds.
 
 So what outlasts a turn of the loop, such as a connection or a transaction, must leave no reference
-cycle. The second kind of collection looks at 7,500 objects, which takes 3 ms if they are cold. Work
-in slices has one in each turn, which counts here.
+cycle. The second kind of collection looks at 7,500 objects, which takes 3 ms if they are cold.
 """
 
 SWITCH_SECONDS: Final = 0.0005

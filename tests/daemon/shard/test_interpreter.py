@@ -33,6 +33,19 @@ for block in [libc.malloc(64) for _ in range(200)]:
 print(libc.mallinfo().figures[2])  # smblks
 """
 
+MANY_TURNS = """
+import gc
+from rafter_core.slices import look_through_new_objects
+from rafterd.shard.interpreter import set_objects_aside
+
+set_objects_aside()
+before = gc.get_stats()[2]["collections"]
+for _ in range(11_000_000):
+    look_through_new_objects()
+values = [[] for _ in range(200_000)]
+print(gc.get_stats()[2]["collections"] - before)
+"""
+
 pytestmark = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="there is no glibc")
 
 
@@ -52,3 +65,8 @@ def test_no_small_blocks_wait_to_be_joined() -> None:
 
 def test_the_environment_can_have_the_memory_given_back() -> None:
     assert mib_given_back(MALLOC_TRIM_THRESHOLD_="131072") >= 60
+
+
+@pytest.mark.long
+def test_hours_of_work_in_slices_start_no_collection_of_all_objects() -> None:
+    assert int(subprocess.check_output([sys.executable, "-c", MANY_TURNS])) == 0
