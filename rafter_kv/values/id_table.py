@@ -12,6 +12,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sized
 from typing import Any, Final
 
+from rafter_kv.values.paged_list import PagedList
 from rafter_kv.values.untracked import untracked
 
 CHUNK_IDS_MAX: Final = 100
@@ -54,7 +55,7 @@ class IdTable:
     __slots__ = ("_chunks", "_count", "_generation", "size_bytes")
 
     def __init__(self, generation: int = 0) -> None:
-        self._chunks: list[Chunk] = []
+        self._chunks: PagedList[Chunk] = PagedList()
         self._count = 0
         # Larger than that of the table it is a fork of, and so than that of each shared chunk.
         self._generation = generation
@@ -64,19 +65,19 @@ class IdTable:
         return self._count
 
     @property
-    def chunks(self) -> list[Chunk]:
+    def chunks(self) -> PagedList[Chunk]:
         """The chunks in their order. For reading."""
         return self._chunks
 
     @property
     def first_id(self) -> int:
         """The lowest ID, 0 if there is none."""
-        return self._chunks[0].ids[0] if self._chunks else 0
+        return self._chunks[0].ids[0] if self._count else 0
 
     @property
     def last_id(self) -> int:
         """The highest ID, 0 if there is none."""
-        return self._chunks[-1].ids[-1] if self._chunks else 0
+        return self._chunks[-1].ids[-1] if self._count else 0
 
     def items(self) -> Iterator[tuple[int, Any]]:
         """Iterate over IDs and values in their order. The table must not change meanwhile."""
@@ -117,12 +118,15 @@ class IdTable:
 
     def pop(self, entry_id: int) -> Any:  # noqa: ANN401 - what was put
         """Remove an ID and return its value, None if it was not there."""
-        value = self.get(entry_id)
-        if value is None:
-            return None
         number = self._find(entry_id)
+        if number == len(self._chunks):
+            return None
+        ids = self._chunks[number].ids
+        at = bisect_left(ids, entry_id)
+        if ids[at] != entry_id:
+            return None
         chunk = self._own(number)
-        at = bisect_left(chunk.ids, entry_id)
+        value = chunk.values[at]
         del chunk.ids[at], chunk.values[at]
         chunk.removed += 1
         size_bytes = _size(value)
@@ -130,7 +134,7 @@ class IdTable:
         self.size_bytes -= size_bytes
         self._count -= 1
         if not chunk.ids:
-            del self._chunks[number]
+            self._chunks.replace(number, [])
         return value
 
     def remove_all(self, ids: list[int]) -> None:
@@ -151,7 +155,7 @@ class IdTable:
             if kept:
                 number += 1
             else:
-                del chunks[number]
+                chunks.replace(number, [])
 
     def surplus(self, keep: int, below: int) -> int:
         """Return about how many IDs `trim` would remove without a limit: rather more than fewer."""
@@ -174,8 +178,7 @@ class IdTable:
             removed += size
             left -= size
             self.size_bytes -= chunk.size_bytes
-        parts: list[Any] = chunks[:whole]
-        del chunks[:whole]
+        parts: list[Any] = chunks.remove_first(whole)
         self._count = left
         if is_exact and left > keep and chunks[0].ids[0] < below:
             chunk = self._own(0)
@@ -213,7 +216,7 @@ class IdTable:
         """Return what `between` would, from `last` to `first`."""
         ids: list[int] = []
         values: list[Any] = []
-        if first > last or not self._chunks:
+        if first > last or not self._count:
             return ids, values
         for number in range(min(self._find(last), len(self._chunks) - 1), -1, -1):
             chunk = self._chunks[number]
@@ -230,10 +233,10 @@ class IdTable:
     def fork(self, generation: int) -> IdTable:
         """Return a table with the same IDs, to be changed instead of this one.
 
-        `generation` is above that of this one. Takes the time of a pointer to each chunk.
+        `generation` is above that of this one. Takes the time of a pointer to each page of chunks.
         """
         other = IdTable(generation)
-        other._chunks = self._chunks.copy()
+        other._chunks = self._chunks.fork()
         other._count = self._count
         other.size_bytes = self.size_bytes
         return other
@@ -244,7 +247,7 @@ class IdTable:
 
     def restore(self, entry_id: int, value: Any) -> None:  # noqa: ANN401 - any but None
         """Put an ID into the last chunk. Raises ValueError if it is not above all others."""
-        if not self._chunks:
+        if not len(self._chunks):
             raise ValueError(f"the ID {entry_id} is in no chunk")
         chunk = self._chunks[-1]
         before = chunk.ids[-1] if chunk.ids else -1
@@ -255,22 +258,12 @@ class IdTable:
         self._add(chunk, entry_id, value)
 
     def pieces(self) -> list[Sized]:
-        """Return the chunks, so that they can be freed one by one."""
-        return [*self._chunks]
+        """Return the pages of chunks, so that they can be freed one by one."""
+        return self._chunks.pieces()
 
     def _find(self, entry_id: int) -> int:
         """Return the number of the first chunk that ends at an ID or above it, or one behind."""
-        chunks = self._chunks
-        low, high = 0, len(chunks)
-        if high and chunks[high - 1].ids[-1] < entry_id:
-            return high
-        while low < high:
-            middle = (low + high) // 2
-            if chunks[middle].ids[-1] < entry_id:
-                low = middle + 1
-            else:
-                high = middle
-        return low
+        return self._chunks.find(entry_id, _last_id)
 
     def _append(self, entry_id: int, value: Any) -> None:  # noqa: ANN401 - any but None
         """Put an ID that is above all others."""
@@ -302,7 +295,7 @@ class IdTable:
                 chunk.removed,
                 chunk.size_bytes,
             )
-            self._chunks[number] = chunk
+            self._chunks.replace(number, [chunk])
         return chunk
 
     def _split(self, number: int) -> None:
@@ -313,7 +306,11 @@ class IdTable:
         del chunk.ids[middle:], chunk.values[middle:]
         size_bytes = sum([_size(value) for value in values])
         chunk.size_bytes -= size_bytes
-        self._chunks.insert(number + 1, Chunk(self._generation, ids, values, 0, size_bytes))
+        self._chunks.replace(number, [chunk, Chunk(self._generation, ids, values, 0, size_bytes)])
+
+
+def _last_id(chunk: Chunk) -> int:
+    return chunk.ids[-1]
 
 
 def _size(value: Any) -> int:  # noqa: ANN401 - what was put

@@ -176,7 +176,7 @@ class Stream(Collection):
     # -- images
 
     def fork(self) -> Stream:
-        """See `Collection`. The entries cost a pointer to each hundred."""
+        """See `Collection`. The entries cost a pointer to every few thousand."""
         other = Stream()
         other._generation = self._generation + 1
         other.entries = self.entries.fork(other._generation)
