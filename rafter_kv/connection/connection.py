@@ -60,7 +60,7 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.user import User
     from rafter_kv.results import Result
 
-_FLUSH_BYTES_MAX: Final = 512 * 1024
+_FLUSH_BYTES_MAX: Final = 256 * 1024
 """Bytes of large results in one write; further results go into the next write."""
 _PIECE_BYTES: Final = 8 * 1024
 """A longer read is parsed in pieces, and the event loop runs in between."""

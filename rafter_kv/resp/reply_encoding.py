@@ -14,7 +14,7 @@ from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, OK, PAIRS, SET, Por
 RESULT_BYTES_LARGE: Final = 16 * 1024
 """Results from this size on count towards the budget of one `encode_into`."""
 
-VALUE_BYTES: Final = 512
+VALUE_BYTES: Final = 256
 """What an array and each of its values count towards that budget: such a copy takes as long."""
 
 STRING_BYTES_MAX: Final = 512 * 1024

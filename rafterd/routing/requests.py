@@ -18,6 +18,8 @@ from rafter_transport.payload import PayloadError
 REQUEST_FIELDS: Final = 2
 """Fields of a REQUEST item before those of its batch."""
 RESULTS_BYTES_PER_ITEM = 512 << 10
+_VALUE_BYTES: Final = 32
+"""What a value of an array takes besides its content, once it is unpacked."""
 
 
 class ReplyStatus(IntEnum):
@@ -215,12 +217,13 @@ def _split_results(results: list[Any]) -> list[list[Any]]:
 
 
 def _size(result: Any) -> int:  # noqa: ANN401 - any result value
-    """Estimate the bytes of a result on the wire."""
+    """Estimate the bytes that a result takes where it arrives."""
     if type(result) is bytes or type(result) is str:
         return len(result)
     if type(result) is list:
         is_flat = len(result) > 64 and set(map(type, result)) == {bytes}
-        return 8 + (sum(map(len, result)) if is_flat else sum(map(_size, result)))
+        content_bytes = sum(map(len, result)) if is_flat else sum(map(_size, result))
+        return 8 + _VALUE_BYTES * len(result) + content_bytes
     return 8
 
 

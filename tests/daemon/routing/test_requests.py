@@ -172,3 +172,10 @@ def test_a_reply_with_a_number_out_of_range_is_refused(field: int, value: int) -
     item[field] = value
     with pytest.raises(PayloadError):
         decode_reply(item)
+
+
+def test_an_item_has_few_values_however_short_they_are() -> None:
+    items = encode_replies(reply_of([[b"m"] * 500] * 1000))
+    counts = [sum(map(len, item[4])) for item in items]
+    assert sum(counts) == 500_000
+    assert max(counts) <= 16_384
