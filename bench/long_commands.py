@@ -55,6 +55,8 @@ ALONE = "PING"
 """Stands for the time without heavy commands."""
 SNAPSHOT = "RAFTER.SNAPSHOTPART 1 1 999999999 0"
 """Has a snapshot taken of the large values, and answers with an error that says so."""
+ONCE = ("RENAME", "FLUSHALL")
+"""A second round of these would find nothing to do."""
 COMMANDS = f"""
 {ALONE}
 SINTER s1 s2|SUNION s1 s2|SDIFF s1 s2|SINTERCARD 2 s1 s2
@@ -130,6 +132,7 @@ PFMERGE to p1 p2|PFCOUNT p1 p2
 OBJECT ENCODING z1|OBJECT ENCODING l1|MEMORY USAGE z1|MEMORY USAGE h1 SAMPLES 0
 DEL to < SUNIONSTORE to s1
 DEL to < SORT l1 STORE to
+DEL to < COPY x2 to
 DEL to < RESTORE to 0 dump:x3
 PEXPIRE to 1 < ZUNIONSTORE to 1 z1
 SET to x < RESTORE to 0 dump:h3
@@ -216,7 +219,7 @@ def _measure(cluster: Cluster, arguments: argparse.Namespace) -> Iterator[Figure
     values = _Values(client, arguments.members)
     for line, first in wanted:
         seen: list[_Seen] = []
-        for _ in range(arguments.rounds):
+        for _ in range(1 if line.startswith(ONCE) else arguments.rounds):
             for command in ("DEL to", *filter(None, first.split("; "))):
                 _check(command, client.command(*values.words(command)))
             data = b"".join(request(*values.words(each)) for each in _commands(line))
