@@ -27,7 +27,7 @@ ID_MAX: Final = (1 << 2 * SEQUENCE_BITS) - 1
 class Chunk:
     """Some IDs with their values, never without any. Only the table of `generation` changes it."""
 
-    __slots__ = ("generation", "ids", "removed", "size_bytes", "values")
+    __slots__ = ("generation", "ids", "popped_id", "removed", "size_bytes", "values")
 
     def __init__(
         self, generation: int, ids: list[int], values: list[Any], removed: int, size_bytes: int
@@ -36,6 +36,8 @@ class Chunk:
         self.ids = untracked(ids)
         self.values = untracked(values)
         self.removed = removed
+        self.popped_id = 0
+        """The highest ID that was popped. A node of Redis keeps it, which XTRIM with ~ shows."""
         self.size_bytes = size_bytes
 
     def __len__(self) -> int:
@@ -129,6 +131,7 @@ class IdTable:
         value = chunk.values[at]
         del chunk.ids[at], chunk.values[at]
         chunk.removed += 1
+        chunk.popped_id = max(chunk.popped_id, entry_id)
         size_bytes = _size(value)
         chunk.size_bytes -= size_bytes
         self.size_bytes -= size_bytes
@@ -173,6 +176,8 @@ class IdTable:
             chunk = chunks[number]
             size = len(chunk.ids)
             if left - size < keep or (limit and removed + size > limit):
+                break
+            if not is_exact and chunk.popped_id >= below:
                 break
             whole += 1
             removed += size
@@ -241,9 +246,10 @@ class IdTable:
         other.size_bytes = self.size_bytes
         return other
 
-    def begin_chunk(self, removed: int) -> None:
+    def begin_chunk(self, removed: int, popped_id: int = 0) -> None:
         """Begin a chunk at the end, from which so many IDs were removed. `restore` an ID next."""
         self._chunks.append(Chunk(self._generation, [], [], removed, 0))
+        self._chunks[-1].popped_id = popped_id
 
     def restore(self, entry_id: int, value: Any) -> None:  # noqa: ANN401 - any but None
         """Put an ID into the last chunk. Raises ValueError if it is not above all others."""
@@ -295,6 +301,7 @@ class IdTable:
                 chunk.removed,
                 chunk.size_bytes,
             )
+            chunk.popped_id = self._chunks[number].popped_id
             self._chunks.replace(number, [chunk])
         return chunk
 

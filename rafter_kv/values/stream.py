@@ -192,7 +192,8 @@ class Stream(Collection):
 
         The head comes first, then the entries by chunks, then each group with its consumers and
         pending entries. IDs are two numbers. A chunk is `[removed, ms, sequence, fields, …]`;
-        GOES_ON instead of the number stands for the chunk that the last segment ended with.
+        GOES_ON instead of the number stands for the chunk that the last segment ended with. If
+        the chunk's last entry was deleted, `[removed, ms, sequence]` stands there, with that ID.
         """
         part: list[Any] = []
         size_bytes = 0
@@ -218,6 +219,8 @@ class Stream(Collection):
         size_bytes = 0
         for chunk in self.entries.chunks:
             run: list[Any] = [chunk.removed]
+            if chunk.popped_id > chunk.ids[-1]:
+                run = [[chunk.removed, *_halves(chunk.popped_id)]]
             for entry_id, fields in zip(chunk.ids, chunk.values, strict=True):
                 if size_bytes > _SEGMENT_BYTES:
                     if len(run) > 1:
@@ -253,10 +256,13 @@ class Stream(Collection):
                 self._restore_pending(self._restored, items)
             self.settle(self._restored)
 
-    def _restore_entries(self, removed: int, items: list[Any]) -> None:
+    def _restore_entries(self, removed: int | list[int], items: list[Any]) -> None:
         if not items:
             raise ValueError("a chunk has no entries")
-        if removed != _GOES_ON:
+        if isinstance(removed, list):
+            count, ms, sequence = removed
+            self.entries.begin_chunk(count, _joined(ms, sequence))
+        elif removed != _GOES_ON:
             self.entries.begin_chunk(removed)
         for ms, sequence, fields in zip(items[::3], items[1::3], items[2::3], strict=True):
             if type(fields) is not bytes:

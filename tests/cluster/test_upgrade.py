@@ -225,3 +225,15 @@ def test_data_open_whose_sorted_sets_do_not_tell_their_encoding(tmp_path: Path) 
                     assert (client.zcard(key), score, client.object("encoding", key)) == expected
     finally:
         cluster.stop()
+
+
+def test_data_open_whose_streams_do_not_tell_the_deleted_ends_of_chunks(tmp_path: Path) -> None:
+    """The snapshot has the stream of {a}, and the log that of {b}."""
+    cluster = with_data_of("4c3add6", tmp_path)
+    entries = [(b"%d-0" % number, {b"f": b"v"}) for number in range(1, 150) if number != 100]
+    try:
+        cluster.start()
+        with connect(cluster[1].client_port) as client:
+            assert client.xrange("{a}stream") == client.xrange("{b}stream") == entries
+    finally:
+        cluster.stop()

@@ -31,6 +31,14 @@ def test_trimming_by_about_a_number_removes_as_much_as_redis_does(pair: Pair) ->
     run_streams(pair, commands)
 
 
+def test_trimming_by_about_an_id_counts_the_deleted_end_of_a_chunk(pair: Pair) -> None:
+    pair.clear()
+    lines = [b"XADD s %d f v" % at for at in range(1, 351)]
+    lines += [b"XDEL s 100 99 200 350", b"COPY s t", b"XDEL s 5"]
+    lines += [b"XTRIM s MINID " + end for end in (b"~ 99", b"~ 100", b"~ 101", b"200", b"~ 350")]
+    run_streams(pair, [tuple(line.split()) for line in lines])
+
+
 def test_an_id_is_made_of_the_time_of_the_log(pair: Pair) -> None:
     pair.clear()
     pair.now_ms = 5000

@@ -173,3 +173,12 @@ def test_many_pending_entries_with_gaps_have_the_same_hash_after_a_start_from_an
 
 def test_a_part_of_an_image_has_some_hundred_entries_however_short_they_are() -> None:
     assert len(list(filled(10_000).image_parts())) >= 10
+
+
+def test_an_image_keeps_the_deleted_end_of_a_chunk() -> None:
+    stream = filled(150)
+    end = 100 << SEQUENCE_BITS | 7
+    stream.remove(end)
+    entries = copied(stream).entries
+    assert not entries.trim(0, end, 0, is_exact=False)
+    assert entries.trim(0, end + 1, 0, is_exact=False)
