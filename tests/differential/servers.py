@@ -123,6 +123,8 @@ class Servers:
             return False
         _, theirs = self._clients[difference.protocol]
         replies = [theirs.command(*command) for command in (*BEGIN, *before, (b"TYPE", last[1]))]
+        for command in END:
+            theirs.command(*command)
         return replies[-1] == b"+set\r\n"
 
     def shortened(self, difference: Difference) -> Difference:

@@ -130,3 +130,12 @@ def test_the_replies_of_a_transaction_are_compared_one_by_one() -> None:
 def test_a_key_without_a_deadline_is_alike_beside_what_is_not_equal() -> None:
     ours, theirs = b"*2\r\n:-2\r\n,0.1\r\n", b"*2\r\n:-2\r\n,0.10000000000000001\r\n"
     assert are_alike_together([[b"PTTL"], [b"ZSCORE"]], ours, theirs)
+
+
+@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
+def test_a_list_that_is_passed_over_leaves_no_key_watched(tmp_path: Path) -> None:
+    members = [b"m%d" % number for number in range(200)]
+    unordered = [(b"WATCH", b"k"), (b"SADD", b"k", *members), (b"SORT", b"k", b"BY", b"none")]
+    with running_servers(tmp_path) as servers:
+        assert servers.compare(unordered) is None
+        assert servers.compare([(b"MULTI",), (b"EXEC",)]) is None
