@@ -19,6 +19,7 @@ from rafter_kv.data_commands.geohash import (
     score_of,
 )
 from rafter_kv.data_commands.long_commands import begin, slices_of, taken
+from rafter_kv.data_commands.partial_sort import NUMBERS_MAX, smallest
 from rafter_kv.data_commands.rows import GROW, LISTED, MOVABLE, READ, TWO, Row
 from rafter_kv.data_commands.sorted_set_keys import gather, read_sorted_set, store_in_slices
 from rafter_kv.data_commands.sorted_sets import add_members
@@ -295,6 +296,8 @@ class _Search:
                 del found[len(found) - (count - self._count) :]  # only the first are sorted
                 break
             yield STEPS_PER_SLICE
+        if 0 < self._count < count <= NUMBERS_MAX and not is_any:
+            return (yield from _first_by_distance(parts, order == b"DESC", self._count))
         if order:
             parts = yield from _by_distance(parts, order == b"DESC")
         if not self._count:
@@ -369,6 +372,24 @@ def _by_distance(
         result += slices_of([each for _, _, each in items], _STEPS_PER_PLACE)
         yield len(items)
     return result
+
+
+def _first_by_distance(
+    parts: list[list[_Found]], is_descending: bool, count: int
+) -> Generator[int, None, list[list[_Found]]]:
+    """Return the `count` nearest or farthest; among equal ones, those that Redis returns."""
+    found: list[_Found] = []
+    lengths: list[float] = []
+    for part in taken(parts):
+        found += part
+        lengths += [-each.distance if is_descending else each.distance for each in part]
+        yield len(part)
+    indexes = yield from smallest(lengths, count)
+    first = [*slices_of([found[index] for index in indexes], _STEPS_PER_PLACE)]
+    while found:
+        del found[-STEPS_PER_SLICE:]
+        yield STEPS_PER_SLICE
+    return first
 
 
 def _first_of(parts: list[list[_Found]], count: int) -> list[list[_Found]]:

@@ -17,7 +17,7 @@ from tests.kv.scripting.kit import Group
 
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(
-    # Members at one place are as far away: Redis has no order for them.
+    # Members at one place have a test of their own.
     st.lists(PLACE, min_size=1, max_size=len(MEMBERS), unique_by=nearly),
     st.lists(COMMAND, min_size=10, max_size=30),
 )
@@ -90,3 +90,20 @@ def test_a_search_that_all_replicas_execute_does_not_depend_on_the_sines_of_the_
     search = [b"GEOSEARCH", b"g", b"FROMLONLAT", b"13", b"52", b"BYRADIUS", b"%r" % radius, b"m"]
     _, found = group.write([TOGETHER], search)
     assert found == ([b"edge"] if exact == radius else []) != group.run(*search)
+
+
+@pytest.mark.parametrize("size", [6, 7, 8, 40, 41, 300, 5000])
+@pytest.mark.parametrize("places", [1, 3, 20])
+def test_a_count_takes_the_members_that_redis_takes_among_equally_near_ones(
+    pair: Pair, size: int, places: int
+) -> None:
+    chance = Random(size)
+    pair.clear()
+    lines = [f"GEOADD g {chance.randrange(places)} 1 m{number}" for number in range(size)]
+    lines += [
+        f"GEOSEARCH g FROMLONLAT 1.3 0 BYRADIUS 5000 km {order} COUNT {count} {any_of}"
+        for order in ("ASC", "DESC")
+        for count in (1, size // 2, size - 1, size)
+        for any_of in ("", "ANY")
+    ]
+    pair.run([tuple(line.encode().split()) for line in lines])
