@@ -18,8 +18,8 @@ from rafter_transport.payload import PayloadError
 REQUEST_FIELDS: Final = 2
 """Fields of a REQUEST item before those of its batch."""
 RESULTS_BYTES_PER_ITEM = 512 << 10
-_VALUE_BYTES: Final = 32
-"""What a value of an array takes besides its content, once it is unpacked."""
+_VALUE_BYTES: Final = 128
+"""What a value of an array counts besides its content: each is unpacked into an object."""
 
 
 class ReplyStatus(IntEnum):
@@ -217,7 +217,7 @@ def _split_results(results: list[Any]) -> list[list[Any]]:
 
 
 def _size(result: Any) -> int:  # noqa: ANN401 - any result value
-    """Estimate the bytes that a result takes where it arrives."""
+    """Return what a result counts towards RESULTS_BYTES_PER_ITEM."""
     if type(result) is bytes or type(result) is str:
         return len(result)
     if type(result) is list:

@@ -178,4 +178,4 @@ def test_an_item_has_few_values_however_short_they_are() -> None:
     items = encode_replies(reply_of([[b"m"] * 500] * 1000))
     counts = [sum(map(len, item[4])) for item in items]
     assert sum(counts) == 500_000
-    assert max(counts) <= 16_384
+    assert max(counts) <= 4096
