@@ -25,7 +25,6 @@ from rafter_kv.data_commands.stream_ids import (
     parse_interval,
     parse_start,
 )
-from rafter_kv.data_commands.streams import let_go
 from rafter_kv.results import (
     NO_ARRAY,
     OK,
@@ -132,7 +131,7 @@ def xgroup_destroy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Res
         return _KEY_NEEDED
     if stream.group(name) is None:
         return 0
-    let_go(keyspace, stream.remove_group(name))
+    keyspace.let_go(stream.remove_group(name))
     keyspace.changed(key, stream)
     return 1
 
@@ -164,7 +163,7 @@ def _remove_consumer(
 ) -> Generator[int, None, Result]:
     before = len(group.pending)
     parts = yield from group.remove_consumer(arguments[4])
-    let_go(keyspace, parts)
+    keyspace.let_go(parts)
     stream.settle(group)
     keyspace.changed(arguments[2], stream)
     return before - len(group.pending)

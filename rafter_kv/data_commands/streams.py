@@ -1,6 +1,6 @@
 """The commands on the entries of streams."""
 
-from collections.abc import Callable, Generator, Sized
+from collections.abc import Callable, Generator
 from functools import partial
 from typing import Final
 
@@ -43,8 +43,8 @@ from rafter_kv.values.stream import Stream
 
 _LIMIT_DEFAULT: Final = 100 * CHUNK_IDS_MAX
 _TRIMMED_PER_SLICE: Final = 500 * CHUNK_IDS_MAX
-_PARTS_AT_ONCE: Final = 10
-"""Parts of a stream that are freed in one step."""
+_CHUNKS_AT_ONCE: Final = 10
+"""Chunks of a stream that are freed in one step."""
 
 _CONFLICT: Final = "-ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
 _TOO_LOW: Final = (
@@ -117,7 +117,7 @@ class _Trimming:
         """Remove in slices most of what is too much; `finish` has to call `trim` for the rest."""
         while self.takes_long(stream):
             before = len(stream)
-            let_go(keyspace, stream.entries.trim(self.keep, self.below, _TRIMMED_PER_SLICE, False))
+            keyspace.let_go(stream.entries.trim(self.keep, self.below, _TRIMMED_PER_SLICE, False))
             if self._limit():
                 self.limit = self._limit() - (before - len(stream))
             yield STEPS_PER_TURN
@@ -129,13 +129,9 @@ class _Trimming:
 
     def trim(self, keyspace: KeySpace, stream: Stream) -> None:
         """Remove what is too much."""
-        let_go(keyspace, stream.entries.trim(self.keep, self.below, self._limit(), self.is_exact))
-
-
-def let_go(keyspace: KeySpace, parts: list[Sized]) -> None:
-    """Have the parts of what was removed freed one by one, if there are many."""
-    if len(parts) > _PARTS_AT_ONCE:
-        keyspace.let_go(parts)
+        chunks = stream.entries.trim(self.keep, self.below, self._limit(), self.is_exact)
+        if len(chunks) > _CHUNKS_AT_ONCE:
+            keyspace.let_go(chunks)
 
 
 def xadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:

@@ -43,6 +43,12 @@ class Chunk:
     def __len__(self) -> int:
         return len(self.ids)
 
+    def copy(self, generation: int) -> Chunk:
+        """Return an equal chunk for the table of another generation."""
+        other = Chunk(generation, [*self.ids], [*self.values], self.removed, self.size_bytes)
+        other.popped_id = self.popped_id
+        return other
+
     def pieces(self) -> list[Sized]:
         """Return what takes time to be freed."""
         return [self.ids, self.values]
@@ -294,14 +300,7 @@ class IdTable:
         """Return a chunk that no fork shares."""
         chunk = self._chunks[number]
         if chunk.generation != self._generation:
-            chunk = Chunk(
-                self._generation,
-                chunk.ids.copy(),
-                chunk.values.copy(),
-                chunk.removed,
-                chunk.size_bytes,
-            )
-            chunk.popped_id = self._chunks[number].popped_id
+            chunk = chunk.copy(self._generation)
             self._chunks.replace(number, [chunk])
         return chunk
 
