@@ -375,19 +375,21 @@ def _keys_bodies(values: dict[bytes, Value], deadlines: dict[bytes, int]) -> Ite
 
 
 def _collection_bodies(key: bytes, value: Collection, deadline_ms: int | None) -> Iterator[Body]:
+    number = value.number if isinstance(value, PackedCollection) else NUMBERS[type(value)]
+    fields = (FrameKind.COLLECTION, number, key, deadline_ms)
+    head = _ARRAY_OF_6 + b"".join(map(msgpack.packb, fields))
     if isinstance(value, PackedCollection):
-        fields = (FrameKind.COLLECTION, value.number, key, deadline_ms)
-        yield [_ARRAY_OF_6, *map(msgpack.packb, fields), value.data, msgpack.packb(True)]
+        yield [head, value.data, msgpack.packb(True)]
         return
-    parts = value.image_parts()
+    # A part is packed as soon as it is made, while the processor still has its members at hand.
+    parts = map(msgpack.packb, value.image_parts())
     part = next(parts)
-    head: list[object] = [FrameKind.COLLECTION, NUMBERS[type(value)], key, deadline_ms]
     while True:
         following = next(parts, None)
-        yield [msgpack.packb([*head, part, following is None])]
+        yield [head + part + msgpack.packb(following is None)]
         if following is None:
             return
-        head, part = [FrameKind.MORE], following
+        head, part = _ARRAY_OF_3 + msgpack.packb(FrameKind.MORE), following
         give_way()
 
 
