@@ -160,7 +160,8 @@ EVAL calls:SISMEMBER:300000 1 s1
 EVAL calls:SREM:200 1 to < COPY s1 to
 {SNAPSHOT}; 1000 times HSET h1 # x; 1000 times ZADD z1 # #; RPUSH l1 x; BLPOP to 15
 LPOP to 900000; {SNAPSHOT}; BLPOP {{a}}none 15 < COPY l1 to
-FLUSHALL
+FLUSHALL; BLPOP {{a}}none 15
+{SNAPSHOT}; BLPOP to 0.3; FLUSHALL; BLPOP to 15 < EXISTS k1 h1 l1 z1
 """
 """Behind `<` stands what prepares a command. In one that is repeated, `#` is another number each
 time."""
@@ -225,6 +226,8 @@ def _measure(cluster: Cluster, arguments: argparse.Namespace) -> Iterator[Figure
             data = b"".join(request(*values.words(each)) for each in _commands(line))
             time.sleep(0.3)
             seen.append(_watch(cluster, port, data))
+            if "FLUSHALL" in line:
+                values = _Values(client, arguments.members)
             if seen[-1].held * 1e3 <= PAUSE_TARGET_MS:
                 break
         held, waited, whole, error = min(seen)

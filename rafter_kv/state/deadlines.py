@@ -9,10 +9,19 @@ outdated entries a replica happens to carry: a replica restored from a snapshot 
 
 from collections.abc import Sized
 from heapq import heapify, heappop, heappush
-from typing import Final
+from typing import Any, Final
+
+from rafter_kv.state.removed import RemovedBuckets
 
 HEAP_SLACK: Final = 32
 """Outdated entries a bucket's heap may hold beyond the number of its true ones."""
+
+NO_KEYS: Final[dict[bytes, Any]] = {}
+"""Stands for every bucket that has had no key yet, and is never changed.
+
+To make a thousand empty dicts takes a millisecond where memory is cold.
+"""
+_NO_HEAP: Final[list[tuple[int, bytes]]] = []
 
 
 class Deadlines:
@@ -24,8 +33,8 @@ class Deadlines:
     """Key -> deadline. For reading; change it through the methods only."""
 
     def __init__(self, bucket_count: int) -> None:
-        self.by_bucket = [{} for _ in range(bucket_count)]
-        self._heaps: list[list[tuple[int, bytes]]] = [[] for _ in range(bucket_count)]
+        self.by_bucket = [NO_KEYS] * bucket_count
+        self._heaps = [_NO_HEAP] * bucket_count
         # Holds for every bucket with deadlines an entry no later than its earliest one.
         self._due_buckets: list[tuple[int, int]] = []
         self._buckets_max = 4 * bucket_count
@@ -41,6 +50,8 @@ class Deadlines:
 
     def set(self, number: int, key: bytes, deadline_ms: int) -> None:
         """Give a key of bucket `number` a deadline, in place of the one it may have."""
+        if self.by_bucket[number] is NO_KEYS:
+            self.by_bucket[number], self._heaps[number] = {}, []
         bucket, heap = self.by_bucket[number], self._heaps[number]
         bucket[key] = deadline_ms
         heappush(heap, (deadline_ms, key))
@@ -79,18 +90,15 @@ class Deadlines:
         first = self._first()
         return None if first is None else first[0]
 
-    def clear(self, is_frozen: bool = False) -> list[Sized]:
-        """Forget all deadlines; return the parts that are to be freed, which stay as they are.
-
-        Empty buckets are used on, unless frozen keys hold on to them.
-        """
-        parts: list[Sized] = []
-        for number, heap in enumerate(self._heaps):
-            if heap or is_frozen:
-                parts += (self.by_bucket[number], heap)
-                self.by_bucket[number] = {}
-                self._heaps[number] = []
-        self._due_buckets.clear()
+    def clear(self) -> list[Sized]:
+        """Forget all deadlines, without a look at any; return the parts that are to be freed."""
+        parts: list[Sized] = [
+            RemovedBuckets(self.by_bucket),
+            RemovedBuckets(self._heaps),
+            self._due_buckets,
+        ]
+        count = len(self._heaps)
+        self.by_bucket, self._heaps, self._due_buckets = [NO_KEYS] * count, [_NO_HEAP] * count, []
         return parts
 
     def parts(self) -> list[Sized]:

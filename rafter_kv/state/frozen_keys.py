@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from rafter_kv.state.deadlines import Deadlines
-from rafter_kv.state.removed import RemovedValues, dropped, free
+from rafter_kv.state.deadlines import NO_KEYS, Deadlines
+from rafter_kv.state.removed import RemovedBuckets, dropped, free
 from rafter_kv.values.collection import Value
 
 Item = TypeVar("Item")
@@ -17,7 +17,7 @@ class KeyBuckets:
     __slots__ = ("buckets", "collection_count", "deadlines", "frozen")
 
     def __init__(self, bucket_count: int) -> None:
-        self.buckets: list[dict[bytes, Value]] = [{} for _ in range(bucket_count)]
+        self.buckets: list[dict[bytes, Value]] = [NO_KEYS] * bucket_count
         self.deadlines = Deadlines(bucket_count)
         self.collection_count = 0
         """The number of keys whose value is no string."""
@@ -59,7 +59,7 @@ class FrozenKeys:
         self._keyspace = keyspace
         # By bucket, and None once that is read: the value of each key that has changed, None if
         # it had none. The deadlines stand apart, since the collector of cycles would look at pairs.
-        self._originals: list[dict[bytes, Value | None] | None] = [{} for _ in keyspace.buckets]
+        self._originals: list[dict[bytes, Value | None] | None] = [NO_KEYS] * len(keyspace.buckets)
         self._deadlines: dict[int, dict[bytes, int]] = {}
         # The buckets of values and of deadlines that were there when all keys were removed.
         self._cleared: tuple[list[dict[bytes, Value]], list[dict[bytes, int]]] | None = None
@@ -71,6 +71,9 @@ class FrozenKeys:
         """Keep a key of bucket `number` as it is before its first change. Owner's thread."""
         originals = self._originals[number]
         if originals is not None and key not in originals and self._cleared is None:
+            if originals is NO_KEYS:
+                # If the bucket is read at this moment, its keys are kept in vain until `close`.
+                originals = self._originals[number] = {}
             keyspace = self._keyspace
             deadline_ms = keyspace.deadlines.by_bucket[number].get(key)
             if deadline_ms is not None:  # first: `bucket` takes it for kept once the value is
@@ -122,7 +125,10 @@ class FrozenKeys:
                 free(large)
         cleared, self._cleared = self._cleared, None
         if cleared is not None:
-            free([*map(RemovedValues, cleared[0]), *cleared[1]])
+            # Copies: another thread may still be reading a bucket.
+            parts = [RemovedBuckets([*cleared[0]]), RemovedBuckets([*cleared[1]])]
+            del cleared
+            free(parts)
 
 
 def _put_back(bucket: dict[bytes, Item], key: bytes, item: Item | None) -> None:

@@ -35,7 +35,8 @@ class ScanPage:
 
 def keys_of(keyspace: KeySpace, now_ms: int) -> Iterator[bytes]:
     """Iterate over the keys that are there at `now_ms`. The key space must not change."""
-    for bucket, deadlines in zip(keyspace.buckets, keyspace.deadlines.by_bucket, strict=True):
+    for number in range(BUCKET_COUNT):
+        bucket, deadlines = keyspace.buckets[number], keyspace.deadlines.by_bucket[number]
         if deadlines:
             for key in _in_order(keyspace, bucket):
                 if deadlines.get(key, now_ms + 1) > now_ms:

@@ -18,6 +18,7 @@ from xxhash import xxh3_64_digest
 
 from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
 from rafter_kv.state.chance import Chance
+from rafter_kv.state.deadlines import NO_KEYS
 from rafter_kv.state.frozen_keys import FrozenKeys, KeyBuckets
 from rafter_kv.state.key_changes import (
     CHANGED,
@@ -28,7 +29,7 @@ from rafter_kv.state.key_changes import (
     REMOVED,
     KeyChange,
 )
-from rafter_kv.state.removed import RemovedValues
+from rafter_kv.state.removed import RemovedBuckets, RemovedKeys
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.long_string import LONG_BYTES, LongString
@@ -140,9 +141,8 @@ class Siblings:
 class KeySpace(KeyBuckets):
     """Keys, values and deadlines of one group.
 
-    One owner changes it. Readers of `buckets` must hide keys past their deadline themselves;
-    writers of `buckets` outside this class must clear the deadline, and may not write while
-    `frozen` is set.
+    One owner changes it. Readers of `buckets` must hide keys past their deadline themselves, and
+    change none.
 
     `hits` and `misses` count the keys that were read and were there or not, `expired` those
     that were removed for their deadline. They are for statistics, and no part of the state.
@@ -245,7 +245,7 @@ class KeySpace(KeyBuckets):
         May be called from any thread. Frozen keys are given up; look-ups go on to work.
         """
         self.frozen = None
-        return [*map(RemovedValues, self.buckets), *self.deadlines.parts()]
+        return [RemovedBuckets([*self.buckets]), *self.deadlines.parts()]
 
     def get(self, key: bytes, now_ms: int) -> bytes | None:
         """Return the string of a key that is there at `now_ms`. Changes no key.
@@ -510,7 +510,7 @@ class KeySpace(KeyBuckets):
         self._keep(number, key)
         del self.buckets[number][key]
         self.used_bytes -= len(key) + KEY_BYTES
-        self._drop(value)
+        self._drop(key, value)
         if self.deadlines.discard(number, key):
             self.used_bytes -= DEADLINE_BYTES
         return True
@@ -549,12 +549,12 @@ class KeySpace(KeyBuckets):
             self._keep(number, self.deadlines.first_key(number))
             key = self.deadlines.take_first(number)
             self.used_bytes -= len(key) + KEY_BYTES + DEADLINE_BYTES
-            self._drop(self.buckets[number].pop(key))
+            self._drop(key, self.buckets[number].pop(key))
             self.note(EXPIRED, key)
         return count_max
 
     def clear(self) -> None:
-        """Remove all keys."""
+        """Remove all keys, in a time that does not depend on their number: see `let_go`."""
         frozen = self.frozen
         if frozen is not None:
             frozen.keep_all()
@@ -564,13 +564,10 @@ class KeySpace(KeyBuckets):
             for key, number in self.watched.items()
             if key not in self.buckets[bucket_of(key)]
         }
-        parts = self.deadlines.clear(frozen is not None)
-        for number, bucket in enumerate(self.buckets):
-            if bucket or frozen is not None:  # these hold on to empty buckets too
-                self.buckets[number] = {}
-                parts.append(RemovedValues(bucket) if self.collection_count else bucket)
+        parts = self.deadlines.clear()
+        parts += (RemovedBuckets(self.buckets), RemovedKeys(self._live))
+        self.buckets, self._live = [NO_KEYS] * BUCKET_COUNT, {}
         self.used_bytes = self.collection_count = self.divided_count = 0
-        self._live.clear()
         self.note(FLUSHED, b"")
         self.watched.update(absent)
         self.let_go(parts)
@@ -579,9 +576,11 @@ class KeySpace(KeyBuckets):
         bucket = self.buckets[number]
         old = bucket.get(key)
         if old is None:
+            if bucket is NO_KEYS:
+                bucket = self.buckets[number] = {}
             self.used_bytes += len(key) + KEY_BYTES
         else:
-            self._drop(old)
+            self._drop(key, old)
         if isinstance(value, bytes):
             self.used_bytes += len(value)
         else:
@@ -595,13 +594,14 @@ class KeySpace(KeyBuckets):
                 self.touched[key] = None
         bucket[key] = value
 
-    def _drop(self, value: Value) -> None:
-        """Take note that a value is in no key any more."""
+    def _drop(self, key: bytes, value: Value) -> None:
+        """Take note that a value is not in its key any more."""
         if isinstance(value, bytes):
             self.used_bytes -= len(value)
             return
         self.used_bytes -= value.counted_bytes
         self._count(value, -1)
+        self._live.pop(key, None)
         value.is_dropped = True
         if value.counted_bytes > LARGE_BYTES:
             self.let_go(value.pieces())

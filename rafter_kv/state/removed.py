@@ -8,26 +8,52 @@ from __future__ import annotations
 from collections.abc import Iterable, Sized
 from typing import Any
 
-from rafter_core.slices import freeing
+from rafter_core.slices import STEPS_PER_SLICE, freeing
 from rafter_kv.state.giving_way import give_way
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.packed_collection import PackedCollection
 
 
-class RemovedValues:
-    """The values of some hundred keys that are gone, to be let go of as a whole."""
+class RemovedBuckets:
+    """The buckets of keys that are gone: dicts of values or of deadlines, or heaps of deadlines."""
 
-    __slots__ = ("_values",)
+    __slots__ = ("_buckets",)
 
-    def __init__(self, values: dict[bytes, Any]) -> None:
-        self._values = values
+    def __init__(self, buckets: list[Any]) -> None:
+        """Take over a list, which is emptied as they are freed. The buckets stay as they are."""
+        self._buckets = buckets
 
     def __len__(self) -> int:
-        return len(self._values)
+        return len(self._buckets)
 
     def pieces(self) -> list[Sized]:
-        """Return the collections among the values, and behind them what holds them together."""
-        return [*_collections(self._values.values()), self._values]
+        """Give up a bucket; return the rest, the collections in the bucket, and the bucket."""
+        while self._buckets:
+            bucket = self._buckets.pop()
+            if bucket:
+                collections = _collections(bucket.values()) if isinstance(bucket, dict) else []
+                for value in collections:
+                    value.is_dropped = True  # a long reply may be the last to hold it
+                return [self, *collections, bucket]
+        return []
+
+
+class RemovedKeys:
+    """Any number of keys that are gone."""
+
+    __slots__ = ("_keys",)
+
+    def __init__(self, keys: dict[bytes, None]) -> None:
+        """Take over a dict, which is emptied as they are freed."""
+        self._keys = keys
+
+    def __len__(self) -> int:
+        return len(self._keys)
+
+    def pieces(self) -> list[Sized]:
+        """Give up some keys; return the rest, and those keys."""
+        keys = [self._keys.popitem()[0] for _ in range(min(len(self._keys), STEPS_PER_SLICE))]
+        return [self, keys] if keys else []
 
 
 def free(parts: list[Any]) -> None:

@@ -76,7 +76,7 @@ def test_discarding_frees_what_a_bucket_held() -> None:
 def test_clear_leaves_nothing_due() -> None:
     deadlines = Deadlines(BUCKETS)
     deadlines.set(1, b"key", 5)
-    assert [len(part) for part in deadlines.clear()] == [1, 1]
+    deadlines.clear()
     assert deadlines.due_bucket(10) is None
     assert len(deadlines) == 0
 

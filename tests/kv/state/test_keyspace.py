@@ -1,4 +1,5 @@
 import gc
+import sys
 from collections.abc import Callable, Sized
 
 import pytest
@@ -254,11 +255,34 @@ def test_frozen_keys_do_not_see_what_is_changed_after_it_was_unpacked() -> None:
     assert seen.get(b"f") == b"0"
 
 
-def test_to_remove_all_keys_takes_time_for_the_buckets_that_have_any() -> None:
-    keyspace, parts = filled(3), list[Sized]()
+def test_to_freeze_and_to_remove_all_keys_makes_no_object_for_each_bucket() -> None:
+    keyspace, parts = filled(5000), list[Sized]()
+    for number in range(5000):
+        keyspace.set_deadline(b"key:%d" % number, 5)
     keyspace.let_go = parts.extend
+    gc.collect()
+    before = sys.getallocatedblocks()
+    keyspace.freeze()
     keyspace.clear()
-    assert (len(parts), keyspace.key_count) == (3, 0)
+    assert abs(sys.getallocatedblocks() - before) < 100
+    assert (keyspace.key_count, keyspace.expires_count) == (0, 0)
+
+
+@pytest.mark.parametrize("end", ["removed", "overwritten", "expired"])
+def test_nothing_stays_of_collections_that_came_and_went(end: str) -> None:
+    keyspace = KeySpace()
+    for number in range(100):
+        key, fields = b"job:%d" % number, HashValue()
+        fields.put(b"f", b"v")
+        keyspace.put(key, fields)
+        if end == "removed":
+            keyspace.remove(key)
+        elif end == "overwritten":
+            keyspace.put(key, b"done")
+        else:
+            keyspace.set_deadline(key, 1)
+            keyspace.remove_due(1, 1)
+    assert not keyspace.rest()
 
 
 def test_frozen_keys_get_nothing_that_comes_into_an_empty_bucket_after_all_were_removed() -> None:

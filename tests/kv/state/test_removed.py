@@ -13,7 +13,8 @@ from rafter_core.state_machine import Update
 from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import Portions
-from rafter_kv.state.removed import RemovedValues, dropped, free
+from rafter_kv.state import giving_way
+from rafter_kv.state.removed import RemovedBuckets, RemovedKeys, dropped, free
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.set_value import SetValue
@@ -78,17 +79,54 @@ def test_no_part_holds_the_members_of_others_until_its_own_end(kind: str, remova
             state.apply(1, *[reading] * 20)
     state.apply(1, removal.encode().split())
     blocks = [sys.getallocatedblocks(), *(sys.getallocatedblocks() for _ in freeing(state.parts))]
+    _assert_freed_gradually(blocks)
+
+
+def _assert_freed_gradually(blocks: list[int]) -> None:
     freed = [before - after for before, after in itertools.pairwise(blocks)]
     assert sum(count for count in freed if count > 0) >= MEMBERS // 2
     assert max(freed) < 100
 
 
-def test_what_a_long_reply_was_read_from_is_freed_in_small_steps() -> None:
+@pytest.mark.parametrize(
+    "removal", ["XGROUP|DESTROY DESTROY k g", "XGROUP|DELCONSUMER DELCONSUMER k g c"]
+)
+def test_a_few_pages_of_pending_entries_are_not_freed_at_once(removal: str) -> None:
+    reading = b"XREADGROUP GROUP g c COUNT 100 STREAMS k >".split()
+    state = Machine(*FILLING["stream"][:5000], b"XGROUP|CREATE CREATE k g 0".split())
+    for _ in range(50):
+        state.apply(1, reading)
+    state.parts.clear()
+    state.apply(1, removal.encode().split())
+    assert sum(state.steps()) >= 5000
+
+
+def test_an_image_frees_in_small_steps_what_was_flushed_meanwhile(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    state = Machine(*FILLING["zset"])
+    prepared = state.machine.prepare_snapshot()
+    state.apply(1, [b"FLUSHALL"])
+    state.steps()
+    blocks = [sys.getallocatedblocks()]
+    monkeypatch.setattr(giving_way, "rest", lambda: blocks.append(sys.getallocatedblocks()))
+    prepared.close()
+    _assert_freed_gradually([*blocks, sys.getallocatedblocks()])
+
+
+def test_many_keys_are_freed_in_small_steps() -> None:
+    keys = dict.fromkeys(b"%d" % number for number in range(MEMBERS))
+    assert max(freeing([RemovedKeys(keys)])) <= STEPS_MAX
+    assert not keys
+
+
+@pytest.mark.parametrize("removal", [b"DEL k", b"FLUSHALL"])
+def test_what_a_long_reply_was_read_from_is_freed_in_small_steps(removal: bytes) -> None:
     state = Machine(*FILLING["set"])
     [reply] = state.machine.lookup(([[b"SMEMBERS", b"k"]], 1))
     assert isinstance(reply, Portions)
-    state.apply(1, [b"DEL", b"k"])
-    state.parts.clear()
+    state.apply(1, removal.split())
+    state.steps()
     values = reply.whole()
     assert isinstance(values, list)
     assert len(values) == MEMBERS + 1
@@ -131,7 +169,7 @@ def test_the_collections_of_many_keys_are_freed_one_after_the_other() -> None:
     fields = HashValue()
     fields.put(b"f", b"v")
     members = SetValue(b"%d" % member for member in range(5000))
-    parts = [RemovedValues({b"a": b"text", b"b": fields, b"c": members})]
+    parts = [RemovedBuckets([{b"a": b"text", b"b": fields}, {}, {b"c": members}])]
     steps = list(freeing([*parts]))
     assert sum(steps) >= 5000
     assert max(steps) <= STEPS_MAX
