@@ -234,7 +234,8 @@ def _measure(cluster: Cluster, arguments: argparse.Namespace) -> Iterator[Figure
         yield Figure(line, held * 1e3, "ms held", f"<= {PAUSE_TARGET_MS:.0f}")
         print(
             f"{held * 1e3:9.1f} ms held {waited * 1e3:9.1f} ms waited {whole * 1e3:9.0f} ms in all"
-            f" in round {len(seen)}   {line}   {error}",
+            f"   {line}   {error}",
+            *(f"(another round: {other.held * 1e3:.1f} ms)" for other in sorted(seen)[1:]),
             flush=True,
         )
 
