@@ -144,6 +144,7 @@ HSET to new x < COPY h1 to
 1000 times SREM to # < COPY s1 to
 1000 times ZADD to # # < COPY z1 to
 1000 times ZPOPMIN to < COPY z1 to
+1000 times ZREMRANGEBYRANK to # # < ZUNIONSTORE to 1 z1
 1000 times LSET to # x < COPY l1 to
 1000 times LINDEX l1 #|1000 times ZRANK z1 #|1000 times ZRANGE z1 0 500|1000 times SRANDMEMBER s1 20
 SADD to members:900000
@@ -160,6 +161,7 @@ EVAL calls:SISMEMBER:300000 1 s1
 EVAL calls:SREM:200 1 to < COPY s1 to
 {SNAPSHOT}; 1000 times HSET h1 # x; 1000 times ZADD z1 # #; RPUSH l1 x; BLPOP to 15
 LPOP to 900000; {SNAPSHOT}; BLPOP {{a}}none 15 < COPY l1 to
+{SNAPSHOT}; ZREMRANGEBYRANK to 1 -1; BLPOP {{a}}none 15 < ZUNIONSTORE to 1 z1
 FLUSHALL; BLPOP {{a}}none 15
 {SNAPSHOT}; BLPOP to 0.3; FLUSHALL; BLPOP to 15 < EXISTS k1 h1 l1 z1
 """

@@ -56,28 +56,54 @@ class EntryOrder:
     def cut(self, start: int, stop: int) -> list[Any]:
         """Remove the same entries, and return them.
 
-        Moves whole lists, and not one entry after the other as a `SortedList` does.
+        Removes whole runs, and not one entry after the other as a `SortedList` does.
         """
         found = self.between(start, stop)
         if found:
-            entries = self._entries
-            start = max(start, 0)
-            first, begin = entries._pos(start)
-            last, end = entries._pos(start + len(found) - 1)
-            lists = entries._lists
-            left = lists[first][:begin] + lists[last][end + 1 :]
-            lists[first : last + 1] = [left] if left else []
-            entries._maxes[first : last + 1] = left[-1:]
-            entries._len -= len(found)
-            entries._index.clear()
+            at, begin = self._entries._pos(max(start, 0))
+            left = len(found)
+            while left:
+                length = len(self._entries._lists[at])
+                count = min(left, length - begin)
+                self._cut_run(at, begin, count)
+                if count < length:
+                    at += 1
+                begin, left = 0, left - count
         return found
 
-    def append_sorted(self, parts: list[list[Any]]) -> None:
-        """Take lists of entries that are in order, not empty, and behind all that are there."""
+    def _cut_run(self, at: int, begin: int, count: int) -> None:
+        """Remove entries of one list, or the whole list."""
         entries = self._entries
-        entries._lists += parts
-        entries._maxes += [part[-1] for part in parts]
-        entries._len += sum(map(len, parts))
+        lists, index = entries._lists, entries._index
+        entries._len -= count
+        if count == len(lists[at]):
+            self._shared.discard(id(lists[at]))
+            del lists[at], entries._maxes[at]
+            index.clear()
+            return
+        self._own(at)
+        del lists[at][begin : begin + count]
+        entries._maxes[at] = lists[at][-1]
+        # The index is a tree of the lengths, laid out as a heap. To build it anew reads all lists.
+        node: int = entries._offset + at if index else -1
+        while node >= 0:
+            index[node] -= count
+            node = (node - 1) // 2
+
+    def append_sorted(self, part: list[Any]) -> None:
+        """Take over a short list of entries: in order, not empty, and behind all that are there."""
+        entries = self._entries
+        lists = entries._lists
+        # A SortedList would join a short list at the first removal, and lose its index each time.
+        if lists and 4 * len(lists[-1]) < 3 * entries._load:
+            self._own(len(lists) - 1)
+            lists[-1] += part
+            entries._maxes[-1] = part[-1]
+        else:
+            lists.append(part)
+            entries._maxes.append(part[-1])
+        entries._len += len(part)
+        entries._index.clear()
 
     def fork(self) -> EntryOrder:
         """Return an order with the same entries, to be changed instead of this one."""
@@ -105,10 +131,15 @@ class EntryOrder:
         lists, count = self._entries._lists, len(shared)
         last = min(bisect_left(self._entries._maxes, entry), len(lists) - 1)
         for at in range(max(last - 1, 0), last + 1):
-            if id(lists[at]) in shared:
-                shared.remove(id(lists[at]))
-                lists[at] = untracked(lists[at].copy())
+            self._own(at)
         return len(shared) < count
+
+    def _own(self, at: int) -> None:
+        """Copy a list if forks share it."""
+        lists = self._entries._lists
+        if id(lists[at]) in self._shared:
+            self._shared.remove(id(lists[at]))
+            lists[at] = untracked(lists[at].copy())
 
     def pieces(self) -> list[Sized]:
         """Return the lists that it is made of, so that they can be freed one by one."""

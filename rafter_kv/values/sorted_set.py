@@ -167,9 +167,11 @@ class SortedSet(Collection):
         if len(table) > UNSORTED_MAX:
             parts = yield from sort_in_slices(parts)
             order = EntryOrder()
-            for begin in range(0, len(parts), STEPS_PER_SLICE):
-                order.append_sorted(parts[begin : begin + STEPS_PER_SLICE])
-                yield min(STEPS_PER_SLICE, len(parts))
+            parts.reverse()
+            while parts:
+                part = parts.pop()
+                order.append_sorted(part)
+                yield len(part)
             self._order = order
 
     def remove(self, member: bytes) -> bool:

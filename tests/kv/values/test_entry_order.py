@@ -1,5 +1,8 @@
+from unittest import mock
+
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from sortedcontainers import SortedList
 
 from rafter_kv.values.entry_order import EntryOrder
 
@@ -57,3 +60,19 @@ def test_entries_that_are_not_there_have_positions_too() -> None:
     assert order.position((-1.0, b"")) == 0
     assert order.position((99.0, b"")) == 3000
     assert order.position((1.0, b"")) == sum(score < 1 for score, _ in entries(3000))
+
+
+def test_small_removals_keep_the_index_of_an_order_that_was_made_of_short_lists() -> None:
+    model, order = sorted(entries(20_000)), EntryOrder()
+    for begin in range(0, len(model), 10):
+        order.append_sorted(model[begin : begin + 10])
+    with mock.patch.object(
+        SortedList, "_build_index", autospec=True, side_effect=SortedList._build_index
+    ) as building:
+        for start in range(0, 15_000, 31):
+            assert order.cut(start, start + 7) == model[start : start + 7]
+            del model[start : start + 7]
+            order.remove(model.pop(start))
+            assert order.position(model[start + 1000]) == start + 1000
+    assert building.call_count == 1
+    assert list(order) == model
