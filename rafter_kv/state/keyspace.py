@@ -56,7 +56,9 @@ _SHARE: Final = 8
 """They may take one in so many bytes of all data. Those used only once get 1/32 of the room."""
 _RESTED_AT_ONCE: Final = 16
 LARGE_BYTES: Final = 1 << 20
-"""What a collection may take and still be freed in one step."""
+"""What the collections that one entry removes may take and still be freed in one step."""
+_SMALL_BYTES: Final = 8 << 10
+"""A collection of this size is freed in one step in any case."""
 _digest: Final = xxh3_64_digest
 """Compiled code looks for an imported name at each call, and has a constant at hand."""
 
@@ -150,6 +152,7 @@ class KeySpace(KeyBuckets):
 
     __slots__ = (
         "_draws",
+        "_dropped_bytes",
         "_epoch",
         "_last_key",
         "_last_number",
@@ -198,7 +201,7 @@ class KeySpace(KeyBuckets):
         self._epoch = 0
         self.entry = 0
         """The index of the log entry that is being applied."""
-        self._draws = 0
+        self._draws = self._dropped_bytes = 0
         self._reads_by_chance = 0
         self.brought: set[bytes] | None = None
         """The keys that are known, where the others of the group are not; usually None, for all."""
@@ -228,7 +231,7 @@ class KeySpace(KeyBuckets):
     def begin_entry(self, index: int) -> None:
         """Take note of the log entry whose commands come next."""
         self.entry = index
-        self._draws = 0
+        self._draws = self._dropped_bytes = 0
 
     def freeze(self) -> FrozenKeys:
         """Return the keys as they are now, for as long as it takes to read them.
@@ -603,8 +606,10 @@ class KeySpace(KeyBuckets):
         self._count(value, -1)
         self._live.pop(key, None)
         value.is_dropped = True
-        if value.counted_bytes > LARGE_BYTES:
-            self.let_go(value.pieces())
+        if value.counted_bytes > _SMALL_BYTES and not isinstance(value, PackedCollection):
+            self._dropped_bytes += value.counted_bytes
+            if self._dropped_bytes > LARGE_BYTES:
+                self.let_go(value.pieces())
 
     def _count(self, value: Collection, change: int) -> None:
         if isinstance(value, LongString):

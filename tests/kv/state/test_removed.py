@@ -114,6 +114,22 @@ def test_an_image_frees_in_small_steps_what_was_flushed_meanwhile(
     _assert_freed_gradually([*blocks, sys.getallocatedblocks()])
 
 
+@pytest.mark.parametrize("by_expiry", [False, True])
+def test_many_middling_values_are_not_freed_at_once(by_expiry: bool) -> None:
+    keys = [b"k%d" % number for number in range(50)]
+    members = [b"m:%d" % member for member in range(2000)]
+    state = Machine(*([b"SADD", key, *members] for key in [b"lone", *keys]))
+    state.apply(1, *([b"PEXPIRE", key, b"5"] for key in keys))
+    state.parts.clear()
+    if by_expiry:
+        state.apply(9)
+    else:
+        state.apply(1, [b"DEL", *keys])
+    assert sum(state.steps()) >= 40 * len(members)
+    state.apply(9, [b"DEL", b"lone"])
+    assert not state.parts
+
+
 def test_many_keys_are_freed_in_small_steps() -> None:
     keys = dict.fromkeys(b"%d" % number for number in range(MEMBERS))
     assert max(freeing([RemovedKeys(keys)])) <= STEPS_MAX
