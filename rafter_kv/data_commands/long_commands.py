@@ -26,6 +26,9 @@ from rafter_kv.values.table import BUCKET_MEMBERS_MAX, Picker, Table
 MEMBERS_AT_ONCE_MAX: Final = 1024
 COPIES_AT_ONCE_MAX: Final = 16
 """Buckets that forks share and a change copies."""
+_WARM_MEMBERS_MAX: Final = 8192
+"""A larger value is not in the processor's cache: each member takes several times as long."""
+_COLD_AT_ONCE_MAX: Final = 256
 _PICK_STEPS: Final = 4
 _FIRST_PICK_STEPS: Final = 64
 """To choose a member by chance, and one of a bucket that is not listed yet."""
@@ -121,10 +124,15 @@ def behind(key: bytes, popping: LongCommand) -> Generator[int, None, Result]:
     return NestedList("", [key, (yield from popping.executed())])
 
 
+def visits_long(table: Table, count: int, count_max: int = _COLD_AT_ONCE_MAX) -> bool:
+    """Tell whether it takes long to come to `count` members that lie all over a table."""
+    return count > (count_max if len(table) > _WARM_MEMBERS_MAX else MEMBERS_AT_ONCE_MAX)
+
+
 def removes_long(table: Table, count: int) -> bool:
     """Tell whether it takes long to take up to `count` members out of a table."""
     count = min(count, len(table))
-    return count > MEMBERS_AT_ONCE_MAX or table.copies(count) > COPIES_AT_ONCE_MAX
+    return visits_long(table, count) or table.copies(count) > COPIES_AT_ONCE_MAX
 
 
 def samples_long(members: Collection, count: int) -> bool:

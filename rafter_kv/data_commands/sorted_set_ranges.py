@@ -11,7 +11,7 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.doubles import parse_bound
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, removes_long, slices_of
+from rafter_kv.data_commands.long_commands import removes_long, slices_of, visits_long
 from rafter_kv.data_commands.long_replies import is_long
 from rafter_kv.data_commands.rows import GROW, READ, READ_FAST, TWO, WRITE, Row
 from rafter_kv.data_commands.sorted_set_keys import (
@@ -226,7 +226,10 @@ def zrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """
     options = _Options(arguments[0], arguments[4:])
     members, (first, end) = _find(keyspace, arguments[1:4], options, now_ms)
-    if members is not None and is_long(members, (end - first) * (2 if options.has_scores else 1)):
+    values = (end - first) * (2 if options.has_scores else 1)
+    if members is not None and (
+        visits_long(members.table, values // 2) or is_long(members, values)
+    ):
         return long_range(
             members, first, end, is_reverse=options.is_reverse, has_scores=options.has_scores
         )
@@ -240,7 +243,7 @@ def zrangestore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     members, (first, end) = _find(keyspace, arguments[2:5], options, now_ms)
     # Redis counts the members beforehand only if they are asked for by rank.
     expected = end - first if options.kind == _RANK else 0
-    if members is not None and end - first > MEMBERS_AT_ONCE_MAX:
+    if members is not None and visits_long(members.table, end - first):
         parts = slices_of(as_added(members.between(first, end, options.is_reverse), expected))
         return LongCommand(store_in_slices(keyspace, arguments[1], gather(parts), now_ms))
     entries = as_added(_selected(members, first, end, options), expected)

@@ -14,6 +14,7 @@ from rafter_kv.data_commands.long_commands import (
     removes_long,
     sample_in_parts,
     samples_long,
+    visits_long,
 )
 from rafter_kv.data_commands.long_replies import reply_in_parts
 from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
@@ -54,6 +55,7 @@ from rafter_kv.results import (
     LongList,
     NestedList,
     Result,
+    finish,
     keep_in_slices,
     wrong_arity,
 )
@@ -63,6 +65,8 @@ from rafter_kv.values.table import WHOLE_MAX
 
 _REPEATED_MAX: Final = 1 << 20
 """Members that one ZRANDMEMBER with a negative count returns."""
+_CHANGES_PER_SLICE: Final = 32
+"""In a large set the search for the place of a member takes up to 20 microseconds."""
 _CONDITIONS: Final = (b"NX", b"XX", b"GT", b"LT")
 _ADD_OPTIONS: Final = (*_CONDITIONS, b"CH", b"INCR")
 
@@ -121,8 +125,25 @@ def add_members(
         members = SortedSet()
     if is_increment:
         return _increment(keyspace, key, members, pairs[1], scores[0], conditions)
+    adding = _add(keyspace, key, members, options, scores, pairs[1::2])
+    return LongCommand(adding) if _changes_long(members, len(scores)) else finish(adding)
+
+
+def _changes_long(members: SortedSet, count: int) -> bool:
+    return visits_long(members.table, count, _CHANGES_PER_SLICE)
+
+
+def _add(
+    keyspace: KeySpace,
+    key: bytes,
+    members: SortedSet,
+    options: set[bytes],
+    scores: list[float],
+    names: Arguments,
+) -> Generator[int, None, Result]:
+    conditions = options.intersection(_CONDITIONS)
     added = updated = 0
-    for score, member in zip(scores, pairs[1::2], strict=True):
+    for score, member in zip(scores, names, strict=True):
         old = members.score(member)
         if score == old or not _is_wanted(old, score, conditions):
             continue
@@ -131,6 +152,8 @@ def add_members(
         else:
             updated += 1
         members.put(member, score)
+        if (added + updated) % _CHANGES_PER_SLICE == 0:
+            yield STEPS_PER_SLICE
     if added or updated:
         keyspace.changed(key, members)
     return added + updated if b"CH" in options else added
@@ -195,7 +218,19 @@ def zrem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     members = take_sorted_set(keyspace, key, now_ms)
     if members is None:
         return 0
-    removed = sum(members.remove(member) for member in arguments[2:])
+    removing = _remove(keyspace, key, members, arguments[2:])
+    return LongCommand(removing) if _changes_long(members, len(arguments) - 2) else finish(removing)
+
+
+def _remove(
+    keyspace: KeySpace, key: bytes, members: SortedSet, names: Arguments
+) -> Generator[int, None, Result]:
+    removed = 0
+    for member in names:
+        if members.remove(member):
+            removed += 1
+            if removed % _CHANGES_PER_SLICE == 0:
+                yield STEPS_PER_SLICE
     if removed:
         keyspace.changed(key, members)
     return removed

@@ -102,11 +102,11 @@ class ListValue(Collection):
             if size > rest:
                 break
             whole, rest = whole + 1, rest - size
-        if at_left:
-            removed, chunks = chunks[:whole], chunks[whole:]
-        else:
-            removed, chunks = chunks[len(chunks) - whole :], chunks[: len(chunks) - whole]
-        self._chunks = chunks or [[]]
+        first = 0 if at_left else len(chunks) - whole
+        removed = chunks[first : first + whole]
+        del chunks[first : first + whole]
+        if not chunks:
+            chunks.append([])
         if rest:
             end = self._end(at_left)
             if at_left:

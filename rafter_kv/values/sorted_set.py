@@ -35,7 +35,7 @@ SORTED_AT_ONCE_MAX: Final = 2048
 _CHANGES_SHARE: Final = 8
 """A change to each so many members is more than sorting them again takes."""
 _SCORE_BYTES: Final = 9
-_PAGE_MEMBERS: Final = 1024
+_PAGE_MEMBERS: Final = 256
 
 Entry: TypeAlias = tuple[float, bytes]
 """Score and member: they compare as Redis orders them."""

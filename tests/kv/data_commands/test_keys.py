@@ -1,6 +1,6 @@
 from rafter_kv.data_commands.keys import SCAN_COUNT_MAX
 from rafter_kv.data_commands.table import OPERATIONS
-from rafter_kv.results import INVALID_CURSOR, Portions, Result
+from rafter_kv.results import INVALID_CURSOR, LongCommand, Portions, Result
 from rafter_kv.slots import POSITION_BITS
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import KeySpace
@@ -8,7 +8,8 @@ from rafter_kv.state.keyspace import KeySpace
 
 def run(keyspace: KeySpace, line: bytes, now_ms: int = 0) -> Result:
     arguments = line.split(b" ")
-    return OPERATIONS[arguments[0]](keyspace, arguments, now_ms)
+    result = OPERATIONS[arguments[0]](keyspace, arguments, now_ms)
+    return result.whole() if isinstance(result, LongCommand) else result
 
 
 def scan_all(keyspace: KeySpace, options: bytes) -> tuple[list[Result], int]:

@@ -160,6 +160,7 @@ class Replica:
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Have nothing executed in slices."""
     monkeypatch.setattr(long_commands, "STEPS_PER_TURN", 1 << 60)
+    monkeypatch.setattr(long_commands, "_WARM_MEMBERS_MAX", 1 << 60)
     monkeypatch.setattr(bitmaps, "_AT_ONCE_BYTES", 1 << 60)
     monkeypatch.setattr(dumping, "_PAYLOAD_AT_ONCE_BYTES", 1 << 60)
     monkeypatch.setattr(lists, "_SEARCHED_AT_ONCE_MAX", 1 << 60)
@@ -189,6 +190,26 @@ def test_a_write_does_the_same_as_at_once(line: str, monkeypatch: pytest.MonkeyP
     sliced, whole = Replica(line), Replica(line)
     command = tuple(line.encode().split())
     result = sliced.run(command)
+    at_once(monkeypatch)
+    assert whole.run(command) == result
+    assert not whole.slices
+    assert whole.machine.hash() == sliced.machine.hash()
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize(
+    "line",
+    split("""
+ZREM z1 #|ZADD z1 #|ZADD z1 LT CH #|ZPOPMIN z1 500|ZREMRANGEBYRANK z1 9 500|ZRANGESTORE to z1 9 500
+"""),
+)
+def test_some_hundred_changes_of_a_large_sorted_set_go_in_slices_and_do_the_same(
+    line: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sliced, whole = Replica(line), Replica(line)
+    command = tuple(line.encode().replace(b"#", b" ".join(NUMBERS[:250])).split())
+    result = sliced.run(command)
+    assert len(sliced.slices) > 3
     at_once(monkeypatch)
     assert whole.run(command) == result
     assert not whole.slices
