@@ -267,7 +267,7 @@ class RespConnection(FlowControl):
             if ERRORS.total != errors_before:
                 slot.has_errors = True
             if done < len(replies):
-                slot.replies_sent = done
+                slot.sent_up_to(done)
                 break
             slots.popleft()
             if pushes is not None:

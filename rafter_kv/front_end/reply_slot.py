@@ -143,6 +143,13 @@ class ReplySlot(Replies):
         """Keep of a large command only what those see who watch: others free it in parts."""
         self.requests[position] = shortened(self.requests[position])
 
+    def sent_up_to(self, end: int) -> None:
+        """Note that some replies are sent, and drop their arrays: all at once would take long."""
+        for position in range(self.replies_sent, end):
+            if type(self.replies[position]) is list:
+                self.replies[position] = None
+        self.replies_sent = end
+
     def names(self) -> list[bytes]:
         """Return the name of each command, an empty one for what is none."""
         if self.commands is not None:

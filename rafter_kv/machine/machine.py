@@ -186,9 +186,7 @@ class KeyValueMachine(MachineState):
                 unpacked = yield from _unpacking(blob)
                 yield from self._run_in_slices(unpacked, results)
             positions = None if batch is None else batch.write_positions
-            session.record(
-                sequence, results if positions is None else [results[at] for at in positions]
-            )
+            yield from session.record_in_slices(sequence, _of_writes(results, positions))
             outcomes.append(BatchOutcome(status, results))
         self._end_entry(batches)
         return outcomes
@@ -257,9 +255,7 @@ class KeyValueMachine(MachineState):
             count = len(commands) if is_together else 0
             self._batch_rest = self._run_rest(session, sequence, positions, results, count)
         else:
-            session.record(
-                sequence, results if positions is None else [results[at] for at in positions]
-            )
+            session.record(sequence, _of_writes(results, positions))
         return new_tuple(BatchOutcome, (status, results))
 
     def _written(self, results: list[Result]) -> list[Result]:
@@ -282,9 +278,7 @@ class KeyValueMachine(MachineState):
         if together:
             self._databases.repeat_reads(False)
             results[:] = fit_results(results, together)
-        session.record(
-            sequence, results if positions is None else [results[at] for at in positions]
-        )
+        yield from session.record_in_slices(sequence, _of_writes(results, positions))
 
     def _run_together(self, commands: Sequence[Arguments]) -> list[Result]:
         """Run a transaction, or a step of one."""
@@ -459,6 +453,11 @@ def _after_a_turn(result: Result) -> Generator[int, None, Result]:
     """Return the result of a command behind which the time was over; that ends the turn."""
     yield 1
     return result
+
+
+def _of_writes(results: list[Result], positions: list[int] | None) -> list[Result]:
+    """Return the results that a session keeps. Without positions all commands are writes."""
+    return results if positions is None else [results[at] for at in positions]
 
 
 def _batches_of(update: Update) -> list[Batch] | None:

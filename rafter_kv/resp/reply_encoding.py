@@ -87,18 +87,10 @@ def encode_into(
             if not value.is_encoded:
                 return done - 1, 0
         else:
-            encoded = _encode_other(value, protocol)
-            append(encoded)
-            budget_bytes -= _weight(value, encoded)
+            budget_bytes -= _encode_other(parts, value, protocol)
         if budget_bytes <= 0:
             break
     return done, budget_bytes
-
-
-def _weight(value: object, encoded: bytes) -> int:
-    """Return what a result counts towards the budget."""
-    size = len(encoded) if len(encoded) > RESULT_BYTES_LARGE else 0
-    return size + VALUE_BYTES * (1 + len(value)) if isinstance(value, list) else size
 
 
 def _string_chunks(value: bytes) -> Iterator[bytes]:
@@ -148,12 +140,16 @@ def _line(value: str) -> bytes:
     return value.encode("utf-8", "surrogateescape") + b"\r\n"
 
 
-def _encode_other(value: object, protocol: int) -> bytes:
-    parts: list[bytes] = []
+def _encode_other(parts: list[bytes], value: object, protocol: int) -> int:
+    """Append the reply of any result; return what it counts towards the budget."""
+    values: list[bytes] = []
     if isinstance(value, Portions):
         value = value.whole()
-    _append(parts.append, value, protocol)
-    return b"".join(parts)
+    _append(values.append, value, protocol)
+    encoded = b"".join(values)
+    parts.append(encoded)
+    size = len(encoded) if len(encoded) > RESULT_BYTES_LARGE else 0
+    return size + VALUE_BYTES * len(values) if isinstance(value, list) else size
 
 
 def _append_item(append: Callable[[bytes], None], item: object, protocol: int) -> None:

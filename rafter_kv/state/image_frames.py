@@ -78,7 +78,7 @@ def free_frame(frame: list[Any]) -> None:
     batches = frame.pop()
     if isinstance(batches, list):
         lists = [results for results in batches if isinstance(results, list)]
-        found = [each for results in lists for each in results if isinstance(each, LongList)]
+        found = [each for batch in lists for each in batch if isinstance(each, (list, LongList))]
         del batches, lists
         free(found)
 

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from enum import IntEnum
 from typing import Any, Final
 
+from rafter_core.slices import STEPS_PER_SLICE, Work
 from rafter_kv.results import ITEM_BYTES, OK, LongList, Result, kept_bytes
 
 IDLE_MILLISECONDS_MAX: Final = 600_000
@@ -34,7 +35,8 @@ EVICTIONS_PER_UPDATE_MAX = 64
 """Sessions that one entry forgets, at most: the next ones go with the next entry."""
 
 
-_LONG_BYTES: Final = 16384
+_LONG_BYTES: Final = 32768
+_SLICE_BYTES: Final = 4096
 
 
 class BatchStatus(IntEnum):
@@ -56,6 +58,7 @@ class Session:
     """The replicated state of one session."""
 
     __slots__ = (
+        "_long_bytes",
         "acknowledged_below",
         "last_sequence",
         "last_stamp_ms",
@@ -70,6 +73,8 @@ class Session:
         self.results: dict[int, list[Result]] = {}
         """Results of the writes of acknowledged_below … last_sequence."""
         self.result_bytes = 0
+        # What the results of a batch weigh, where it would take long to weigh them again.
+        self._long_bytes: dict[int, int] = {}
 
     @property
     def is_full(self) -> bool:
@@ -78,24 +83,42 @@ class Session:
 
     def record(self, sequence: int, results: list[Result]) -> None:
         """Keep the results of the next batch. The list is shared and must not change."""
+        self._keep(sequence, results, _size(results))
+
+    def record_in_slices(self, sequence: int, results: list[Result]) -> Work:
+        """Do as `record` for a batch that took long: its arrays may have very many values."""
+        size_bytes = _size([result for result in results if type(result) is not list])
+        slice_bytes = 0
+        for result in results:
+            if type(result) is list:
+                slice_bytes += kept_bytes(result)
+                if slice_bytes > _SLICE_BYTES:
+                    size_bytes, slice_bytes = size_bytes + slice_bytes, 0
+                    yield STEPS_PER_SLICE
+        self._keep(sequence, results, size_bytes + slice_bytes)
+
+    def _keep(self, sequence: int, results: list[Result], size_bytes: int) -> None:
         assert sequence == self.last_sequence + 1, "batches of a session are applied in order"
         self.last_sequence = sequence
         self.results[sequence] = results
-        self.result_bytes += _size(results)
+        self.result_bytes += size_bytes
+        if size_bytes > _LONG_BYTES:
+            self._long_bytes[sequence] = size_bytes
 
-    def acknowledge(self, below: int) -> list[LongList]:
+    def acknowledge(self, below: int) -> list[Result]:
         """Drop the results that the router has. Never goes back, never beyond what was run.
 
-        Returns the long ones among them, which take long to be freed.
+        Returns the arrays among them if they take long to be freed.
         """
         below = min(below, self.last_sequence + 1)
-        dropped: list[LongList] = []
+        dropped: list[Result] = []
         for sequence in range(self.acknowledged_below, below):
             results = self.results.pop(sequence)
-            size_bytes = _size(results)
-            self.result_bytes -= size_bytes
-            if size_bytes > _LONG_BYTES:
-                dropped += [result for result in results if isinstance(result, LongList)]
+            if sequence in self._long_bytes:
+                self.result_bytes -= self._long_bytes.pop(sequence)
+                dropped += [result for result in results if isinstance(result, (list, LongList))]
+            else:
+                self.result_bytes -= _size(results)
         self.acknowledged_below = max(self.acknowledged_below, below)
         return dropped
 
@@ -146,7 +169,7 @@ class Sessions:
     def _acknowledge(self, session: Session, below: int) -> None:
         dropped = session.acknowledge(below)
         if dropped:
-            self.let_go([*dropped])
+            self.let_go(dropped)
 
     def evict(self, now_ms: int) -> int:
         """Forget sessions idle for too long, a bounded number at a time; return how many."""

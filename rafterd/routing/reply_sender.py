@@ -8,12 +8,12 @@ To post an item copies it. So of a reply that takes several items, one is posted
 """
 
 from collections import deque
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from rafter_transport.payload import Channel
 from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.raft_sender import PeerLinks
-from rafterd.routing.requests import Reply, ReplyWriter, Request, encode_replies
+from rafterd.routing.requests import Reply, ReplyWriter, Request, encode_reply
 from rafterd.routing.router import Router
 
 WAITING_MAX: Final = 8192
@@ -42,8 +42,7 @@ class ReplySender(ReplyWriter):
         self._links = links
         self._router = router
         self._scheduler = scheduler
-        # Items in order, and whether each follows another item of the same reply.
-        self._waiting: dict[tuple[int, int], deque[tuple[list[Any], bool]]] = {}
+        self._waiting: dict[tuple[int, int], deque[Reply]] = {}
 
     def write(self, request: Request, reply: Reply) -> None:
         """Hand a reply to this shard's router, or post it for the next round to flush."""
@@ -56,14 +55,13 @@ class ReplySender(ReplyWriter):
 
     def _send(self, node: int, shard: int, reply: Reply) -> None:
         """Post a reply, or keep it until the link to that shard is up and has room."""
-        for number, item in enumerate(encode_replies(reply)):
-            waiting = self._waiting.get((node, shard))
-            if waiting is None:
-                if not number and self._post(node, shard, item):
-                    continue
-                waiting = self._waiting[node, shard] = deque()
-            if len(waiting) < WAITING_MAX:
-                waiting.append((item, number > 0))
+        waiting = self._waiting.get((node, shard))
+        if waiting is None:
+            rest = self._post(node, shard, reply)
+            if rest is not None:
+                self._waiting[node, shard] = deque([rest])
+        elif len(waiting) < WAITING_MAX:
+            waiting.append(reply)
 
     def send_waiting(self) -> bool:
         """Send what waited for room; return whether the next flush has any of it.
@@ -76,26 +74,29 @@ class ReplySender(ReplyWriter):
         for place, waiting in list(self._waiting.items()):
             if not self._links.is_up(*place):
                 continue
-            while waiting and self._post(*place, waiting[0][0]):
-                waiting.popleft()
-                has_sent = True
-                if waiting and waiting[0][1]:
+            while waiting:
+                rest = self._post(*place, waiting[0])
+                has_sent |= rest is not waiting[0]
+                if rest is not None:
+                    waiting[0] = rest
                     break
+                waiting.popleft()
             if not waiting:
                 del self._waiting[place]
         return has_sent
 
-    def _post(self, node: int, shard: int, item: list[Any]) -> bool:
-        """Post an item; return False if it has to wait."""
+    def _post(self, node: int, shard: int, reply: Reply) -> Reply | None:
+        """Post the first item of a reply and return the rest, or the reply if it has to wait."""
         links = self._links
+        item, rest = encode_reply(reply)
         if links.post(node, shard, Channel.REPLY, item):
-            return True
+            return rest
         if not links.is_up(node, shard) or links.has_pending(node, shard):
-            return False
+            return reply
         # Over a limit: say so in its place, the other pieces may still go.
         item[4] = [NO_ROOM] * len(item[4])
         links.post(node, shard, Channel.REPLY, item)
-        return True
+        return rest
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Send what waited for a link that came up; forget what one that broke would repeat."""

@@ -18,7 +18,7 @@ from rafter_transport.payload import PayloadError
 REQUEST_FIELDS: Final = 2
 """Fields of a REQUEST item before those of its batch."""
 RESULTS_BYTES_PER_ITEM = 512 << 10
-_VALUE_BYTES: Final = 128
+_VALUE_BYTES: Final = 512
 """What a value of an array counts besides its content: each is unpacked into an object."""
 
 
@@ -179,41 +179,35 @@ def _request(item: list[Any], batch: Batch, origin: tuple[int, int]) -> Request:
     return Request(batch, ticket, attempt, origin)
 
 
-def encode_replies(reply: Reply) -> list[list[Any]]:
-    """Return the REPLY items of an answer or a piece of one: several where results are large."""
-    pieces = _split_results(reply.results)
-    items: list[list[Any]] = []
-    start = reply.start
-    for number, results in enumerate(pieces, 1):
-        items.append(
-            [
-                reply.ticket,
-                reply.attempt,
-                int(reply.status),
-                start,
-                results,
-                reply.is_last and number == len(pieces),
-                reply.leader,
-                reply.term,
-            ]
-        )
-        start += len(results)
-    return items
+def encode_reply(reply: Reply) -> tuple[list[Any], Reply | None]:
+    """Return the REPLY item of an answer or a piece of one, and the rest if results are large."""
+    results, rest = reply.results, None
+    count = _first_item_count(results)
+    if count < len(results):
+        rest = reply._replace(start=reply.start + count, results=results[count:])
+        results = results[:count]
+    item = [
+        reply.ticket,
+        reply.attempt,
+        int(reply.status),
+        reply.start,
+        results,
+        reply.is_last and rest is None,
+        reply.leader,
+        reply.term,
+    ]
+    return item, rest
 
 
-def _split_results(results: list[Any]) -> list[list[Any]]:
-    if len(results) <= 1:
-        return [results]
-    pieces: list[list[Any]] = [[]]
-    size_bytes = 0
-    for result in results:
-        result_bytes = len(result) if type(result) is bytes else _size(result)
-        size_bytes += result_bytes
-        if size_bytes > RESULTS_BYTES_PER_ITEM and pieces[-1]:
-            pieces.append([])
-            size_bytes = result_bytes
-        pieces[-1].append(result)
-    return pieces
+def _first_item_count(results: list[Any]) -> int:
+    """Return how many results go in one item. Those further behind are not looked at."""
+    if len(results) > 1:
+        size_bytes = 0
+        for count, result in enumerate(results):
+            size_bytes += len(result) if type(result) is bytes else _size(result)
+            if size_bytes > RESULTS_BYTES_PER_ITEM:
+                return max(1, count)
+    return len(results)
 
 
 def _size(result: Any) -> int:  # noqa: ANN401 - any result value

@@ -401,7 +401,7 @@ class Router:
         results = reply.results
         if reply.start or not reply.is_last:
             is_portion = outbound.take_portion(reply)
-            if is_portion and outbound.target != (self._node, self._shard):
+            if not reply.is_last and outbound.target != (self._node, self._shard):
                 look_through_new_objects()  # as the slices do in the shard that makes the reply
             if is_portion or not (results or reply.is_last):
                 self._piece_arrived(outbound, reply)

@@ -11,7 +11,7 @@ from rafterd.routing.requests import (
     Request,
     decode_reply,
     decode_request,
-    encode_replies,
+    encode_reply,
     encode_request,
 )
 from tests.fuzz.engine import Target
@@ -49,14 +49,12 @@ def with_words(blob: bytes) -> bytes:
 def reply_seeds(generator: random.Random) -> list[bytes]:
     """Return replies of every status, with results of every kind, or with none."""
     results: list[Any] = [b"value", 1, None, [b"a", None], "text", -5]
-    return [
-        pack_item(item)
+    replies = [
+        Reply(number, 1, status, 0, generator.choices(results, k=number % 4), True, 2, 9)
         for number in range(50)
         for status in ReplyStatus
-        for item in encode_replies(
-            Reply(number, 1, status, 0, generator.choices(results, k=number % 4), True, 2, 9)
-        )
     ]
+    return [pack_item(encode_reply(reply)[0]) for reply in replies]
 
 
 def check_request(data: bytes) -> bool:

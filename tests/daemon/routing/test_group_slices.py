@@ -15,7 +15,7 @@ from rafterd.routing.outbound import OutboundBatch, Route
 from rafterd.routing.requests import (
     Reply,
     decode_reply,
-    encode_replies,
+    encode_reply,
 )
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.routing.test_group_service import DONE, B, Bench
@@ -102,7 +102,8 @@ def _gathered(replies: list[tuple[str, Reply]], name: str, count: int) -> list[A
     assert [reply.is_last for reply in pieces] == [False] * (len(pieces) - 1) + [True]
     for reply in pieces:
         # Over a link each piece is an item of its own.
-        [item] = encode_replies(reply)
+        item, rest = encode_reply(reply)
+        assert rest is None
         piece = decode_reply(msgpack.unpackb(msgpack.packb(item)))
         if not outbound.take_portion(piece):
             assert piece.start == len(outbound.results)

@@ -142,3 +142,14 @@ def test_answers_wait_for_room_behind_large_ones_and_keep_their_order() -> None:
     assert answers.send_waiting()
     assert [reply.ticket for _, _, reply in links.posted] == [7, 8]
     assert not answers.send_waiting()
+
+
+def test_a_reply_of_many_items_waits_as_one() -> None:
+    links = Links()
+    answers = reply_sender(links)
+    for ticket in range(WAITING_MAX - 1):
+        answers.write(REQUEST, _reply(ticket, [1]))
+    answers.write(REQUEST, _reply(WAITING_MAX, [bytes(RESULTS_BYTES_PER_ITEM)] * 3))
+    links.up.add((2, 1))
+    assert [answers.send_waiting() for _ in range(4)] == [True, True, True, False]
+    assert [reply.is_last for _, _, reply in links.posted[-3:]] == [False, False, True]

@@ -15,7 +15,7 @@ from rafterd.routing.requests import (
     Request,
     decode_reply,
     decode_request,
-    encode_replies,
+    encode_reply,
     encode_request,
     not_executed,
 )
@@ -48,6 +48,14 @@ def request_of(*commands: list[bytes]) -> Request:
 
 def over_the_wire(item: Any) -> Any:
     return unpack(pack_item(item))
+
+
+def encode_replies(reply: Reply | None) -> list[list[Any]]:
+    items = []
+    while reply is not None:
+        item, reply = encode_reply(reply)
+        items.append(item)
+    return items
 
 
 def reply_of(results: list[Any]) -> Reply:
@@ -178,4 +186,4 @@ def test_an_item_has_few_values_however_short_they_are() -> None:
     items = encode_replies(reply_of([[b"m"] * 500] * 1000))
     counts = [sum(map(len, item[4])) for item in items]
     assert sum(counts) == 500_000
-    assert max(counts) <= 4096
+    assert max(counts) <= 1024

@@ -102,3 +102,10 @@ def test_results_for_a_lost_connection_are_dropped() -> None:
 
 def test_the_pending_mark_is_no_status_that_a_handler_could_mean() -> None:
     assert PENDING is not "+PENDING"  # noqa: F632  # identity is the point
+
+
+def test_arrays_that_were_sent_are_dropped_and_errors_stay_to_be_counted() -> None:
+    slot = ReplySlot(RespConnection(FakeFrontEnd()), 3, 0)
+    slot.replies[:] = [[b"sent"], "-ERR sent", [b"not sent"]]
+    slot.sent_up_to(2)
+    assert (slot.replies, slot.replies_sent) == ([None, "-ERR sent", [b"not sent"]], 2)

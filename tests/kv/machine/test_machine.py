@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafter_core.slices import STEPS_PER_SLICE, TURN_SECONDS, Slices
+from rafter_core.slices import STEPS_PER_SLICE, TURN_SECONDS, Slices, freeing
 from rafter_core.state_machine import StateMachine, Update
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.batch import Batch, PayloadError, pack_payload
@@ -327,7 +327,9 @@ def test_a_discarded_state_is_freed_in_parts_and_its_image_stays_whole() -> None
     write(machine, Log(), 1, *[b"SET k%d v" % number for number in range(3000)])
     expected, prepared = image(machine), machine.prepare_snapshot()
     machine.discard()
-    assert sum(map(len, parts)) == 3000
+    steps = list(freeing(parts))
+    assert sum(steps) >= 3000
+    assert max(steps) < STEPS_PER_SLICE
     assert b"".join(machine.save_snapshot(prepared)) == expected
 
 

@@ -49,3 +49,13 @@ def test_a_large_reply_is_made_in_chunks() -> None:
 def test_each_reply_may_have_a_version_of_its_own(protocol: int) -> None:
     reply = nested_reply([None, None], protocol, [2, 3])
     assert whole(reply) == [b"*2\r\n$-1\r\n_\r\n"]
+
+
+@pytest.mark.parametrize("each", [[b"m"] * 500, [b"", [b"m"] * 500]], ids=["flat", "nested"])
+def test_many_short_values_are_encoded_in_chunks(each: Result) -> None:
+    reply = nested_reply([each] * 100, 2, [])
+    assert isinstance(reply, LongReply)
+    assert reply.size_bytes == 50_000
+    chunks = whole(reply)
+    assert b"".join(chunks) == encode([each] * 100, 2)
+    assert max(chunk.count(b"$") for chunk in chunks) < 2000

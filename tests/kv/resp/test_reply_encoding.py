@@ -107,3 +107,8 @@ def test_a_pipeline_of_arrays_of_short_values_is_not_encoded_at_once() -> None:
     results, parts = [[b"member"] * 500] * 100, list[bytes]()
     done, _ = encode_into(parts, results, 0, 2, 2000 * VALUE_BYTES)
     assert done == len(parts) == 4
+
+
+def test_the_values_of_inner_arrays_use_up_the_budget_too() -> None:
+    done, _ = encode_into([], [[b"0", [b"m"] * 100]] * 50, 0, 2, 1000 * VALUE_BYTES)
+    assert done == 10

@@ -77,6 +77,8 @@ def test_no_part_holds_the_members_of_others_until_its_own_end(kind: str, remova
         state.apply(1, b"XGROUP|CREATE CREATE k g 0".split(), *[reading] * 20)
         for _ in range(MEMBERS // 2000):
             state.apply(1, *[reading] * 20)
+        state.apply(1)  # the session lets go of the last replies
+        state.parts.clear()
     state.apply(1, removal.encode().split())
     blocks = [sys.getallocatedblocks(), *(sys.getallocatedblocks() for _ in freeing(state.parts))]
     _assert_freed_gradually(blocks)

@@ -2,11 +2,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from rafter_kv.results import Result
 from rafter_kv.state import sessions as sessions_module
 from rafter_kv.state.sessions import (
     IDLE_MILLISECONDS_MAX,
     UNACKNOWLEDGED_MAX,
     BatchStatus,
+    Session,
     Sessions,
 )
 
@@ -144,3 +146,14 @@ def test_not_all_that_was_forgotten_is_remembered(monkeypatch: pytest.MonkeyPatc
         send(sessions, 1, who=who)
     sessions.evict(IDLE_MILLISECONDS_MAX + 1)
     assert [sessions.forgets(who, 0) for who in range(3)] == [False, True, True]
+
+
+def test_many_arrays_are_weighed_in_slices_as_at_once_and_handed_over_to_be_freed() -> None:
+    array: Result = [b"member", 1.5] * 250
+    results: list[Result] = [b"text", *[array] * 100, "+OK"]
+    sliced, whole = Session(0, 1, 0), Session(0, 1, 0)
+    whole.record(1, results)
+    assert len(list(sliced.record_in_slices(1, results))) == 100
+    assert (sliced.result_bytes, sliced.results) == (whole.result_bytes, whole.results)
+    assert sliced.acknowledge(2) == [array] * 100
+    assert sliced.result_bytes == 0
