@@ -110,7 +110,7 @@ MUTANTS = (
                 "if sequence < session.last_sequence:",
             ),
             Change(
-                "rafter_kv.state.sessions:Session.record",
+                "rafter_kv.state.sessions:Session._keep",
                 "assert sequence == self.last_sequence + 1, "
                 '"batches of a session are applied in order"',
                 "pass",
