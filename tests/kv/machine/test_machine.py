@@ -27,6 +27,7 @@ from rafter_kv.state.image_frames import SnapshotError
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.sessions import IDLE_MILLISECONDS_MAX, BatchStatus
 from tests.garbage import key_spaces, uncollected
+from tests.kv.state.test_removed import buckets_in
 
 
 class Log:
@@ -327,9 +328,8 @@ def test_a_discarded_state_is_freed_in_parts_and_its_image_stays_whole() -> None
     write(machine, Log(), 1, *[b"SET k%d v" % number for number in range(3000)])
     expected, prepared = image(machine), machine.prepare_snapshot()
     machine.discard()
-    steps = list(freeing(parts))
-    assert sum(steps) >= 3000
-    assert max(steps) < STEPS_PER_SLICE
+    assert sum(map(len, buckets_in(parts))) == 3000
+    assert max(freeing(parts)) < STEPS_PER_SLICE
     assert b"".join(machine.save_snapshot(prepared)) == expected
 
 

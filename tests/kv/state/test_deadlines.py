@@ -2,6 +2,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafter_kv.state.deadlines import HEAP_SLACK, Deadlines
+from tests.kv.state.test_removed import buckets_in
 
 BUCKETS = 4
 
@@ -76,7 +77,7 @@ def test_discarding_frees_what_a_bucket_held() -> None:
 def test_clear_leaves_nothing_due() -> None:
     deadlines = Deadlines(BUCKETS)
     deadlines.set(1, b"key", 5)
-    deadlines.clear()
+    assert [len(part) for part in buckets_in(deadlines.clear())] == [1, 1]
     assert deadlines.due_bucket(10) is None
     assert len(deadlines) == 0
 
