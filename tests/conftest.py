@@ -38,6 +38,12 @@ WITH_REAL_NODES = (
 """Their nodes and clients take several processors as it is: never two of these at a time."""
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--program-nodes", type=int, choices=(1, 3), default=3, help="the nodes of tests/programs"
+    )
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Where compiled modules run, leave those that need the sources to test_interpreted.py."""
     if is_compiled():

@@ -34,7 +34,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         prog="python -m tests.nemesis", description="Judge real processes under faults."
     )
     parser.add_argument("--minutes", type=float, default=10.0, help="begin no round after so many")
-    parser.add_argument("--nodes", type=int, choices=(3, 5), help="else some rounds have either")
+    parser.add_argument("--nodes", type=int, choices=(1, 3, 5), help="else 3 or 5")
+    parser.add_argument("--groups", type=int, help="else 2 to 6")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--round", type=int, help="run this one alone")
     parser.add_argument("--seconds", type=float, help="the length of a round; else 60 to 90")
@@ -73,7 +74,12 @@ def main(arguments: Sequence[str]) -> int:
     number = options.round or 0
     while not rounds or (options.round is None and time.monotonic() - begun < options.minutes * 60):
         plan = plan_round(
-            options.seed, number, seconds=options.seconds, nodes=options.nodes, faults=faults
+            options.seed,
+            number,
+            seconds=options.seconds,
+            nodes=options.nodes,
+            groups=options.groups,
+            faults=faults,
         )
         say(str(plan))
         directory = output / plan.name

@@ -28,6 +28,8 @@ NETWORK_FAULTS = ("partition", "one-way")
 GROWTH_FAULTS = ("join", "remove", "replace")
 """Those with nodes that come and go."""
 FAULTS = (*NODE_FAULTS, *NETWORK_FAULTS, "disk", "join")
+FAULTS_OF_ONE_NODE = ("kill", "kill-shard", "pause", "pause-shard", "sync", "roll", "disk")
+"""The faults that need no other node."""
 
 SECONDS_OF_FAULT = {
     "kill": (0.2, 6.0),
@@ -125,18 +127,24 @@ def plan_round(
     *,
     seconds: float | None = None,
     nodes: int | None = None,
+    groups: int | None = None,
     faults: Sequence[str] = FAULTS,
 ) -> Plan:
     """Draw a round. Of two rounds one has a single fault, in turn, and the other a mix.
 
+    A single node is spared the faults that need others.
     Raises ValueError if a fault is none of `FAULTS`, or there are no faults.
     """
     if not faults or (unknown := set(faults) - set(FAULTS)):
         raise ValueError(f"no such faults: {', '.join(sorted(unknown)) if faults else 'none'}")
+    if nodes == 1:
+        faults = [fault for fault in faults if fault in FAULTS_OF_ONE_NODE]
+        if not faults:
+            raise ValueError(f"a single node has only these faults: {','.join(FAULTS_OF_ONE_NODE)}")
     generator = random.Random(f"{seed}/{number}")
     if seconds is None:
         seconds = float(generator.randint(60, 90))
-    shape = _draw_shape(generator, nodes)
+    shape = _draw_shape(generator, nodes, groups)
     is_alone = number % 2 == 1 or len(faults) == 1
     if is_alone:
         # Another seed begins with another fault: short runs would never come to the last ones.
@@ -152,11 +160,11 @@ def plan_round(
     return Plan(seed, number, seconds, shape, chosen, events, small_disk)
 
 
-def _draw_shape(generator: random.Random, nodes: int | None) -> Shape:
+def _draw_shape(generator: random.Random, nodes: int | None, groups: int | None) -> Shape:
     nodes = nodes or generator.choice((3, 3, 5))
-    shards = generator.choice((1, 2)) if nodes == 3 else 1
-    replication = nodes if nodes == 3 else generator.choice((3, 5))
-    return Shape(nodes, shards, generator.randint(2, 6), replication)
+    shards = generator.choice((1, 2)) if nodes <= 3 else 1
+    replication = nodes if nodes <= 3 else generator.choice((3, 5))
+    return Shape(nodes, shards, groups or generator.randint(2, 6), replication)
 
 
 class _Draft:
@@ -204,7 +212,7 @@ class _Draft:
         if fault == "one-way":
             return tuple(generator.sample(nodes, generator.randint(2, len(nodes))))
         # Mostly a minority, which the cluster has to bear; else as many as it likes.
-        few = (len(nodes) - 1) // 2
+        few = max((len(nodes) - 1) // 2, 1)
         many = len(nodes) - 1 if fault == "partition" else len(nodes)
         most = few if generator.random() < 0.7 else many
         return tuple(sorted(generator.sample(nodes, generator.randint(1, most))))

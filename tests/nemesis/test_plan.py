@@ -5,6 +5,7 @@ import pytest
 from tests.nemesis.plan import (
     CALM_SECONDS,
     FAULTS,
+    FAULTS_OF_ONE_NODE,
     NETWORK_FAULTS,
     NODE_FAULTS,
     SECONDS_OF_FAULT,
@@ -34,6 +35,16 @@ def test_all_shapes_are_drawn_and_can_be_asked_for() -> None:
     }
     assert min(shape.groups for shape in shapes) > 1
     assert {plan_round(1, number, nodes=5).shape.nodes for number in range(9)} == {5}
+    assert {plan_round(1, number, groups=8).shape.groups for number in range(9)} == {8}
+
+
+def test_a_single_node_meets_only_the_faults_that_need_no_other() -> None:
+    plans = [plan_round(1, number, nodes=1) for number in range(24)]
+    assert {plan.shape.replication for plan in plans} == {1}
+    met = {(event.fault, event.nodes) for plan in plans for event in plan.events}
+    assert met == {(fault, (1,)) for fault in FAULTS_OF_ONE_NODE}
+    with pytest.raises(ValueError, match="a single node has only these faults: kill,"):
+        plan_round(1, 0, nodes=1, faults=["partition"])
 
 
 def test_events_lie_between_the_calm_times_and_have_nodes_that_exist() -> None:

@@ -9,16 +9,19 @@ from tests.cluster.kit import Cluster, running_cluster
 
 
 @pytest.fixture(scope="package")
-def lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes with the default number of groups."""
+def lasting_cluster(
+    pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Cluster]:
+    """As many nodes as `--program-nodes` says, with the default number of groups."""
+    nodes = pytestconfig.getoption("--program-nodes")
     directory = tmp_path_factory.mktemp("programs")
-    with running_cluster(directory, 3, groups=ClusterSection().groups) as cluster:
+    with running_cluster(directory, nodes, groups=ClusterSection().groups) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def cluster(lasting_cluster: Cluster) -> Cluster:
-    """Three nodes that all run; the test may kill one."""
+    """Nodes that all run; the test may kill one."""
     for node in lasting_cluster:
         if not node.is_running:
             node.start()

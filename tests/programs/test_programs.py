@@ -28,11 +28,22 @@ SQUARES = [str(number * number) for number in range(1, 13)]
 
 
 def leader_and_other(cluster: Cluster, key: bytes) -> tuple[Node, Node]:
-    """Return the node that leads the group of a key, and one that does not."""
+    """Return the node that leads the group of a key, and the next node."""
     slot = slot_of(key)
     group = next(part.group for part in slot_ranges(cluster.groups) if slot <= part.last)
     leader = wait_for(lambda: cluster.leader_of(group), f"group {group} has a leader")
-    return cluster[leader], cluster[leader % 3 + 1]
+    return cluster[leader], node_after(cluster, leader)
+
+
+def node_after(cluster: Cluster, number: int) -> Node:
+    """Return the node with the next number, in a circle: a single node follows itself."""
+    return cluster[number % len(cluster.nodes) + 1]
+
+
+def kill_unless_alone(cluster: Cluster, node: Node) -> None:
+    """Kill a node, but not the only node: the programs would lose their connections."""
+    if len(cluster.nodes) > 1:
+        node.kill()
 
 
 class Browser:
@@ -82,7 +93,7 @@ def test_django_keeps_sessions_and_cached_pages_when_a_leader_dies(
                 total += 1
                 assert json.loads(browser.get("/visit")) == {"own": visits, "all": total}
             if visits == 2:
-                leader.kill()
+                kill_unless_alone(cluster, leader)
         assert {browser.get("/page") for browser in browsers} == {page}
 
 
@@ -99,7 +110,7 @@ def test_huey_executes_each_task_once_when_the_leader_of_its_queue_dies(
         for number in range(1, TASKS + 1):
             assert next_line(producer, log) == str(number * number)
             if number == TASKS // 4:
-                leader.kill()
+                kill_unless_alone(cluster, leader)
     with redis.Redis.from_url(url) as ledger:
         executed = [int(number) for number in ledger.lrange("executed", 0, -1)]
     assert executed == [*range(1, TASKS + 1)]
@@ -117,7 +128,7 @@ def test_huey_hears_of_a_task_that_comes_after_the_leader_of_its_queue_died(
         running(log, "huey_consumer", "huey_tasks.huey", url=url),
     ):
         wait_for(lambda: client.info("clients")["blocked_clients"], "the consumer waits for a task")
-        leader.kill()
+        kill_unless_alone(cluster, leader)
         with running(log, "python", "huey_requests.py", 7, 7, url=url) as producer:
             assert next_line(producer, log) == "49"
 
@@ -126,7 +137,7 @@ def test_servers_of_socketio_at_two_nodes_hear_each_other_when_the_third_dies(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     ports = free_ports(2)
-    urls = f"{url_of(cluster[1])} {url_of(cluster[2])}"
+    urls = f"{url_of(cluster[1])} {url_of(node_after(cluster, 1))}"
     log = tmp_path / "chat.log"
     with running(log, "python", "socketio_chat.py", ports, ports + 1, url=urls) as chat:
         assert chat.stdin is not None
@@ -134,7 +145,7 @@ def test_servers_of_socketio_at_two_nodes_hear_each_other_when_the_third_dies(
             chat.stdin.write(text + "\n")
             chat.stdin.flush()
             assert [next_line(chat, log) for _ in range(2)] == [text, text]
-            cluster[3].kill()
+            kill_unless_alone(cluster, node_after(cluster, 2))
 
 
 @pytest.mark.parametrize(
@@ -156,7 +167,7 @@ def test_workers_return_all_results_when_the_leader_of_their_queue_dies(
         running(log, "python", "square_requests.py", tasks, len(SQUARES), url=url) as client,
     ):
         assert ask(client, log, len(SQUARES)) == SQUARES
-        leader.kill()
+        kill_unless_alone(cluster, leader)
         assert ask(client, log, len(SQUARES)) == SQUARES
 
 
@@ -174,7 +185,7 @@ def test_arq_returns_all_results_when_the_leader_of_its_queue_dies(
         ) as client,
     ):
         assert ask(client, log, len(SQUARES)) == SQUARES
-        leader.kill()
+        kill_unless_alone(cluster, leader)
         assert ask(client, log, len(SQUARES)) == SQUARES
 
 
@@ -196,7 +207,7 @@ def test_bullmq_returns_all_results_when_the_leader_of_its_queue_dies(
         log, node, "bullmq_jobs.js", JOBS, url=url_of(other), NODE_PATH=str(MODULES)
     ) as jobs:
         assert ask(jobs, log, JOBS) == SQUARES[:JOBS]
-        leader.kill()
+        kill_unless_alone(cluster, leader)
         assert ask(jobs, log, JOBS) == SQUARES[:JOBS]
 
 
@@ -212,7 +223,7 @@ def test_sessions_of_express_go_on_when_a_leader_dies(cluster: Cluster, tmp_path
         for visits in range(1, 5):
             assert [browser.get("/") for browser in browsers] == [str(visits)] * BROWSERS
             if visits == 2:
-                cluster[2].kill()
+                kill_unless_alone(cluster, node_after(cluster, 1))
 
 
 def test_redlock_loses_no_count_when_the_leader_of_the_lock_dies(
@@ -225,7 +236,7 @@ def test_redlock_loses_no_count_when_the_leader_of_the_lock_dies(
         log, node, "redlock_counts.js", 4, url=url_of(other), NODE_PATH=str(MODULES)
     ) as counts:
         assert ask(counts, log, 1) == ["4"]
-        leader.kill()
+        kill_unless_alone(cluster, leader)
         assert ask(counts, log, 1) == ["8"]
 
 
@@ -236,7 +247,7 @@ def test_redis_py_loses_no_count_under_a_lock_or_a_watch_when_the_leader_dies(
     log = tmp_path / "counters.log"
     with running(log, "python", "redis_counters.py", 4, url=url_of(other)) as counters:
         assert ask(counters, log, 1) == ["4 4 4 4"]
-        leader.kill()
+        kill_unless_alone(cluster, leader)
         assert ask(counters, log, 1) == ["8 8 8 8"]
 
 
@@ -247,7 +258,7 @@ def test_limits_lets_no_hit_too_many_through_when_the_leader_dies(
     log = tmp_path / "limits.log"
     with running(log, "python", "limits_hits.py", url=url_of(other)) as hits:
         assert ask(hits, log, 3) == ["10", "10", "10"]
-        leader.kill()
+        kill_unless_alone(cluster, leader)
         assert ask(hits, log, 3) == ["5", "5", "5"]
         assert hits.stdin is not None
         hits.stdin.close()
@@ -278,7 +289,7 @@ def test_flask_limiter_lets_no_request_too_many_through_when_the_leader_dies(
 
         wait_for(first_reset, "the site answers")
         assert hits() == ["page"] * 10
-        leader.kill()
+        kill_unless_alone(cluster, leader)
         assert hits() == ["page"] * 5
         assert browser.get("/reset") == "reset"
         assert hits() == ["page"] * 10
@@ -296,5 +307,5 @@ def test_rq_scheduler_hands_out_all_tasks_when_the_leader_of_its_schedule_dies(
         running(log, "python", "square_requests.py", "rq_scheduled_tasks", 5, url=url) as client,
     ):
         assert ask(client, log, 5) == SQUARES[:5]
-        leader.kill()
+        kill_unless_alone(cluster, leader)
         assert ask(client, log, 5) == SQUARES[:5]

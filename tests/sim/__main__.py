@@ -11,7 +11,15 @@ from pathlib import Path
 import click
 
 from tests.sim.campaign import Run, Summary, run_seed, run_seeds
-from tests.sim.plans import Plan, quick, small, with_leases, with_moves, with_transactions
+from tests.sim.plans import (
+    Plan,
+    quick,
+    small,
+    with_leases,
+    with_moves,
+    with_shape,
+    with_transactions,
+)
 from tests.sim.simulation import Simulation
 
 
@@ -22,6 +30,8 @@ from tests.sim.simulation import Simulation
 @click.option("--seed", type=int, help="Run this one alone.")
 @click.option("--quick", "is_quick", is_flag=True, help="With fewer operations, as `make test`.")
 @click.option("--small", "is_small", is_flag=True, help="With few processes and groups.")
+@click.option("--nodes", type=click.IntRange(1, 7), help="All of them begin with so many nodes.")
+@click.option("--groups", type=click.IntRange(1), help="All of them with so many groups.")
 @click.option("--leases", is_flag=True, help="All of them with reads by leases.")
 @click.option("--moves", is_flag=True, help="All of them with nodes that come and go.")
 @click.option("--transactions", is_flag=True, help="All of them with transactions over groups.")
@@ -36,6 +46,8 @@ def main(
     seed: int | None,
     is_quick: bool,
     is_small: bool,
+    nodes: int | None,
+    groups: int | None,
     leases: bool,
     moves: bool,
     transactions: bool,
@@ -45,6 +57,7 @@ def main(
     """Simulate clusters and their faults; end with 1 if anything went wrong."""
     wanted = (
         (small, is_small),
+        (functools.partial(with_shape, nodes=nodes, groups=groups), bool(nodes or groups)),
         (with_leases, leases),
         (with_transactions, transactions),
         (with_moves, moves),

@@ -154,6 +154,14 @@ def small(plan: Plan) -> Plan:
     )
 
 
+def with_shape(plan: Plan, nodes: int | None, groups: int | None) -> Plan:
+    """Return a plan that begins with so many nodes and groups; None leaves what was drawn."""
+    nodes = nodes or plan.nodes
+    return dataclasses.replace(
+        plan, nodes=nodes, replication=min(plan.replication, nodes), groups=groups or plan.groups
+    )
+
+
 def with_moves(plan: Plan) -> Plan:
     """Return a plan for nodes and replicas that move, with few operations beside them."""
     return dataclasses.replace(
