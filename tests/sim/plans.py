@@ -145,11 +145,8 @@ def small(plan: Plan) -> Plan:
     """Return a plan with three nodes, four processes and four groups at most at first."""
     nodes = min(plan.nodes, 3)
     return dataclasses.replace(
-        plan,
-        nodes=nodes,
-        replication=min(plan.replication, nodes),
+        with_shape(plan, nodes, min(plan.groups, 4)),
         shards=min(plan.shards, 4 // nodes),
-        groups=min(plan.groups, 4),
         settings=plan.settings | {"storage.segment_bytes": 64 << 10},
     )
 
