@@ -161,6 +161,16 @@ class GroupSettled(
     version: Uint64
 
 
+class GroupUnsettled(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="unsettled"
+):
+    """Report that the members of a group differ from its settled placement of this version."""
+
+    group: Group
+    version: Uint64
+
+
+GroupReport = GroupSettled | GroupUnsettled
 LayoutCommand = (
-    AddNode | StageNode | ForgetNode | LabelNode | SetReplication | PlaceGroup | GroupSettled
+    AddNode | StageNode | ForgetNode | LabelNode | SetReplication | PlaceGroup | GroupReport
 )

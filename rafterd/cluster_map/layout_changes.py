@@ -13,6 +13,7 @@ import msgspec
 from rafterd.cluster_map.layout import (
     AddNode,
     ForgetNode,
+    GroupReport,
     GroupSettled,
     LabelNode,
     LayoutCommand,
@@ -43,8 +44,9 @@ def change_layout(state: MapState, command: LayoutCommand) -> MapState | str:
         return _add_node(state, command)
     if isinstance(command, PlaceGroup):
         return _place_group(state, command)
-    if isinstance(command, GroupSettled):
-        return _group_settled(state, command)
+    if isinstance(command, GroupReport):
+        record = _group_settled if isinstance(command, GroupSettled) else _group_unsettled
+        return record(state, command)
     if isinstance(command, SetReplication):
         return _set_replication(state, command.replication)
     if command.node not in state.nodes:
@@ -156,11 +158,23 @@ def _place_group(state: MapState, command: PlaceGroup) -> MapState | str:
     return _with_placement(state, placement)
 
 
-def _group_settled(state: MapState, command: GroupSettled) -> MapState:
+def _group_settled(state: MapState, command: GroupReport) -> MapState:
     placement = state.layout.placements.get(command.group)
     if placement is None or placement.is_settled or placement.version != command.version:
         return state
     return _with_placement(state, msgspec.structs.replace(placement, leaving=[], is_settled=True))
+
+
+def _group_unsettled(state: MapState, command: GroupReport) -> MapState:
+    """Have a group placed again, unless it lacks a member because that node is being replaced."""
+    if command.group not in state.groups:
+        return state
+    placement = placement_of(state, command.group)
+    is_replacing = any(node_of(replica) in state.replacements for replica in placement.replicas)
+    if is_replacing or not placement.is_settled or placement.version != command.version:
+        return state
+    again = msgspec.structs.replace(placement, version=state.version + 1, is_settled=False)
+    return _with_placement(state, again)
 
 
 def _with_placement(state: MapState, placement: Placement) -> MapState:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from rafter_core import DecodeError
 from rafterd.cluster_map.layout import (
-    GroupSettled,
+    GroupReport,
     LayoutCommand,
     LayoutRecord,
     NodeId,
@@ -86,7 +86,7 @@ class ReplaceReply(
 
 
 Message = (
-    Publication | ReplacementProgress | GroupSettled | ReplaceRequest | ChangeRequest | ReplaceReply
+    Publication | ReplacementProgress | GroupReport | ReplaceRequest | ChangeRequest | ReplaceReply
 )
 
 

@@ -49,6 +49,10 @@ class Places:
             founded = self._founded[group] = group_members(group, self._founders, replication)
         return founded
 
+    def placement(self, group: int) -> Placement:
+        """Return the placement of a group; it has version 0 while it is that of the founders."""
+        return self._moved.get(group) or Placement(group, 0, [*self.members(group)])
+
     def holders(self, group: int) -> tuple[int, ...]:
         """Return the nodes that may know who leads a group, in ascending order."""
         placement = self._moved.get(group)

@@ -40,10 +40,14 @@ class NodeReplacer:
         self._is_to_vote = is_to_vote
         self._report = report
         self._changes = ProposedChanges()
+        # By node and old incarnation, and by group: the term when this shard first saw it JOINING.
+        self._first_terms: dict[tuple[int, int], dict[int, int]] = {}
 
     def poll(self, publication: Publication) -> None:
         """Take the next step of each replacement, in each group that this shard leads."""
         present = {record.node for record in publication.nodes if record.incarnation}
+        if not publication.replacements:
+            self._first_terms.clear()
         for item in publication.replacements:
             self._advance(item, is_present=item.node in present)
 
@@ -51,6 +55,9 @@ class NodeReplacer:
         done: list[int] = []
 
         def step(replica: Replica) -> None:
+            if item.phase is Phase.JOINING:
+                terms = self._first_terms.setdefault((item.node, item.incarnation), {})
+                terms.setdefault(replica.group, replica.node.term)
             if self._changes.may_propose(replica) and self._step(replica, item, is_present):
                 done.append(replica.group)
 
@@ -76,11 +83,7 @@ class NodeReplacer:
             # The group was about to leave the node when the replacement began, and has done so.
             return True
         elif not self._has_applied(replica, item, ChangeKind.ADD_LEARNER):
-            if is_member:
-                # The leader's progress of this node may be that of the old incarnation.
-                self._change(replica, item, ChangeKind.REMOVE_NODE)
-            elif is_present:
-                self._change(replica, item, ChangeKind.ADD_LEARNER)
+            self._add(replica, item, is_present)
         elif is_member:
             if node in replica.voters or not self._is_to_vote(replica.group, node):
                 return True
@@ -88,6 +91,22 @@ class NodeReplacer:
                 self._change(replica, item, ChangeKind.ADD_VOTER)
         # Otherwise the replacement has moved on, and this shard does not have the newer map yet.
         return False
+
+    def _add(self, replica: Replica, item: Replacement, is_present: bool) -> None:
+        """Take a step towards the mark which says that the member is the new incarnation."""
+        member = replica.id_on(item.node)
+        first_term = self._first_terms[item.node, item.incarnation][replica.group]
+        if is_present and replica.node.term > first_term and item.node in replica.voters:
+            # An earlier leader has added it, and may have reported that: the member has to stay.
+            if member == replica.node.node_id or has_caught_up(replica, member):
+                mark = _change_context(item, ChangeKind.ADD_LEARNER)
+                change = ConfChange((Change(ChangeKind.UPDATE_NODE, member),), context=mark)
+                self._changes.propose(replica, change)
+        elif item.node in replica.members:
+            # The leader's progress of this node may be that of the old incarnation.
+            self._change(replica, item, ChangeKind.REMOVE_NODE)
+        elif is_present:
+            self._change(replica, item, ChangeKind.ADD_LEARNER)
 
     def _has_applied(self, replica: Replica, item: Replacement, kind: ChangeKind) -> bool:
         return _change_context(item, kind) in replica.changes

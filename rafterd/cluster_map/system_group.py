@@ -14,7 +14,7 @@ from rafter_kv.version import FEATURE_LEVEL
 from rafter_storage.group_log import GroupLog
 from rafter_transport.handshake import Hello
 from rafterd.cluster_map.distribution import MapDistribution
-from rafterd.cluster_map.layout import GroupSettled, LayoutCommand
+from rafterd.cluster_map.layout import GroupReport, LayoutCommand
 from rafterd.cluster_map.log_end import map_at_log_end
 from rafterd.cluster_map.machine import ClusterMapMachine, apply_command
 from rafterd.cluster_map.records import (
@@ -128,7 +128,7 @@ class SystemGroup(ReplicaListener):
         elif self._replica.node.has_ready():
             self._mark(self._replica)
 
-    def report(self, progress: ReplacementProgress | GroupSettled) -> None:
+    def report(self, progress: ReplacementProgress | GroupReport) -> None:
         """As the leader, propose to record what the leaders of groups have done.
 
         The reporting shard repeats the report until its map shows the progress.

@@ -17,6 +17,7 @@ from rafterd.cluster_map.distribution import MapDistribution
 from rafterd.cluster_map.layout import LabelNode, LayoutRecord, Stage
 from rafterd.cluster_map.layout_changes import LAYOUT_LEVEL
 from rafterd.cluster_map.machine import ClusterMapMachine
+from rafterd.cluster_map.member_check import MemberCheck
 from rafterd.cluster_map.messages import ChangeRequest, MessageReader, Publication
 from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
@@ -106,6 +107,11 @@ class ShardMap:
         self._placer = GroupPlacer(
             replicas=engine,
             hand_over=hand_over,
+            report=self.requests.send_to_leader,
+        )
+        self._member_check = MemberCheck(
+            replicas=engine.replicas,
+            placement=places.placement,
             report=self.requests.send_to_leader,
         )
 
@@ -243,6 +249,8 @@ class ShardMap:
         if self._places.unsettled:
             replaced = {group for item in publication.replacements for group in item.pending}
             self._placer.poll(self._places.unsettled, replaced)
+        if publication.feature_level >= LAYOUT_LEVEL:
+            self._member_check.poll()
 
     def announce_zone(self) -> None:
         """In shard 0, tell the leader of the system group which zone this node is in."""

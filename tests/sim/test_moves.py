@@ -1,11 +1,15 @@
-"""A node gives its groups away, under conditions that drawn faults seldom bring about."""
+"""Groups change their members, under conditions that drawn faults seldom bring about."""
 
 from __future__ import annotations
 
 from pathlib import Path
 from unittest.mock import Mock
 
+import pytest
+
+from rafter_core.conf_change import ChangeKind
 from rafter_storage.errors import CorruptionError, Damage
+from rafterd.engine.member_changes import propose_member_change
 from rafterd.placement import SYSTEM_GROUP
 from tests.sim.idle import GROUPS, leaders, replicas, running
 from tests.sim.intents import Intent
@@ -49,3 +53,20 @@ def test_a_node_is_not_removed_because_a_new_node_has_not_heard_of_it() -> None:
         state = cluster.nodes[1].map_state
         assert state is not None
         assert 2 not in state.nodes
+
+
+@pytest.mark.parametrize("kind", [ChangeKind.REMOVE_NODE, ChangeKind.ADD_LEARNER])
+def test_a_group_gets_back_a_voter_that_a_leader_with_an_old_map_took(kind: ChangeKind) -> None:
+    with running(1) as cluster:
+        cluster._upgrade()
+        leader = leaders(cluster)[1]
+        shards = cluster.nodes[leader].shards.values()
+        (shard,) = [each for each in shards if 1 in each.services.engine.replicas]
+        engine = shard.services.engine
+        replica = engine.replicas[1]
+        shard.loop.enter(lambda: propose_member_change(replica, kind, leader % 3 + 1))
+        shard.loop.enter(lambda: engine.mark(replica))
+        cluster.world.wait(SECONDS, lambda: len(replica.voters) == 2)
+        assert len(replica.voters) == 2
+        cluster.world.wait(SECONDS, lambda: len(replica.voters) == 3)
+        assert sorted(replica.voters) == [1, 2, 3]

@@ -8,6 +8,7 @@ from rafterd.cluster_map.layout import (
     AddNode,
     ForgetNode,
     GroupSettled,
+    GroupUnsettled,
     LabelNode,
     LayoutCommand,
     PlaceGroup,
@@ -74,6 +75,19 @@ def test_a_group_moves_to_a_replica_with_an_id_of_its_own() -> None:
     settled = do(moved, GroupSettled(1, 10))
     assert placement_of(settled, 1) == Placement(1, 10, [2, new, 1])
     assert groups_on(settled, 3) == [2]
+
+
+def test_a_group_whose_members_differ_is_placed_again_with_the_same_replicas() -> None:
+    state = do(FOUNDED, GroupUnsettled(1, 0))
+    assert placement_of(state, 1) == Placement(1, 10, [2, 3, 1], is_settled=False)
+    assert do(state, GroupUnsettled(1, 10)) is state
+    settled = do(state, GroupSettled(1, 10))
+    assert do(settled, GroupUnsettled(1, 0), GroupUnsettled(3, 0)) is settled
+
+
+def test_a_node_that_is_being_replaced_is_not_put_back_into_its_groups() -> None:
+    state = FOUNDED._replace(replacements={2: Replacement(2, 20, Phase.LEAVING, [0])})
+    assert do(state, GroupUnsettled(1, 0)) is state
 
 
 def test_a_move_can_be_given_another_aim_before_it_is_settled() -> None:

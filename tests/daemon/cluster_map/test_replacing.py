@@ -237,6 +237,29 @@ def test_the_old_incarnation_is_removed_before_the_new_one_is_added() -> None:
     assert leader.replica.node.status().progress[2].match == 0
 
 
+@pytest.mark.parametrize("successor", [2, 3])
+def test_a_new_leader_without_the_marks_keeps_the_new_voter(successor: int) -> None:
+    """The map may record the report of the leader before at any moment."""
+    trio = Trio()
+    first = trio.without_node_2()
+    trio.empty()
+    trio.down.clear()
+    leader = trio[successor]
+    for _ in range(3):
+        first.poll(JOINING)
+        leader.poll(JOINING)
+        trio.tick(3)
+    done = [ReplacementProgress(2, OLD, Phase.JOINING, [1])]
+    assert first.poll(JOINING) == done
+    leader.replica.changes.clear()  # as after a start from a snapshot
+    first.replica.node.transfer_leadership(successor)
+    trio.pump()
+    assert leader.poll(JOINING) == []
+    trio.pump()
+    assert voters(leader) == (1, 2, 3)
+    assert leader.poll(JOINING) == done
+
+
 def test_a_learner_that_lags_does_not_become_a_voter() -> None:
     trio = Trio()
     leader = trio.without_node_2()
