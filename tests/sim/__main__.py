@@ -101,7 +101,14 @@ def report(run: Run) -> None:
     """Print what was violated, and how to see it again."""
     click.echo(f"seed {run.seed}: {run.plan}")
     click.echo("  " + run.violation.replace("\n", "\n  "))
-    click.echo(f"  again: python -m tests.sim --seed {run.seed} --trace")
+    context = click.get_current_context()
+    options = "".join(
+        f" {option.opts[0]}" + ("" if value is True else f" {value}")
+        for option in context.command.params
+        if option.name not in ("seeds", "first", "processes")
+        and (value := context.params[str(option.name)])
+    )
+    click.echo(f"  again: python -m tests.sim --seed {run.seed} --trace{options}")
 
 
 if __name__ == "__main__":

@@ -51,9 +51,9 @@ def test_a_violation_is_printed_with_the_command_that_replays_it(
     monkeypatch.setattr(
         program, "run_seeds", lambda seeds, processes, run: run_seeds(seeds, 1, fake_run)
     )
-    result = CliRunner().invoke(program.main, ["--seeds", "4", "--processes", "1"])
+    result = CliRunner().invoke(program.main, ["--seeds", "4", "--quick", "--nodes", "1"])
     assert result.exit_code == 1
-    assert "again: python -m tests.sim --seed 3 --trace" in result.output
+    assert "again: python -m tests.sim --seed 3 --trace --quick --nodes 1\n" in result.output
     assert result.output.splitlines()[-1] == "4 seeds, 1 violations"
     result = CliRunner().invoke(program.main, ["--seeds", "2"])
     assert (result.exit_code, result.output.splitlines()[-1]) == (0, "2 seeds, 0 violations")
@@ -65,3 +65,10 @@ def test_one_seed_can_be_traced() -> None:
     assert result.exit_code == 0
     assert lines[-1] == "1 seeds, 0 violations"
     assert any("APPEND" in line for line in lines)
+
+
+def test_the_numbers_of_nodes_and_groups_can_be_given() -> None:
+    result = CliRunner().invoke(program.main, "--seed 14 --quick --nodes 1 --groups 8")
+    assert result.exit_code == 0
+    assert "seed 14: 1 nodes" in result.output
+    assert "8 groups of 1" in result.output
