@@ -16,12 +16,14 @@ from functools import cache
 from pathlib import Path
 from typing import Self
 
+from rafterd.clients.backup_images import FREE_BYTES_MIN
 from tests.cluster.kit import HOST, Cluster, Node
 from tests.faults.cluster import Network, cluster_behind_proxies, proxy_before
 from tests.faults.proxy import CUT
 from tests.nemesis.plan import Shape
 
-SMALL_DISK_BYTES = 48 << 20
+SMALL_DISK_BYTES = FREE_BYTES_MIN + (64 << 20)
+"""While it is not filled, it has room for the backup that each round takes."""
 REFILL_SECONDS = 0.2
 COMMAND_SECONDS = 10.0
 

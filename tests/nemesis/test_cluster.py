@@ -1,11 +1,13 @@
 """What is done to a cluster from outside, tried on proxies, disks and processes of no cluster."""
 
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from rafterd.clients.backup_images import FREE_BYTES_MIN
 from tests.faults.cluster import Network
 from tests.faults.proxy import NO_FAULTS, Proxy, Way
 from tests.nemesis.cluster import (
@@ -57,6 +59,13 @@ def test_a_small_disk_is_full_while_it_is_filled_and_has_room_again(tmp_path: Pa
         path.write_bytes(b"x" * 100_000)
         assert path.read_bytes() == b"x" * 100_000
     assert list(disk.directory.iterdir()) == []
+
+
+def test_a_node_on_a_small_disk_can_make_the_images_of_a_backup(tmp_path: Path) -> None:
+    if reason := why_no_small_disk():
+        pytest.skip(reason)
+    with SmallDisk(tmp_path) as disk:
+        assert shutil.disk_usage(disk.directory).free > FREE_BYTES_MIN
 
 
 def test_syncs_fail_while_strace_is_attached_and_only_then() -> None:
