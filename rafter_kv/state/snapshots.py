@@ -28,6 +28,7 @@ import msgpack
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.long_bytes import bytes_header, views_of
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.results import finish, in_parts
 from rafter_kv.state.databases import DATABASES, Databases
 from rafter_kv.state.giving_way import give_way
@@ -356,7 +357,9 @@ def _keys_bodies(values: dict[bytes, Value], deadlines: dict[bytes, int]) -> Ite
     """Pack one bucket, split where it is large: a packed frame exceeds a chunk by one value."""
     items: list[bytes | int | None] = []
     size = 0
-    for key, value in values.items():
+    for count, (key, value) in enumerate(values.items()):
+        if count % STEPS_PER_SLICE == 0:
+            give_way()
         if isinstance(value, LongString):
             yield _large_body(key, value.blocks(), deadlines.get(key))
             continue

@@ -8,7 +8,7 @@ from collections.abc import Sized
 
 import pytest
 
-from rafter_core.slices import freeing
+from rafter_core.slices import STEPS_PER_SLICE, freeing
 from rafter_core.state_machine import Update
 from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
@@ -199,3 +199,11 @@ def test_the_collections_of_many_keys_are_freed_one_after_the_other() -> None:
     assert max(steps) <= STEPS_MAX
     free(parts)
     assert parts == []
+
+
+def test_a_large_bucket_is_looked_through_in_slices() -> None:
+    bucket = {b"%d" % number: HashValue() for number in range(3 * STEPS_PER_SLICE)}
+    work = freeing([RemovedBuckets([bucket])])
+    for slices in (1, 2, 3):
+        next(work)
+        assert len(dropped(bucket.values())) == slices * STEPS_PER_SLICE

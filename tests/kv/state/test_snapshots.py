@@ -8,6 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.state import giving_way
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.image_frames import CHUNK_BYTES, SnapshotError
 from rafter_kv.state.key_walk import keys_of
@@ -268,3 +270,12 @@ def test_small_collections_are_packed_when_they_are_read() -> None:
     (found,) = [value for bucket in reader.databases.first.buckets for value in bucket.values()]
     assert isinstance(found, PackedCollection)
     assert found.unpack().type_name == "hash"
+
+
+def test_the_thread_of_an_image_may_rest_within_a_bucket(monkeypatch: pytest.MonkeyPatch) -> None:
+    databases = Databases()
+    databases.first.buckets[0] = {b"%d" % number: b"v" for number in range(20 * STEPS_PER_SLICE)}
+    rests: list[None] = []
+    monkeypatch.setattr(giving_way, "rest", lambda: rests.append(None))
+    assert len([*PreparedSnapshot(databases, Sessions(), 0).bodies()]) == 3
+    assert len(rests) >= 20
