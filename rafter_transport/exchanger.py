@@ -181,7 +181,8 @@ class Exchanger:
         size = len(packed) + sum(map(len, strings)) if strings else len(packed)
         if not outbox.fits(size):
             return self._refuse_oversized(node, shard, channel, size)
-        if not strings:
+        is_behind = channel is Channel.REPLY and outbox.should_pace(size)
+        if not (strings or (is_behind and self._registry.version_of(node) >= PIECES_VERSION)):
             return self._add(outbox, node, channel, packed, 1)
         if not self._reserve(outbox, node, size):
             return self._refuse(node, channel, 1)

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
-from rafter_core.long_bytes import PIECE_BYTES, LongBytes
+from rafter_core.long_bytes import LONG_BYTES_MIN, PIECE_BYTES, LongBytes
 from rafter_transport.counters import Counters
 from rafter_transport.framing import HEADER_BYTES
 from rafter_transport.link import Link
@@ -63,6 +63,13 @@ class Outbox:
         """Whether a frame can hold an item of so many bytes, its long strings included."""
         return size + ITEM_OVERHEAD_BYTES <= self._frame_bytes_max
 
+    def should_pace(self, size: int) -> bool:
+        """Whether an item of so many bytes is better left to `add_long`, since the link is behind.
+
+        A link writes its whole backlog in one turn of the loop, if the peer reads fast enough.
+        """
+        return size >= LONG_BYTES_MIN and self.pending_bytes > PIECE_BYTES
+
     def add(self, channel: int, packed: bytes) -> None:
         """Add one packed item to the current frame, or to a new frame if that is full."""
         if self._paced and channel in self._paced_channels:
@@ -83,7 +90,7 @@ class Outbox:
     def add_long(
         self, channel: int, packed: bytes, strings: list[LongBytes], loop: asyncio.AbstractEventLoop
     ) -> None:
-        """Add an item and the long strings that were taken out of it. It needs no flush."""
+        """Add an item and any long strings that were taken out of it. It needs no flush."""
         self.flush()
         if not self._paced:
             self._paced_channels.clear()

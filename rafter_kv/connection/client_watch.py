@@ -30,7 +30,7 @@ class ClientWatch:
     """
 
     __slots__ = ("_connection", "_idle_seconds", "_linger_seconds", "_loop", "_stalled_seconds",
-                 "_taken_bytes", "_taken_seconds", "_timer", "_transport")  # fmt: skip
+                 "_taken_bytes", "_taken_seconds", "_timer", "transport")  # fmt: skip
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class ClientWatch:
     ) -> None:
         limits = connection.front_end.limits
         self._connection = connection
-        self._transport = transport
+        self.transport = transport
         self._loop = loop
         self._idle_seconds = limits.idle_seconds
         self._linger_seconds = limits.linger_seconds
@@ -90,10 +90,10 @@ class ClientWatch:
             seconds = self._idle_seconds
         if seconds > 0:
             self._check_after(seconds, self._check_use)
-        elif self._transport.get_write_buffer_size():
-            self._transport.abort()
+        elif self.transport.get_write_buffer_size():
+            self.transport.abort()
         else:
-            self._transport.close()
+            self.transport.close()
 
     def _check_stall(self) -> None:
         now = monotonic()
@@ -101,7 +101,7 @@ class ClientWatch:
         if has_received:
             self._taken_seconds = now
         elif self._idle_seconds and now - self._taken_seconds > self._idle_seconds:
-            self._transport.abort()
+            self.transport.abort()
             return
         is_waiting_for_us = self._connection.is_reading_paused and self._has_unread_input()
         if has_received or not is_waiting_for_us:
@@ -115,11 +115,11 @@ class ClientWatch:
         if self._has_received():
             self._check_after(self._linger_seconds, self._check_end)
         else:
-            self._transport.abort()
+            self.transport.abort()
 
     def _has_received(self) -> bool:
         """Tell whether the client received some bytes since the last call, and others wait."""
-        buffered_bytes = self._transport.get_write_buffer_size()
+        buffered_bytes = self.transport.get_write_buffer_size()
         try:
             info = self._socket().getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
             unacknowledged, taken_bytes, unsent_bytes = _TCP_INFO.unpack(info)
@@ -135,5 +135,5 @@ class ClientWatch:
         return bool(poll.poll(0))
 
     def _socket(self) -> socket.socket:
-        found: socket.socket = self._transport.get_extra_info("socket")
+        found: socket.socket = self.transport.get_extra_info("socket")
         return found

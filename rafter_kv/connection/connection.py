@@ -17,6 +17,7 @@ from mypy_extensions import mypyc_attr
 from rafter_kv.connection.client_watch import ClientWatch
 from rafter_kv.connection.execution import Execution, execute_queued, run_handler
 from rafter_kv.connection.flow_control import FlowControl
+from rafter_kv.connection.paced_transport import BACKLOG_BYTES_MAX
 from rafter_kv.connection.queueing import queue_commands
 from rafter_kv.connection.refusals import (
     answer_unroutable,
@@ -134,7 +135,8 @@ class RespConnection(FlowControl):
         self.peer_address = _address(stream.get_extra_info("peername"))
         self.file_number = _file_number(stream)
         self.local_address = _address(stream.get_extra_info("sockname"))
-        stream.set_write_buffer_limits(high=front_end.limits.write_buffer_bytes_max)
+        limit = front_end.limits.write_buffer_bytes_max
+        stream.set_write_buffer_limits(high=min(limit, BACKLOG_BYTES_MAX))
         if not front_end.clients.add(self.client_id, self):
             # Closed at once, without `watch_for_end`: refused connections must not add up.
             self._is_closing = True
@@ -218,12 +220,12 @@ class RespConnection(FlowControl):
         if self.blocked is not None:
             # At once, as `connection_lost` comes later: what is taken until then would be lost.
             self._give_up_waiting()
-            return False
+            return self._close_if_paced()
         if (self.is_held or self._held_data) and not self._is_closing:
             return True
         self._is_closing = True
         self._closes_when_answered = True
-        return bool(self._slots)
+        return bool(self._slots) or self._close_if_paced()
 
     # -- called by the front end
 
@@ -621,7 +623,7 @@ class RespConnection(FlowControl):
         if self.never_logged_in and self._transport is not None:
             self.never_logged_in = False
             limit = self.front_end.limits.write_buffer_bytes_max
-            self._transport.set_write_buffer_limits(high=limit)
+            self._transport.set_write_buffer_limits(high=min(limit, BACKLOG_BYTES_MAX))
 
     def choose_commands(self) -> None:
         """Take the commands that the login, the protocol and the subscriptions allow now."""

@@ -181,3 +181,18 @@ def test_a_place_without_a_whole_string_is_refused() -> None:
     arriving.take_pieces(items)
     with pytest.raises(PayloadError, match="stands for no string"):
         unpack_payload(frame, arriving.fill_place)
+
+
+@every_loop
+def test_large_replies_do_not_pile_up_in_the_link(loop_kind: str) -> None:
+    async def main() -> None:
+        nodes = addresses(1, 2)
+        replies = [LONG[start : start + PIECE_BYTES] for start in range(10)]
+        async with Peer(make_hello(1), nodes) as first, Peer(make_hello(2), nodes) as second:
+            await first.until_up(2)
+            first.send(2, 0, Channel.REPLY, *replies, 1)
+            assert first.exchanger.counters.bytes_sent_total < 2 * PIECE_BYTES
+            await second.recorder.until(lambda: len(second.recorder.of(Channel.REPLY)) == 11)
+            assert second.recorder.of(Channel.REPLY) == [*replies, 1]
+
+    run(loop_kind, main())
