@@ -17,7 +17,6 @@ from mypy_extensions import mypyc_attr
 from rafter_kv.connection.client_watch import ClientWatch
 from rafter_kv.connection.execution import Execution, execute_queued, run_handler
 from rafter_kv.connection.flow_control import FlowControl
-from rafter_kv.connection.paced_transport import BACKLOG_BYTES_MAX
 from rafter_kv.connection.queueing import queue_commands
 from rafter_kv.connection.refusals import (
     answer_unroutable,
@@ -135,8 +134,7 @@ class RespConnection(FlowControl):
         self.peer_address = _address(stream.get_extra_info("peername"))
         self.file_number = _file_number(stream)
         self.local_address = _address(stream.get_extra_info("sockname"))
-        limit = front_end.limits.write_buffer_bytes_max
-        stream.set_write_buffer_limits(high=min(limit, BACKLOG_BYTES_MAX))
+        self._limit_backlog(stream)
         if not front_end.clients.add(self.client_id, self):
             # Closed at once, without `watch_for_end`: refused connections must not add up.
             self._is_closing = True
@@ -622,8 +620,7 @@ class RespConnection(FlowControl):
         self.choose_commands()
         if self.never_logged_in and self._transport is not None:
             self.never_logged_in = False
-            limit = self.front_end.limits.write_buffer_bytes_max
-            self._transport.set_write_buffer_limits(high=min(limit, BACKLOG_BYTES_MAX))
+            self._limit_backlog(self._transport)
 
     def choose_commands(self) -> None:
         """Take the commands that the login, the protocol and the subscriptions allow now."""

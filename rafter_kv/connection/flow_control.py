@@ -94,6 +94,11 @@ class FlowControl(ClientConnection):
 
     # -- a client that does not read
 
+    def _limit_backlog(self, transport: asyncio.Transport) -> None:
+        """Have the loop call `pause_writing` when the transport has its part of the buffer."""
+        limit = self.front_end.limits.write_buffer_bytes_max
+        transport.set_write_buffer_limits(high=min(limit, BACKLOG_BYTES_MAX))
+
     def pause_writing(self) -> None:
         """Take note that the client does not read its replies now. Called by the loop."""
         transport, limit = self._transport, self.front_end.limits.write_buffer_bytes_max

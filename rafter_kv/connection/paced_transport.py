@@ -126,6 +126,6 @@ class PacedTransport(asyncio.Transport):
         """See `asyncio.Transport`."""
         return self._inner.can_write_eof()
 
-    def get_extra_info(self, name: str, default: Any = None) -> Any:  # noqa: ANN401
+    def get_extra_info(self, name: str, default: Any = None) -> Any:  # noqa: ANN401 - as the base's
         """See `asyncio.Transport`."""
         return self._inner.get_extra_info(name, default)
