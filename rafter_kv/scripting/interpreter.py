@@ -99,6 +99,7 @@ class Interpreter:
             b"pack_double": self._careful(pack_double),
             b"pack_short_double": self._careful(pack_short_double),
             b"unpack_double": self._careful(unpack_double),
+            b"collected": self._careful(library.collected),
             b"explain": library.explain,
             b"memory_is_short": partial(_memory_is_short, library),
             b"constants": self._lua.table_from(CONSTANTS),
@@ -223,9 +224,10 @@ class Interpreter:
             self._values.clear()
             return result
         text = returned[1]
-        error = f"-{line(text)}"
-        if len(returned) == 4 and returned[3] is not None and returned[3] > 0:
-            error += f" script: {program.title}, on {line(returned[2])}:{returned[3]}."
+        error = f"-{line(text)}" if type(text) is bytes else "-ERR unknown error"
+        source, number = returned[2:] or (None, None)
+        if type(source) is bytes and type(number) is int and number > 0:
+            error += f" script: {program.title}, on {line(source)}:{number}."
         return error
 
     def _careful(self, function: Callable[..., LuaValue]) -> Callable[..., LuaValue]:

@@ -49,6 +49,10 @@ STEP_OF_SLICE: Final = 125
 """What a step of a long command counts (`rafter_core.slices`), as far as pauses are concerned."""
 _STEP_OF_COPY: Final = 2 * STEP_OF_SLICE
 """The members of a bucket that is copied have to be fetched from memory."""
+WRITTEN_BYTES_MAX: Final = 512 << 20
+"""What a script may add to the data, as estimated from the arguments of its commands."""
+COLLECTED_BYTES_MAX: Final = 32 << 30
+"""The sum of Lua's heap sizes over all garbage collections: about what a script has allocated."""
 
 NO_ARGUMENTS: Final = "-ERR Please specify at least one argument for this redis lib call"
 WRONG_ARGUMENTS: Final = "-ERR Lua redis lib command arguments must be strings or integers"
@@ -62,6 +66,11 @@ ALL_GROUPS: Final = (
 )
 TOO_LONG: Final = "-ERR The script was ended: it took more than {} million steps"
 NO_MEMORY: Final = "-ERR The script was ended: it needed more than {} MB of memory"
+TOO_MUCH_WRITTEN: Final = "-ERR The script was ended: it wrote more than {} MB"
+TOO_MUCH_GARBAGE: Final = "-ERR The script was ended: it allocated more than {} MB in total"
+
+_OVERWRITING: Final = frozenset((b"SET", b"SETEX", b"PSETEX", b"SETNX", b"GETSET"))
+_OFFSETS_PER_BYTE: Final = {b"SETRANGE": 1, b"SETBIT": 8}
 
 # Commands of Redis that are not for scripts; any other name is unknown.
 _NOT_ALLOWED: Final = frozenset(
@@ -158,6 +167,7 @@ class RedisLibrary:
 
     __slots__ = (
         "_calls",
+        "_collected_bytes",
         "_context",
         "_get_used_bytes",
         "_has_written",
@@ -169,6 +179,8 @@ class RedisLibrary:
         "_seed",
         "_set_bytes_max",
         "_slices_steps",
+        "_string_bytes",
+        "_written_bytes",
         "bytes_max",
         "failure",
         "is_ended",
@@ -211,6 +223,9 @@ class RedisLibrary:
         self._replayed = 0
         self._seed: int | None = None
         self._slices_steps = 0  # of commands that take long: they count for pauses alone
+        self._collected_bytes = 0
+        self._written_bytes = 0
+        self._string_bytes: dict[bytes, int] = {}  # the largest size written, by key
 
     def begin(self, context: ScriptContext) -> None:
         """Begin with a script."""
@@ -225,6 +240,8 @@ class RedisLibrary:
         self._lines = self._lines_before = 0
         self._replayed = 0
         self._seed = None
+        self._written_bytes = 0
+        self._string_bytes = {}
 
     def end(self) -> None:
         """Let go of what the script has worked on, which may be gone before the next one comes."""
@@ -239,6 +256,11 @@ class RedisLibrary:
         self._keeps_results = False
         self._seed = other._seed
         self._lines_before = other._lines
+        # Replayed commands are not executed again, so their effects on the script carry over.
+        self._keyspace = other._keyspace
+        self._has_written = other._has_written
+        self._written_bytes = other._written_bytes
+        self._string_bytes = other._string_bytes
 
     def close(self) -> None:
         """Run no further script. Lua keeps this object, so it is freed only if this lets go."""
@@ -276,9 +298,19 @@ class RedisLibrary:
         self.steps += TICK_STEPS
         if self.steps > self.steps_max:
             return self.too_long()[1:].encode()
+        if self._collected_bytes > COLLECTED_BYTES_MAX:
+            self.is_ended = True
+            return TOO_MUCH_GARBAGE.format(COLLECTED_BYTES_MAX >> 20)[1:].encode()
         if self.pause is not None:
             self.pause(self.steps + self._slices_steps)
         return None
+
+    def collected(self) -> bool:
+        """Count a garbage collection; return whether the next tick ends the script."""
+        used_bytes = self._get_used_bytes()
+        self._collected_bytes += used_bytes
+        self.spend(used_bytes >> 13)
+        return self._collected_bytes > COLLECTED_BYTES_MAX
 
     def spend(self, steps: int) -> None:
         """Count steps of work in slices, for pauses alone, and pause if it is time."""
@@ -378,6 +410,9 @@ class RedisLibrary:
             result = self._whole(self.results[place])
             if not self._replayed:
                 self.results = []
+        elif self._written_bytes > WRITTEN_BYTES_MAX:
+            self.is_ended = True
+            raise ScriptEnded(TOO_MUCH_WRITTEN.format(WRITTEN_BYTES_MAX >> 20))
         else:
             result = self._execute_now(arguments)
             if self._keeps_results:
@@ -426,7 +461,23 @@ class RedisLibrary:
         result = self._executed(operation, keyspace, command, context.now_ms)
         if found.is_write and context.changed is not None:
             context.changed(command)
+        self._count_written(found, command)
         return self._whole(result)
+
+    def _count_written(self, call: Call, command: list[bytes]) -> None:
+        """Add what a command may have added to the data. A string counts once for each key."""
+        if not call.grows:
+            return
+        size = sum([len(word) for word in command])
+        name = command[0]
+        if name in _OFFSETS_PER_BYTE:
+            offset = (parse_integer(command[2]) or 0) // _OFFSETS_PER_BYTE[name]
+            size += offset if 0 < offset <= VALUE_BYTES_MAX else 0
+        if name in _OFFSETS_PER_BYTE or name in _OVERWRITING:
+            before = self._string_bytes.get(command[1], 0)
+            self._string_bytes[command[1]] = max(before, size)
+            size = max(0, size - before)
+        self._written_bytes += size
 
     def _copy_first(self, keyspace: KeySpace, command: Arguments, now_ms: int) -> None:
         """Make the copies that a write of a short script needs; too many end the script."""

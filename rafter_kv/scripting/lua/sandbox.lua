@@ -3,6 +3,9 @@
 --
 -- All replicas must get the same, so nothing shows an address in memory: neither `tostring`, nor the
 -- order of a table whose keys have one. Memory is collected between scripts only (see run).
+--
+-- The instructions of this file count as steps of the script, and a replay must reach the step limit
+-- where the first run did. So a change must keep the instruction count of its path, or add to `refund`.
 local host, sources = ...
 
 local debug, string, table, math, coroutine = debug, string, table, math, coroutine
@@ -17,6 +20,7 @@ local null = newproxy()
 local READ_ONLY = 'Attempt to modify a readonly table'
 local ARGUMENTS_AT_ONCE = 200
 local DEPTH_MAX = 100
+local REPLY_BYTES_MAX = 512 * 2 ^ 20
 
 local as_function = python.as_function
 
@@ -85,7 +89,7 @@ function common.padding(position, size)
     local power = 1
     while power < size do power = power * 2 end
     if power == size then return (size - position % size) % size end
-    return host.padding(position, size)
+    raise('alignment ' .. size .. ' is not a power of 2')
 end
 
 -- Numbers come to Python as integers where they have no fraction, which loses the sign of -0.
@@ -147,7 +151,16 @@ end
 -- The hook that counts instructions. Each coroutine has its own.
 local TICK = 10000
 local is_running = false
+-- Instructions that have run but are not steps. They postpone the next tick.
+local refund, refunded = 0, 0
 local function tick()
+    if refund > refunded then
+        local count = refund - refunded + 1 -- for the `return`
+        refunded = refund
+        sethook(tick, '', count)
+        return
+    end
+    sethook(tick, '', TICK)
     if not is_running then return end
     local message = host.tick()
     if message then
@@ -155,6 +168,45 @@ local function tick()
         error(message, 0)
     end
 end
+
+-- Return a function that calls `action` without counting its instructions. `action` must not raise.
+local function uncounted(action)
+    local yield = coroutine.yield
+    local call = coroutine.wrap(function()
+        sethook()
+        local result
+        while true do result = action(yield(result)) end
+    end)
+    call()
+    return call
+end
+
+-- Return a C function behind a check of its arguments. `check` returns an error text to refuse them.
+local GUARD_INSTRUCTIONS = 17
+local function guarded(name, action, check)
+    check = uncounted(check)
+    local function pass(ok, ...)
+        if ok then return ... end
+        check_end((...))
+        raise((string.gsub((...), "'%?'", "'" .. name .. "'", 1)))
+    end
+    return function(...)
+        refund = refund + GUARD_INSTRUCTIONS
+        local refusal = check(...)
+        if refusal then raise(refusal) end
+        return pass(pcall(action, ...))
+    end
+end
+
+-- Report each garbage collection. This measures work that takes few instructions, such as the
+-- concatenation of long strings. The finalizer of an unreachable object creates the next one.
+local sentinel = newproxy(true)
+getmetatable(sentinel).__gc = uncounted(function()
+    if is_running and select(2, pcall(host.collected)) then
+        getmetatable(sentinel).__gc = function() sethook(tick, '', 2) end
+    end
+    pcall(newproxy, sentinel)
+end)
 
 -- The globals ---------------------------------------------------------------------------------
 
@@ -211,7 +263,7 @@ end
 function globals.pairs(...)
     local value = (...)
     if type(value) ~= 'table' then common.raise_type(1, 'pairs', 'table', ...) end
-    value = hidden[value] or value
+    if hidden[value] then return globals.next, value, nil end
     check_order(value)
     return next, value, nil
 end
@@ -231,7 +283,11 @@ function globals.tostring(...)
     if kind == 'string' or IS_ORDERED[kind] or value == nil then return tostring(value) end
     if value == null then return 'userdata: (nil)' end
     local metatable = getmetatable(value)
-    if type(metatable) == 'table' and rawget(metatable, '__tostring') then return tostring(value) end
+    if type(metatable) == 'table' and rawget(metatable, '__tostring') then
+        refund = refund + 11
+        -- The field __metatable may have pretended that there is one.
+        if rawget(debug.getmetatable(value), '__tostring') then return tostring(value) end
+    end
     if not names[value] then
         names_count = names_count + 1
         names[value] = format('%s: 0x%012x', kind, names_count * 64)
@@ -298,6 +354,26 @@ function globals.gcinfo() return 0 end
 
 for _, name in next, { 'assert', 'error', 'select', 'unpack', 'type', 'tonumber', 'rawequal', '_VERSION' } do
     globals[name] = _G[name]
+end
+
+-- A number as C casts it to int.
+local function to_int(number)
+    return (tonumber(format('%d', number)) % 2 ^ 32 + 2 ^ 31) % 2 ^ 32 - 2 ^ 31
+end
+
+-- Lua 5.1 crashes if the length of the range overflows an int.
+globals.unpack = guarded('unpack', unpack, function(list, first, last)
+    first = tonumber(first)
+    if first and type(list) == 'table' and to_int(tonumber(last) or #list) - to_int(first) >= 2 ^ 31 - 1 then
+        return 'too many results to unpack'
+    end
+end)
+
+-- `tostring` for error texts.
+local function shown(value)
+    refund = refund + 13
+    if IS_ORDERED[type(value)] then return tostring(value) end
+    return globals.tostring(value)
 end
 
 -- Coroutines -----------------------------------------------------------------------------------
@@ -448,7 +524,7 @@ for _, name in next, { 'cjson', 'cmsgpack', 'struct', 'bit' } do globals[name] =
 getmetatable('').__metatable = protect({ __index = globals.string })
 
 local function missing(_, name)
-    raise("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'")
+    raise("Script attempted to access nonexistent global variable '" .. shown(name) .. "'")
 end
 visible_globals = protect(globals, missing)
 globals._G = visible_globals
@@ -457,7 +533,7 @@ local function handle(message)
     message = seen(message)
     if ended or message == OUT_OF_MEMORY then return message end
     local info = place()
-    if type(message) ~= 'table' then message = { err = 'ERR ' .. tostring(message) } end
+    if type(message) ~= 'table' then message = { err = 'ERR ' .. shown(message) } end
     if info then
         message.source = info.source
         message.line = info.currentline
@@ -552,7 +628,7 @@ local function register(...)
 end
 
 local function missing_of_library(_, name)
-    raise("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'")
+    raise("Script attempted to access nonexistent global variable '" .. shown(name) .. "'")
 end
 
 local loading_redis, function_redis, function_globals = { register_function = register }, {}, {}
@@ -651,13 +727,24 @@ end
 local function answer(value)
     local shapes, values = {}, {}
     describe(value, shapes, values, 0)
-    local count = #values
+    local count, size = #values, 0
+    for at = 1, count do
+        if type(values[at]) == 'string' then size = size + #values[at] end
+    end
+    if size > REPLY_BYTES_MAX then return '!', 'ERR The reply of the script is larger than 512 MB' end
     local at = 1
     while count - at >= ARGUMENTS_AT_ONCE do
         host.take(unpack(values, at, at + ARGUMENTS_AT_ONCE - 1))
         at = at + ARGUMENTS_AT_ONCE
     end
     return table.concat(shapes), count, unpack(values, at, count)
+end
+
+local function answered(ok, ...)
+    if ok then return ... end
+    local message = (...)
+    if type(message) ~= 'string' or message == OUT_OF_MEMORY then error(message, 0) end
+    return '!', 'ERR ' .. message
 end
 
 -- What Python calls -------------------------------------------------------------------------------
@@ -754,7 +841,7 @@ function entry.register(code)
     is_running = false
     if ended or message == OUT_OF_MEMORY then return nil, ended or host.memory_is_short() end
     if ok then return unpack(result) end
-    if type(message) == 'table' then message = message.err else message = 'ERR ' .. tostring(message) end
+    if type(message) == 'table' then message = message.err else message = 'ERR ' .. shown(message) end
     return nil, type(message) == 'string' and message or 'ERR unknown error'
 end
 
@@ -773,16 +860,26 @@ local function finish(ok, ...)
         local kind = type(message)
         if kind == 'string' or kind == 'boolean' or kind == 'nil' then return message end
         if kind == 'number' then return whole(message) end
-        return answer(message)
+        return answered(pcall(answer, message))
     end
     if message == OUT_OF_MEMORY then message = host.memory_is_short() end
     if type(message) ~= 'table' then return '!', message end
-    local text = message.err
-    return '!', type(text) == 'string' and text or 'ERR unknown error', message.source, message.line
+    -- No metamethod may run here, where steps are not counted.
+    local text = message
+    for _ = 1, DEPTH_MAX do
+        if type(text) ~= 'table' then break end
+        text = rawget(text, 'err') or rawget(debug.getmetatable(text) or {}, '__index')
+    end
+    text = type(text) == 'string' and text or 'ERR unknown error'
+    return '!', text, rawget(message, 'source'), rawget(message, 'line')
 end
 
--- Collect memory also while a script runs.
+-- Collect memory also while a script runs. Each cycle runs at once, because the progress of an
+-- incremental one depends on addresses.
 function entry.collect_always()
+    refund = refund + 10
+    collect('setstepmul', 0)
+    newproxy(sentinel)
     collect('restart')
 end
 
