@@ -24,7 +24,7 @@ from rafter_kv.results import (
     Portions,
     Result,
 )
-from rafter_kv.scripting.engine import ScriptEngine
+from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.state.databases import Databases, without_mark
 from rafter_kv.state.image_frames import body_of, checksum
 from rafter_kv.state.keyspace import KeySpace, type_name

@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.data_commands.scripts import LOW_MEMORY, WITHOUT_KEYS
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.results import OK, Result
-from rafter_kv.scripting.script_reach import touches_only_keys
+from rafter_kv.scripting.level1.script_reach import touches_only_keys
 from rafter_kv.state.databases import without_mark
 from rafter_kv.state.transactions import Hold, Outcome, Transactions
 

@@ -1,5 +1,5 @@
-"""Scripts in Lua, as Redis runs them: EVAL and FCALL, inside the state machine.
+"""Lua scripts and functions, as in Redis.
 
-Each replica runs a script when it applies the log entry, so a script must do the same everywhere:
-it sees no clock, no address and no other chance than that of the log.
+`runtime` runs a script once and passes its commands to the caller. `functions` manages function
+libraries. `level1` applies the log entries of feature level 1, which contain the script itself.
 """

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from rafter_kv.data_commands.patterns import compile_pattern
 from rafter_kv.rdb.checksum import crc64
@@ -20,7 +21,10 @@ from rafter_kv.results import (
     printable,
     unfit_subcommand,
 )
-from rafter_kv.scripting.interpreter import CompileError, Function, Interpreter
+from rafter_kv.scripting.calls import TickLimit
+from rafter_kv.scripting.program import SOURCE_BYTES_MAX, CompileError, Function, Program
+from rafter_kv.scripting.runtime import load_library
+from rafter_kv.scripting.source_cache import SourceCache
 from rafter_kv.scripting.sources import FLAGS, read_library
 from rafter_kv.state.scripts import SCRIPT_BYTES_MAX
 
@@ -28,9 +32,10 @@ if TYPE_CHECKING:
     from rafter_kv.state.scripts import ScriptStore
 
 LIBRARIES_MAX: Final = 1000
-SOURCE_BYTES_MAX: Final = 1 << 20
-_LOAD_STEPS_MAX: Final = 10_000_000
-_LOAD_BYTES_MAX: Final = 64 << 20
+_LOAD_TICKS_MAX: Final = 5000
+_RELOAD_TICKS_MAX: Final = 20 * _LOAD_TICKS_MAX
+"""Tick counts vary a little, and a library that one node has accepted must load on all."""
+_LOAD_TIMEOUT: Final = "-ERR Error registering functions: ERR FUNCTION LOAD timeout"
 _DUMPED: Final = 245
 """What begins a library in the files of Redis, from version 7.0 on."""
 _FOOTER_BYTES: Final = 10
@@ -47,35 +52,45 @@ class Library(NamedTuple):
     functions: dict[bytes, Function]
 
 
-_known: dict[bytes, Library] = {}
-"""Libraries of all groups of the process by their sources."""
+Tick: TypeAlias = Callable[[], None]
 
 
-def read(source: bytes) -> Library:
-    """Return the library with this source. Raises CommandError."""
-    library = _known.get(source)
-    if library is None:
-        if len(source) > SOURCE_BYTES_MAX:
-            raise CommandError(f"-ERR a library has at most {SOURCE_BYTES_MAX >> 20} MiB")
-        name, code = read_library(source)
-        try:
-            # A new interpreter each time, so that limits are reached alike at all replicas.
-            functions = Interpreter(_LOAD_STEPS_MAX, _LOAD_BYTES_MAX).functions(code)
-        except CompileError as error:
-            raise CommandError(f"-ERR {printable(error.text)}") from error
-        library = Library(name, source, code, {function.name: function for function in functions})
-        if len(_known) >= LIBRARIES_MAX:
-            _known.clear()
-        _known[source] = library
-    return library
+class LibraryLoader:
+    """Learns the functions of libraries by running their code, and caches the result.
+
+    `register` does what `load_library` does.
+    """
+
+    def __init__(self, register: Callable[[bytes, Tick], tuple[bytes, list[Function]]]) -> None:
+        self._register = register
+        self._known: SourceCache[Library] = SourceCache(2 * LIBRARIES_MAX, 4 * SCRIPT_BYTES_MAX)
+
+    def load(self, source: bytes, tick: Tick) -> Library:
+        """Return the library with this source. Raises CommandError, and what `tick` raises."""
+        library = self._known.get(source)
+        if library is None:
+            if len(source) > SOURCE_BYTES_MAX:
+                raise CommandError(f"-ERR a library has at most {SOURCE_BYTES_MAX >> 20} MiB")
+            name, text = read_library(source)
+            try:
+                code, functions = self._register(text, tick)
+            except CompileError as error:
+                raise CommandError(f"-ERR {printable(error.text)}") from error
+            library = Library(name, source, code, {each.name: each for each in functions})
+            self._known.add(source, library, len(source) + len(code))
+        return library
+
+
+_LOADER: Final = LibraryLoader(load_library)
 
 
 class Functions:
     """The functions of one group by name, in any case, as its `ScriptStore` has them."""
 
-    __slots__ = ("_by_name", "_store", "_version")
+    __slots__ = ("_by_name", "_loader", "_store", "_version")
 
-    def __init__(self, store: ScriptStore) -> None:
+    def __init__(self, store: ScriptStore, loader: LibraryLoader = _LOADER) -> None:
+        self._loader = loader
         self._store = store
         self._version = -1
         self._by_name: dict[bytes, tuple[Library, Function]] = {}
@@ -84,11 +99,23 @@ class Functions:
         """Return a function with its library, None if it is not here."""
         return self._all().get(name.lower())
 
-    def execute(self, arguments: Arguments) -> Result:
-        """Execute a subcommand of FUNCTION, which is at [0] with its full name."""
+    def program(self, name: bytes) -> Program | None:
+        """Return a function for `run_script`, None if it is not here."""
+        found = self.find(name)
+        if found is None:
+            return None
+        library, function = found
+        return Program(function.name, library.source, function.flags, library.code, True)
+
+    def execute(self, arguments: Arguments, tick: Tick | None = None) -> Result:
+        """Execute a subcommand of FUNCTION, which is at [0] with its full name.
+
+        `tick` is called as in `ScriptCalls` while new libraries load, before anything changes.
+        Raises CommandError, ScriptStopped at the memory limit, and what `tick` raises.
+        """
         match arguments[0]:
             case b"FUNCTION|LOAD":
-                return self._load(arguments)
+                return self._load(arguments, tick)
             case b"FUNCTION|DELETE":
                 if arguments[2] not in self._store.libraries:
                     return "-ERR Library not found"
@@ -108,7 +135,7 @@ class Functions:
             case b"FUNCTION|DUMP":
                 return self.dump()
             case b"FUNCTION|RESTORE":
-                return self._restore(arguments)
+                return self._restore(arguments, tick)
         assert arguments[0] == b"FUNCTION|STATS", "that is all of them"
         counts: Result = [
             MAP,
@@ -117,22 +144,28 @@ class Functions:
         ]
         return [MAP, b"running_script", None, b"engines", [MAP, b"LUA", counts]]
 
+    def _new(self, source: bytes, tick: Tick | None) -> Library:
+        return self._loader.load(source, TickLimit(_LOAD_TICKS_MAX, _LOAD_TIMEOUT, tick).tick)
+
+    def _stored(self, source: bytes) -> Library:
+        return self._loader.load(source, TickLimit(_RELOAD_TICKS_MAX, _LOAD_TIMEOUT, None).tick)
+
     def _all(self) -> dict[bytes, tuple[Library, Function]]:
         if self._version != self._store.version:
             self._by_name = {
                 name.lower(): (library, function)
-                for library in map(read, self._store.libraries.values())
+                for library in map(self._stored, self._store.libraries.values())
                 for name, function in library.functions.items()
             }
             self._version = self._store.version
         return self._by_name
 
-    def _load(self, arguments: Arguments) -> Result:
+    def _load(self, arguments: Arguments, tick: Tick | None) -> Result:
         *options, source = arguments[2:]
         for option in options:
             if option.upper() != b"REPLACE":
                 return f"-ERR Unknown option given: {printable(option)}"
-        library = read(source)
+        library = self._new(source, tick)
         if library.name in self._store.libraries and not options:
             return f"-ERR Library '{printable(library.name)}' already exists"
         self._join([library])
@@ -176,7 +209,7 @@ class Functions:
                 return f"-ERR Unknown argument {printable(argument)}"
         # Names match whatever their case.
         matches = compile_pattern(b"*" if pattern is None else pattern.lower())
-        libraries = [read(source) for source in self._store.libraries.values()]
+        libraries = [self._stored(source) for source in self._store.libraries.values()]
         return [
             _described(library, has_code) for library in libraries if matches(library.name.lower())
         ]
@@ -184,7 +217,7 @@ class Functions:
     def add(self, payload: bytes) -> None:
         """Add the libraries of another group, as `dump` returned them there."""
         if payload:
-            self._join([read(source) for source in _restored(payload)])
+            self._join([self._stored(source) for source in _restored(payload)])
 
     def dump(self) -> bytes:
         """Return all libraries, as Redis does."""
@@ -194,7 +227,7 @@ class Functions:
         payload = b"".join(pieces) + (VERSION - 1).to_bytes(2, "little")
         return payload + crc64(payload).to_bytes(8, "little")
 
-    def _restore(self, arguments: Arguments) -> Result:
+    def _restore(self, arguments: Arguments, tick: Tick | None) -> Result:
         if len(arguments) > 4:
             return unfit_subcommand("FUNCTION", arguments[1])
         policy = arguments[3].upper() if len(arguments) > 3 else b"APPEND"
@@ -202,7 +235,7 @@ class Functions:
             return (
                 "-ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
             )
-        libraries = [read(source) for source in _restored(arguments[2])]
+        libraries = [self._new(source, tick) for source in _restored(arguments[2])]
         if policy == b"FLUSH":
             before = dict(self._store.libraries)
             self._store.set_libraries({})

@@ -1,267 +1,129 @@
-"""One Lua interpreter, closed off: scripts reach nothing but `redis` and the libraries of Redis."""
+"""One sandboxed Lua interpreter. It runs one script at a time, and none sees traces of another."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import cache, partial
-from importlib.resources import files
-from itertools import chain
-from typing import Final, NamedTuple
+from typing import Final
 
 from lupa import lua51
 
-from rafter_kv.results import Result
-from rafter_kv.scripting.lua_values import VALUES_AT_ONCE, LuaValue, Tables, composed, line, scalar
-from rafter_kv.scripting.redis_library import (
-    CONSTANTS,
-    RESERVE_BYTES,
-    RedisLibrary,
-    ScriptEnded,
-    pack_double,
-    pack_short_double,
-    unpack_double,
+from rafter_kv.results import Result, printable
+from rafter_kv.scripting.bridge import Bridge, Unwind
+from rafter_kv.scripting.calls import ScriptCalls, ScriptStopped
+from rafter_kv.scripting.conversion import LuaValue, line
+from rafter_kv.scripting.internals import thread_at
+from rafter_kv.scripting.lua_state import load_sandbox, new_state
+from rafter_kv.scripting.meter import (
+    ALLOCATOR_BYTES_MAX,
+    NO_MEMORY,
+    SMALL_BYTES,
+    TICK_INSTRUCTIONS,
+    Meter,
 )
+from rafter_kv.scripting.program import CompileError, Function, Program, read_functions
+from rafter_kv.scripting.replies import LINE_BYTES_MAX, ReplyReader
+from rafter_kv.scripting.source_cache import SourceCache
+from rafter_kv.scripting.tables import Tables
 
-GARBAGE_BYTES_MAX: Final = 4 << 20
-"""Memory is collected behind a script that leaves this much."""
-LIVE_BYTES_MAX: Final = 16 << 20
-"""An interpreter whose functions take more is replaced."""
-FUNCTIONS_MAX: Final = 1000
-_SOURCES: Final = files("rafter_kv.scripting").joinpath("lua")
-_LIBRARIES: Final = ("cjson", "cmsgpack", "struct", "bit")
-_ERROR: Final = b"!"
-_NO_FLAGS: Final[frozenset[bytes]] = frozenset()
-
-
-class Program:
-    """A script, or with `function` one of the functions of a library.
-
-    `name` stands for the code, and `title` for the script in errors.
-    """
-
-    __slots__ = ("code", "function", "name", "title")
-
-    def __init__(self, name: bytes, code: bytes, title: str, function: bytes = b"") -> None:
-        self.name = name
-        self.code = code
-        self.title = title
-        self.function = function
-
-
-class Function(NamedTuple):
-    """A function that a library has registered."""
-
-    name: bytes
-    description: bytes | None
-    flags: frozenset[bytes]
-
-
-class CompileError(Exception):
-    """A script or a library cannot be used. `text` says why."""
-
-    def __init__(self, text: bytes) -> None:
-        super().__init__(text)
-        self.text = text
+_MODULES: Final = (
+    "common", "math", "redis", "functions", "cjson", "cmsgpack", "struct", "bit",
+    "patterns", "string", "table", "codecs",
+)  # fmt: skip
+_LOADED_MAX: Final = 500
+_LOADED_BYTES_MAX: Final = 1 << 20
 
 
 class Interpreter:
-    """Runs scripts one after the other. Nothing of one is left for the next.
+    """Runs programs. It stays usable whatever they do or raise."""
 
-    It ends a script after `steps_max` steps, or when Lua's memory exceeds `bytes_max`:
-    `library.is_ended` tells so.
-    """
+    def __init__(self) -> None:
+        lua = self._lua = new_state(ALLOCATOR_BYTES_MAX)
+        self._meter = Meter(lua)
+        self._tables = Tables(lua, self._meter)
+        self._bridge = Bridge(lua, self._meter, self._tables)
+        self._loaded: SourceCache[LuaValue] = SourceCache(_LOADED_MAX, _LOADED_BYTES_MAX)
+        entry = load_sandbox(lua, "lua/sandbox", _MODULES, self._bridge.exports())
+        self._meter.thread = thread_at(int(entry[b"address"], 16), TICK_INSTRUCTIONS)
+        self._load = entry[b"load"]
+        self._run = entry[b"run"]
+        self._register = entry[b"register"]
+        self._collect = entry[b"collect"]
+        self._close = entry[b"close"]
 
-    def __init__(self, steps_max: int, bytes_max: int) -> None:
-        self._functions: dict[bytes, LuaValue] = {}
-        self._used_bytes = 0  # after the last script
-        self._values: list[LuaValue] = []
-        self._lua = lua51.LuaRuntime(
-            encoding=None,
-            register_eval=False,
-            unpack_returned_tuples=True,
-            attribute_filter=_refuse_attribute,
-            max_memory=bytes_max + RESERVE_BYTES,
-        )
-        library = self.library = RedisLibrary(
-            steps_max, bytes_max, self._lua.get_memory_used, self._lua.set_max_memory
-        )
-        host = {
-            b"call": library.call,
-            b"pcall": library.pcall,
-            b"sha1hex": self._careful(library.sha1hex),
-            b"log": self._careful(library.log),
-            b"setresp": self._careful(library.setresp),
-            b"set_repl": self._careful(library.set_repl),
-            b"acl_check_cmd": self._careful(library.acl_check_cmd),
-            b"seed": self._careful(library.seed),
-            b"tick": self._careful(library.tick),
-            b"take": self._careful(partial(_take, self._values)),
-            b"pack_double": self._careful(pack_double),
-            b"pack_short_double": self._careful(pack_short_double),
-            b"unpack_double": self._careful(unpack_double),
-            b"collected": self._careful(library.collected),
-            b"explain": library.explain,
-            b"memory_is_short": partial(_memory_is_short, library),
-            b"constants": self._lua.table_from(CONSTANTS),
-        }
-        codes = _compiled_sandbox()
-        texts = {name.encode(): codes[name] for name in _LIBRARIES}
-        load = self._lua.execute(
-            b"return function(text, ...) return loadstring(text, '=[C]')(...) end"
-        )
-        entry = load(codes["sandbox"], self._lua.table_from(host), self._lua.table_from(texts))
-        self._run: Callable[..., LuaValue] = entry[b"run"]
-        self._run_with: Callable[..., LuaValue] = entry[b"run_with"]
-        self._call: Callable[..., LuaValue] = entry[b"call"]
-        self._register: Callable[..., LuaValue] = entry[b"register"]
-        self._compile: Callable[..., LuaValue] = entry[b"compile"]
-        self._collect_always: Callable[[], None] = entry[b"collect_always"]
-        self._collect: Callable[[], None] = entry[b"collect"]
-        self._tables = Tables(entry, library.check_memory, library.spend)
-        library.tables = self._tables
-
-    def run(self, program: Program, keys: list[bytes], arguments: list[bytes]) -> Result:
-        """Run a script or a function, for which `library` has begun. Raises CompileError."""
-        code = self._functions.get(program.name)
-        if code is None:
-            code = self._compiled(program)
-        library = self.library
-        size = 0
-        for word in keys:
-            size += len(word)
-        for word in arguments:
-            size += len(word)
-        if size > library.bytes_max // 2:
-            return library.memory_is_short()
+    def run(
+        self, program: Program, keys: list[bytes], arguments: list[bytes], calls: ScriptCalls
+    ) -> Result:
+        """See `run_script`."""
+        self._meter.begin(calls)
         try:
-            returned = self._returned(code, program, keys, arguments)
-        except lua51.LuaMemoryError:
-            return library.memory_is_short()
-        except ScriptEnded as end:
-            return end.line
-        except lua51.LuaError:
-            # As with ScriptEnded, a limit was reached while the reply was made.
-            if not library.is_ended:
-                raise
-            return library.too_long()
-        self._used_bytes = self._lua.get_memory_used()
-        if self._used_bytes > library.bytes_max:
-            return library.memory_is_short()
-        if type(returned) is bytes:
-            return returned
-        result = self._result(returned, program)
-        if library.failure is not None:
-            raise library.failure
-        return result
+            returned = self._enter(self._run, program, keys, arguments)
+            if type(returned) is tuple:
+                return _error_line(program, *returned)
+            return ReplyReader(self._meter, self._bridge.protocol).read(returned)
+        finally:
+            self._meter.end()
 
-    def _returned(
-        self, code: LuaValue, program: Program, keys: list[bytes], arguments: list[bytes]
-    ) -> LuaValue:
-        tables = self._tables
-        if program.function:
-            name = program.function
-            return self._call(code, name, tables.array(keys), tables.array(arguments))
-        if len(keys) + len(arguments) <= VALUES_AT_ONCE:
-            return self._run(code, len(keys), *keys, *arguments)
-        return self._run_with(code, tables.array(keys), tables.array(arguments))
-
-    def compile(self, program: Program) -> None:
-        """Compile a script or a library, to run it later. Raises CompileError."""
-        if program.name not in self._functions:
-            self._compiled(program)
-
-    def functions(self, code: bytes) -> list[Function]:
-        """Run the code of a library, and return what it registers.
-
-        Raises CompileError, with the whole error line.
-        """
-        compiled = self._compile(code, True)
-        if type(compiled) is tuple:
-            raise CompileError(b"Error compiling function: " + compiled[1])
-        returned = self._register(compiled)
-        if type(returned) is not tuple:
+    def functions(self, library: Program, calls: ScriptCalls) -> list[Function]:
+        """Run the code of a library and return its functions. Raises CompileError, or as `run`."""
+        self._meter.begin(calls)
+        try:
+            returned = self._enter(self._register, library, [], [])
+            if type(returned) is tuple:
+                raise CompileError(b"Error registering functions: " + returned[0][:LINE_BYTES_MAX])
+            fields = ReplyReader(self._meter, 2).read(returned)
+        finally:
+            self._meter.end()
+        assert isinstance(fields, list)
+        if not fields:
             raise CompileError(b"No functions registered")
-        if returned[0] is None:
-            raise CompileError(b"Error registering functions: " + returned[1])
-        fields = iter(returned)
-        return [
-            Function(
-                name, description or None, frozenset(flags.split(b",")) if flags else _NO_FLAGS
-            )
-            for name, description, flags in zip(fields, fields, fields, strict=True)
-        ]
+        return read_functions(fields)
 
-    def collect_always(self) -> None:
-        """Free memory also while a script runs."""
-        self._collect_always()
+    def is_small(self) -> bool:
+        """Return whether it holds so little memory that it can wait for the next script."""
+        return self._meter.used_bytes() <= SMALL_BYTES
 
-    def collect(self) -> bool:
-        """Free memory, if there is much to free; return False if too much is left."""
-        if self._used_bytes <= GARBAGE_BYTES_MAX:
-            return True
+    def collect(self) -> None:
+        """Free all garbage. It releases the GIL, and may be called from any thread."""
+        self._loaded = SourceCache(_LOADED_MAX, _LOADED_BYTES_MAX)
+        self._lua.set_max_memory(0)
         self._collect()
-        if self._lua.get_memory_used() > GARBAGE_BYTES_MAX:
-            self._functions.clear()
-            self._collect()
-        return bool(self._lua.get_memory_used() <= GARBAGE_BYTES_MAX)
+        self._lua.set_max_memory(ALLOCATOR_BYTES_MAX)
 
-    def _compiled(self, program: Program) -> LuaValue:
-        code = self._compile(program.code, bool(program.function))
-        if type(code) is tuple:
-            raise CompileError(code[1])
-        if len(self._functions) >= FUNCTIONS_MAX:
-            self._functions.clear()
-        self._functions[program.name] = code
-        return code
+    def close(self) -> None:
+        """Break the reference cycles, so that Lua is freed with this object."""
+        self._lua.set_max_memory(0)
+        self._close()
 
-    def _result(self, returned: LuaValue, program: Program) -> Result:
-        if type(returned) is not tuple:
-            return scalar(returned, self.library.protocol)
-        if returned[0] != _ERROR:
-            shape, _, *values = returned
-            library = self.library
-            result = composed(shape, chain(self._values, values), library.protocol, library.spend)
-            self._values.clear()
-            return result
-        text = returned[1]
-        error = f"-{line(text)}" if type(text) is bytes else "-ERR unknown error"
-        source, number = returned[2:] or (None, None)
-        if type(source) is bytes and type(number) is int and number > 0:
-            error += f" script: {program.title}, on {line(source)}:{number}."
+    def _enter(
+        self, entry: LuaValue, program: Program, keys: list[bytes], arguments: list[bytes]
+    ) -> LuaValue:
+        """Call an entry point of the sandbox, and raise what has stopped the script."""
+        bridge = self._bridge
+        bridge.protocol = 2
+        returned: LuaValue = None
+        try:
+            code = self._loaded.get(program.bytecode)
+            if code is None:
+                code = self._load(program.bytecode)
+                self._loaded.add(program.bytecode, code, len(program.bytecode))
+                self._meter.begin(self._meter.calls)  # so ticks do not depend on this cache
+            name = program.name if program.is_function else None
+            returned = entry(code, self._tables.array(keys), self._tables.array(arguments), name)
+        except Unwind:
+            pass
+        except lua51.LuaMemoryError:
+            if bridge.failure is None:
+                raise ScriptStopped(NO_MEMORY) from None
+        if bridge.failure is None:
+            return returned
+        self._lua.set_max_memory(ALLOCATOR_BYTES_MAX)
+        try:
+            raise bridge.failure
+        finally:
+            bridge.failure = None
+
+
+def _error_line(program: Program, text: bytes, source: bytes | None, number: int | None) -> str:
+    error = f"-{line(text[:LINE_BYTES_MAX])}"
+    if source is None:
         return error
-
-    def _careful(self, function: Callable[..., LuaValue]) -> Callable[..., LuaValue]:
-        """Return what Lua may call also when it has no memory left."""
-        return partial(_call_carefully, self.library, function)
-
-
-# Lua keeps these, so they must not keep the interpreter: see `RedisLibrary.close`.
-
-
-def _call_carefully(
-    library: RedisLibrary, function: Callable[..., LuaValue], *arguments: LuaValue
-) -> LuaValue:
-    library.check_memory(0)
-    return function(*arguments)
-
-
-def _memory_is_short(library: RedisLibrary) -> bytes:
-    return library.memory_is_short()[1:].encode()
-
-
-def _take(taken: list[LuaValue], *values: LuaValue) -> None:
-    taken += values
-
-
-@cache
-def _compiled_sandbox() -> dict[str, bytes]:
-    """Return the Lua code of the sandbox and its libraries: to parse it takes milliseconds."""
-    dump = lua51.LuaRuntime(encoding=None).execute(
-        b"return function(text) return string.dump(loadstring(text, '=[C]')) end"
-    )
-    names = ("sandbox", *_LIBRARIES)
-    return {name: dump(_SOURCES.joinpath(f"{name}.lua").read_bytes()) for name in names}
-
-
-def _refuse_attribute(_object: object, _name: object, _is_setting: bool) -> object:
-    raise AttributeError("scripts see no objects of Python")
+    return f"{error} script: {printable(program.name)}, on {line(source)}:{number}."

@@ -25,8 +25,8 @@ from rafter_kv.results import (
     finish,
     is_error,
 )
-from rafter_kv.scripting.engine import ScriptEngine
-from rafter_kv.scripting.script_reach import learn
+from rafter_kv.scripting.level1.engine import ScriptEngine
+from rafter_kv.scripting.level1.script_reach import learn
 from rafter_kv.several_groups.joint_moves import Move, move_of, restoring
 from rafter_kv.several_groups.joint_names import (
     JOINT_KEYLESS,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.reply_slot import Replies
-from rafter_kv.scripting.script_reach import SCRIPTS
+from rafter_kv.scripting.level1.script_reach import SCRIPTS
 from rafter_kv.several_groups.joint_commands import JointCommands
 from rafter_kv.several_groups.joint_names import JOINT_KEYLESS, Place
 from rafter_kv.several_groups.relayed_groups import RelayedGroups

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.front_end.reply_slot import Combine, Gather, combine_ok, combine_sum
 from rafter_kv.results import Result
-from rafter_kv.scripting.script_reach import SCRIPTS, stays_in_group
+from rafter_kv.scripting.level1.script_reach import SCRIPTS, stays_in_group
 from rafter_kv.several_groups.blocking import block
 from rafter_kv.several_groups.keyless import ask_groups
 from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX, divide

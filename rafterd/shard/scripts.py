@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.scripting.engine import ScriptEngine, prepare_interpreter
+from rafter_kv.scripting.level1.engine import ScriptEngine, prepare_interpreter
 from rafter_kv.slots import owned_slots
 
 logger = logging.getLogger(f"rafter.{__name__}")

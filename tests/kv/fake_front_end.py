@@ -33,7 +33,7 @@ from rafter_kv.machine.steps import TOGETHER, TRANSACTION, WATCH
 from rafter_kv.password import Password
 from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.results import CHANGED, OK, CommandError, Portions
-from rafter_kv.scripting.engine import ScriptEngine
+from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.server_commands.client_questions import client_answers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list

@@ -1,216 +1,80 @@
--- What a script sees: the globals of Redis, none of which it can change. Loaded once by each runtime,
--- under the name "=[C]", since all in here takes the place of what is written in C in Redis.
+-- What a script sees: the globals of Redis, none of which it can change. Returns the entry points for
+-- interpreter.py; `host` comes from bridge.py.
 --
--- All replicas must get the same, so nothing shows an address in memory: neither `tostring`, nor the
--- order of a table whose keys have one. Memory is collected between scripts only (see run).
---
--- The instructions of this file count as steps of the script, and a replay must reach the step limit
--- where the first run did. So a change must keep the instruction count of its path, or add to `refund`.
+-- All modules are loaded under the name "=[C]", since they replace what is C in Redis.
 local host, sources = ...
 
-local debug, string, table, math, coroutine = debug, string, table, math, coroutine
-local getinfo, sethook, setfenv, setmetatable, getmetatable = debug.getinfo, debug.sethook, setfenv, setmetatable, getmetatable
-local error, type, next, select, unpack, tostring, tonumber = error, type, next, select, unpack, tostring, tonumber
-local pcall, xpcall, rawget, rawset, floor, ceil = pcall, xpcall, rawget, rawset, math.floor, math.ceil
-local insert = table.insert
-local loadstring, format, byte, sub, find = loadstring, string.format, string.byte, string.sub, string.find
-local create, resume, running = coroutine.create, coroutine.resume, coroutine.running
-local collect = collectgarbage
-local null = newproxy()
+local getinfo, sethook, gcinfo, collect = debug.getinfo, debug.sethook, gcinfo, collectgarbage
+local error, type, next, pairs, select, unpack, tostring = error, type, next, pairs, select, unpack, tostring
+local xpcall, rawget, rawset, setmetatable, getmetatable = xpcall, rawget, rawset, setmetatable, getmetatable
+local loadstring, setfenv, match, sub = loadstring, setfenv, string.match, string.sub
+local create, resume = coroutine.create, coroutine.resume
+local null, STATUS, KB_MAX = host.null, host.STATUS, host.BYTES_MAX / 1024
 local READ_ONLY = 'Attempt to modify a readonly table'
-local ARGUMENTS_AT_ONCE = 200
-local DEPTH_MAX = 100
-local REPLY_BYTES_MAX = 512 * 2 ^ 20
+local OUT_OF_MEMORY = 'not enough memory'
+local LEVELS_MAX = 2500
+local DIRECT_ARGUMENTS_MAX = 48 -- lupa passes arguments in quadratic time
+local COROUTINE_INSTRUCTIONS = 10 -- between hooks: the ticker interrupts the main thread only
 
-local as_function = python.as_function
+debug.traceback = nil -- or lupa adds one to each error
+-- Lua takes one collection step per allocation, however large that is. Steps of about a millisecond
+-- keep up with long strings.
+collect('setstepmul', 40000)
+
+local function load_module(name, ...)
+    return loadstring(sources[name], '=[C]')(...)
+end
+
+local python_objects = {}
+for _, value in next, host do
+    if type(value) == 'userdata' and value ~= null then python_objects[#python_objects + 1] = value end
+end
+
+-- Values may pass to or from Python only below the memory limit: see meter.py.
+local check_memory = host.check_memory
+for _, name in next, { 'call_with', 'sha1hex', 'log', 'setresp', 'set_repl', 'acl_check_cmd', 'compile',
+    'pack_double', 'pack_short_double' } do
+    local action = host[name]
+    host[name] = function(...)
+        if gcinfo() > KB_MAX then check_memory(0) end
+        return action(...)
+    end
+end
 
 -- Errors --------------------------------------------------------------------------------------
 
-local common = { null = null, nan = tonumber('nan') or 0 / 0 }
-
--- Return what is known of the innermost function of the script itself, nil outside of it.
-local function place()
-    local level = 2
-    while true do
-        local info = getinfo(level, 'Sl')
-        if not info or info.currentline > 0 and info.source ~= '=[C]' then return info end
-        level = level + 1
+-- Return the innermost frame of the script. If `is_direct`, not one beyond a protected call.
+local function script_frame(is_direct)
+    for level = 3, LEVELS_MAX do
+        local frame = getinfo(level, 'Slf')
+        if not frame or is_direct and frame.func == xpcall then return nil end
+        if frame.currentline > 0 and frame.source ~= '=[C]' then return frame end
     end
 end
 
 local function raise(message)
-    local info = place()
-    error((info and info.short_src .. ':' .. info.currentline .. ': ' or '') .. message, 0)
-end
-common.raise = raise
-
-function common.raise_argument(position, name, message)
-    raise(format("bad argument #%d to '%s' (%s)", position, name, message))
+    error('[C]:0: ' .. message, 0)
 end
 
-function common.raise_type(position, name, expected, ...)
-    local found = select('#', ...) == 0 and 'no value' or type((...))
-    common.raise_argument(position, name, expected .. ' expected, got ' .. found)
+-- Replace a position in these modules, at the start of an error, with that of the calling script.
+local function locate(message)
+    local start = type(message) == 'string' and match(sub(message, 1, 16), '^%[C%]:%d+: ()')
+    if not start then return message end
+    local frame = script_frame(true)
+    return (frame and frame.short_src .. ':' .. frame.currentline .. ': ' or '') .. sub(message, start)
 end
 
-function common.check_string(position, name, ...)
-    local value = (...)
-    if type(value) == 'string' then return value end
-    if type(value) == 'number' then return tostring(value) end
-    common.raise_type(position, name, 'string', ...)
+-- Call this for every error that is caught. It raises again if the script has been stopped.
+local function caught(message)
+    host.caught(message == OUT_OF_MEMORY)
 end
 
-function common.check_number(position, name, ...)
-    local value = (...)
-    if type(value) == 'number' then return value end
-    local number = type(value) == 'string' and tonumber(value)
-    if not number then common.raise_type(position, name, 'number', ...) end
-    return number
-end
+local common = load_module('common', host, raise, null)
+function common.check_order() end
 
-function common.check_integer(position, name, ...)
-    local number = common.check_number(position, name, ...)
-    return number < 0 and ceil(number) or floor(number)
-end
+-- Read-only tables ----------------------------------------------------------------------------
 
-function common.type_name(value)
-    return type(value)
-end
-
-function common.hexadecimal(digits)
-    local number = 0
-    for at = 1, #digits do number = number * 16 + tonumber(sub(digits, at, at), 16) end
-    return number
-end
-
--- Bytes until a position is aligned: (size - (position & (size - 1))) & (size - 1).
-function common.padding(position, size)
-    if size <= 1 then return 0 end
-    local power = 1
-    while power < size do power = power * 2 end
-    if power == size then return (size - position % size) % size end
-    raise('alignment ' .. size .. ' is not a power of 2')
-end
-
--- Numbers come to Python as integers where they have no fraction, which loses the sign of -0.
-local function is_minus_zero(value)
-    return value == 0 and 1 / value < 0
-end
-
-function common.pack_double(value, size, is_big)
-    return host.pack_double(value, size, is_big, is_minus_zero(value))
-end
-
-function common.pack_short_double(value)
-    return host.pack_short_double(value)
-end
-
-common.unpack_double = host.unpack_double
-
--- Order ---------------------------------------------------------------------------------------
-
-local IS_ORDERED = { string = true, number = true, boolean = true }
-
--- Refuse to go through a table in which an address decides about the order.
-local function check_order(value)
-    for key in next, value do
-        if not IS_ORDERED[type(key)] then
-            raise('the order of a table with a ' .. type(key) .. ' as a key differs between replicas')
-        end
-    end
-end
-common.check_order = check_order
-
--- Ends that a script cannot catch -----------------------------------------------------------------
-
--- Set when the script has reached a limit: the error line that the client gets.
-local ended
-local OUT_OF_MEMORY = 'not enough memory'
-
-local function check_end(message)
-    if ended then error(ended, 0) end
-    if message == OUT_OF_MEMORY then
-        ended = host.memory_is_short()
-        error(ended, 0)
-    end
-end
-
--- Errors of redis.call are Python's exceptions; a script sees the table {err = …}.
-local function seen(message)
-    if type(message) == 'userdata' and message ~= null then
-        local text, is_end = host.explain(message)
-        if is_end then
-            ended = text
-            return text
-        end
-        return { err = text, ignore_error_stats_update = true }
-    end
-    return message
-end
-
--- The hook that counts instructions. Each coroutine has its own.
-local TICK = 10000
-local is_running = false
--- Instructions that have run but are not steps. They postpone the next tick.
-local refund, refunded = 0, 0
-local function tick()
-    if refund > refunded then
-        local count = refund - refunded + 1 -- for the `return`
-        refunded = refund
-        sethook(tick, '', count)
-        return
-    end
-    sethook(tick, '', TICK)
-    if not is_running then return end
-    local message = host.tick()
-    if message then
-        ended = message
-        error(message, 0)
-    end
-end
-
--- Return a function that calls `action` without counting its instructions. `action` must not raise.
-local function uncounted(action)
-    local yield = coroutine.yield
-    local call = coroutine.wrap(function()
-        sethook()
-        local result
-        while true do result = action(yield(result)) end
-    end)
-    call()
-    return call
-end
-
--- Return a C function behind a check of its arguments. `check` returns an error text to refuse them.
-local GUARD_INSTRUCTIONS = 17
-local function guarded(name, action, check)
-    check = uncounted(check)
-    local function pass(ok, ...)
-        if ok then return ... end
-        check_end((...))
-        raise((string.gsub((...), "'%?'", "'" .. name .. "'", 1)))
-    end
-    return function(...)
-        refund = refund + GUARD_INSTRUCTIONS
-        local refusal = check(...)
-        if refusal then raise(refusal) end
-        return pass(pcall(action, ...))
-    end
-end
-
--- Report each garbage collection. This measures work that takes few instructions, such as the
--- concatenation of long strings. The finalizer of an unreachable object creates the next one.
-local sentinel = newproxy(true)
-getmetatable(sentinel).__gc = uncounted(function()
-    if is_running and select(2, pcall(host.collected)) then
-        getmetatable(sentinel).__gc = function() sethook(tick, '', 2) end
-    end
-    pcall(newproxy, sentinel)
-end)
-
--- The globals ---------------------------------------------------------------------------------
-
--- By what scripts see of it, each table that they cannot change.
+-- The real tables, by the empty proxies that scripts see.
 local hidden = {}
 
 local function read_only()
@@ -219,702 +83,303 @@ end
 
 local function protect(real, missing)
     if missing then setmetatable(real, { __index = missing }) end
-    local visible = {}
-    hidden[visible] = real
-    return setmetatable(visible, { __index = real, __newindex = read_only, __metatable = false })
+    local proxy = {}
+    hidden[proxy] = real
+    return setmetatable(proxy, { __index = real, __newindex = read_only, __metatable = false })
+end
+
+local function missing(_, name)
+    if type(name) ~= 'string' and type(name) ~= 'number' then
+        raise('Second argument to luaProtectedTableError must be a string or number')
+    end
+    raise("Script attempted to access nonexistent global variable '" .. name .. "'")
 end
 
 local globals = {}
+local environment = protect(globals, missing)
+globals._G = environment
+for _, name in next, { 'assert', 'error', 'gcinfo', 'ipairs', 'rawequal', 'select', 'tonumber', 'type', '_VERSION' } do
+    globals[name] = _G[name]
+end
 
-local function pack_results(ok, ...)
+function globals.next(value, key)
+    return next(hidden[value] or value, key)
+end
+
+function globals.pairs(...)
+    if hidden[...] then return globals.next, (...), nil end
+    return pairs(...)
+end
+
+function globals.rawget(value, ...)
+    return rawget(hidden[value] or value, ...)
+end
+
+function globals.rawset(...)
+    if hidden[...] then error(READ_ONLY, 0) end
+    return rawset(...)
+end
+
+function globals.getmetatable(...)
+    if hidden[...] then return nil end
+    return getmetatable(...)
+end
+
+function globals.setmetatable(...)
+    if hidden[...] then error(READ_ONLY, 0) end
+    return setmetatable(...)
+end
+
+-- Other base functions ------------------------------------------------------------------------
+
+function globals.tostring(...)
+    if ... == null then return 'userdata: (nil)' end
+    return tostring(...)
+end
+
+function globals.collectgarbage(option)
+    return option == 'count' and collect('count') or 0
+end
+
+local function after_pcall(ok, ...)
     if ok then return true, ... end
-    local message = seen((...))
-    check_end(message)
-    -- As in Redis, what `pcall` returns is the text.
+    local message = ...
+    caught(message)
+    -- As in Redis, an error table is returned as its text.
     if type(message) == 'table' and type(message.err) == 'string' then return false, message.err end
     return false, message
 end
 
 function globals.pcall(...)
-    if select('#', ...) == 0 then common.raise_argument(1, 'pcall', 'value expected') end
-    return pack_results(pcall(...))
-end
-
-local function pack_handled(ok, ...)
-    if not ok then check_end((...)) end
-    return ok, ...
-end
-
-function globals.xpcall(action, handler)
-    return pack_handled(xpcall(action, function(message)
-        message = seen(message)
-        if ended or message == OUT_OF_MEMORY then return message end
-        return handler(message)
-    end))
-end
-
-function globals.next(value, key)
-    if type(value) ~= 'table' then common.raise_type(1, 'next', 'table', value) end
-    local following, item = next(hidden[value] or value, key)
-    if following ~= nil and not IS_ORDERED[type(following)] then check_order(value) end
-    return following, item
-end
-
-function globals.pairs(...)
-    local value = (...)
-    if type(value) ~= 'table' then common.raise_type(1, 'pairs', 'table', ...) end
-    if hidden[value] then return globals.next, value, nil end
-    check_order(value)
-    return next, value, nil
-end
-
-local ipairs_next = ipairs({})
-function globals.ipairs(...)
-    if type((...)) ~= 'table' then common.raise_type(1, 'ipairs', 'table', ...) end
-    return ipairs_next, (...), 0
-end
-
--- Numbers in the place of addresses, by the order in which a script asked for them.
-local names, names_count = {}, 0
-function globals.tostring(...)
-    if select('#', ...) == 0 then common.raise_argument(1, 'tostring', 'value expected') end
-    local value = (...)
-    local kind = type(value)
-    if kind == 'string' or IS_ORDERED[kind] or value == nil then return tostring(value) end
-    if value == null then return 'userdata: (nil)' end
-    local metatable = getmetatable(value)
-    if type(metatable) == 'table' and rawget(metatable, '__tostring') then
-        refund = refund + 11
-        -- The field __metatable may have pretended that there is one.
-        if rawget(debug.getmetatable(value), '__tostring') then return tostring(value) end
+    local count = select('#', ...)
+    if count == 0 then common.raise_argument(1, 'pcall', 'value expected') end
+    if count == 1 or type((...)) ~= 'function' and type((...)) ~= 'table' then
+        return after_pcall(xpcall(..., locate))
     end
-    if not names[value] then
-        names_count = names_count + 1
-        names[value] = format('%s: 0x%012x', kind, names_count * 64)
+    local call = { ... }
+    return after_pcall(xpcall(function() return call[1](unpack(call, 2, count)) end, locate))
+end
+
+-- The handler runs after the stack is unwound. An error can arise in the hook, where nothing ticks.
+local function after_xpcall(handler, ok, ...)
+    if ok then return true, ... end
+    local message = ...
+    caught(message)
+    ok, message = xpcall(function() return handler(message) end, locate)
+    if ok then return false, message end
+    caught(message)
+    return false, 'error in error handling'
+end
+
+function globals.xpcall(action, ...)
+    if select('#', ...) == 0 then common.raise_argument(2, 'xpcall', 'value expected') end
+    return after_xpcall(..., xpcall(action, locate))
+end
+
+local function load_bytecode(bytecode)
+    local code, message = loadstring(bytecode)
+    if not code then
+        caught(message)
+        return nil, message
     end
-    return names[value]
+    host.secure_varargs(tostring(code))
+    return setfenv(code, environment)
 end
-
-local function check_table(name, value)
-    if type(value) ~= 'table' then common.raise_type(1, name, 'table', value) end
-end
-
-function globals.rawset(value, key, item)
-    check_table('rawset', value)
-    if hidden[value] then error(READ_ONLY, 0) end
-    return rawset(value, key, item)
-end
-
-function globals.rawget(value, key)
-    check_table('rawget', value)
-    return rawget(hidden[value] or value, key)
-end
-
-function globals.setmetatable(value, metatable)
-    check_table('setmetatable', value)
-    if metatable ~= nil and type(metatable) ~= 'table' then
-        common.raise_argument(2, 'setmetatable', 'nil or table expected')
-    end
-    if hidden[value] then error(READ_ONLY, 0) end
-    return setmetatable(value, metatable)
-end
-
-function globals.getmetatable(value)
-    if hidden[value] then return nil end
-    return getmetatable(value)
-end
-
-local visible_globals
 
 local function compile(text, name)
-    if byte(text) == 27 then return nil, 'bytecode is not loaded' end
-    local code, message = loadstring(text, name)
-    return code and setfenv(code, visible_globals), message
+    local bytecode, failed = host.compile(text, name)
+    if failed then return nil, bytecode end
+    return load_bytecode(bytecode)
 end
 
 function globals.loadstring(...)
-    local text = common.check_string(1, 'loadstring', ...)
-    return compile(text, (select(2, ...)) or text)
+    local text, name = common.check_string(1, 'loadstring', ...), select(2, ...)
+    return compile(text, common.check_string(2, 'loadstring', name or text))
 end
 
 function globals.load(read, name)
+    if type(read) ~= 'function' then common.raise_type(1, 'load', 'function', read) end
     local parts = {}
-    while true do
-        local part = read()
-        if part == nil or part == '' then break end
+    for part in function() return read() end do
+        if part == '' then break end
         if type(part) ~= 'string' then return nil, 'reader function must return a string' end
         parts[#parts + 1] = part
     end
-    return compile(table.concat(parts), name or '=(load)')
+    return compile(table.concat(parts), common.check_string(2, 'load', name or '=(load)'))
 end
 
--- How much memory is in use differs between replicas.
-function globals.collectgarbage() return 0 end
-function globals.gcinfo() return 0 end
+-- Coroutines ----------------------------------------------------------------------------------
 
-for _, name in next, { 'assert', 'error', 'select', 'unpack', 'type', 'tonumber', 'rawequal', '_VERSION' } do
-    globals[name] = _G[name]
-end
+local coroutine_hook = python.as_function(host.coroutine_hook)
+-- No coroutine is ever freed. Python objects for Lua values point to the thread on which they were
+-- created, and a traceback can keep them for any length of time.
+local threads = {}
 
--- A number as C casts it to int.
-local function to_int(number)
-    return (tonumber(format('%d', number)) % 2 ^ 32 + 2 ^ 31) % 2 ^ 32 - 2 ^ 31
-end
-
--- Lua 5.1 crashes if the length of the range overflows an int.
-globals.unpack = guarded('unpack', unpack, function(list, first, last)
-    first = tonumber(first)
-    if first and type(list) == 'table' and to_int(tonumber(last) or #list) - to_int(first) >= 2 ^ 31 - 1 then
-        return 'too many results to unpack'
-    end
-end)
-
--- `tostring` for error texts.
-local function shown(value)
-    refund = refund + 13
-    if IS_ORDERED[type(value)] then return tostring(value) end
-    return globals.tostring(value)
-end
-
--- Coroutines -----------------------------------------------------------------------------------
-
-local function counted(name, action)
-    if type(action) ~= 'function' or getinfo(action, 'S').what == 'C' then
+local function new_thread(name, action)
+    if type(action) ~= 'function' or getinfo(action, 'S').source == '=[C]' then
         common.raise_argument(1, name, 'Lua function expected')
     end
     local thread = create(action)
-    sethook(thread, tick, '', TICK)
+    threads[#threads + 1] = thread
+    sethook(thread, coroutine_hook, 'c', COROUTINE_INSTRUCTIONS)
     return thread
 end
 
-local function pack_resumed(ok, ...)
+local function after_resume(ok, ...)
     if ok then return true, ... end
-    local message = seen((...))
-    check_end(message)
-    return false, message
+    caught((...))
+    return false, locate((...))
 end
 
-local function pack_wrapped(ok, ...)
+local function after_wrapped(ok, ...)
     if ok then return ... end
-    local message = seen((...))
-    check_end(message)
-    if type(message) == 'string' then raise(message) end
-    error(message, 0)
+    if type((...)) == 'string' then raise((...)) end
+    error((...), 0)
 end
 
-local coroutines = {
-    create = function(action) return counted('create', action) end,
-    resume = function(thread, ...) return pack_resumed(resume(thread, ...)) end,
+globals.coroutine = protect({
+    create = function(action) return new_thread('create', action) end,
+    resume = function(...) return after_resume(resume(...)) end,
     wrap = function(action)
-        local thread = counted('wrap', action)
-        return function(...) return pack_wrapped(resume(thread, ...)) end
+        local thread = new_thread('wrap', action)
+        return function(...) return after_wrapped(after_resume(resume(thread, ...))) end
     end,
-    running = running,
+    running = coroutine.running,
     status = coroutine.status,
     yield = coroutine.yield,
-}
-
--- Chance: the generator of Redis (lrand48), seeded by the log ---------------------------------------
-
-local low, middle, high
-local function draw()
-    if not low then
-        local seed = host.seed()
-        low, middle, high = 0x330E, seed % 65536, floor(seed / 65536)
-    end
-    -- x = (x * 0x5DEECE66D + 0xB) modulo 2^48, in words of 16 bits.
-    local first = low * 0xE66D + 0xB
-    local second = floor(first / 65536) + low * 0xDEEC + middle * 0xE66D
-    high = (floor(second / 65536) + low * 5 + middle * 0xDEEC + high * 0xE66D) % 65536
-    low, middle = first % 65536, second % 65536
-    return high * 32768 + floor(middle / 2)
-end
-
-local library = {}
-for name, value in next, math do library[name] = value end
-function library.random(...)
-    local fraction = draw() % 2147483647 / 2147483647
-    local count = select('#', ...)
-    if count == 0 then return fraction end
-    local first, last = common.check_integer(1, 'random', ...), nil
-    if count == 1 then
-        if first < 1 then common.raise_argument(1, 'random', 'interval is empty') end
-        return floor(fraction * first) + 1
-    elseif count == 2 then
-        last = common.check_integer(2, 'random', (select(2, ...)))
-        if first > last then common.raise_argument(2, 'random', 'interval is empty') end
-        return floor(fraction * (last - first + 1)) + first
-    end
-    raise('wrong number of arguments')
-end
-function library.randomseed(...)
-    local seed = common.check_integer(1, 'randomseed', ...) % 4294967296
-    low, middle, high = 0x330E, seed % 65536, floor(seed / 65536)
-end
-math = library
-
-local tables = {}
-for name, value in next, table do tables[name] = value end
--- The one of Lua could write where no metatable keeps watch.
-function tables.insert(...)
-    local value, position, item = ...
-    if type(value) ~= 'table' then common.raise_type(1, 'insert', 'table', ...) end
-    if hidden[value] then error(READ_ONLY, 0) end
-    local count = select('#', ...)
-    if count == 2 then
-        rawset(value, #value + 1, position)
-    elseif count == 3 then
-        insert(value, common.check_integer(2, 'insert', position), item)
-    else
-        raise("wrong number of arguments to 'insert'")
-    end
-end
-function tables.foreach(value, action)
-    for key, item in globals.pairs(value) do
-        local result = action(key, item)
-        if result ~= nil then return result end
-    end
-end
+})
 
 -- redis ---------------------------------------------------------------------------------------
 
-local redis = {}
-for _, name in next, { 'call', 'pcall', 'sha1hex', 'log', 'setresp', 'set_repl', 'acl_check_cmd' } do
-    redis[name] = as_function(host[name])
+local call, call_with = host.call, host.call_with
+
+local function command_function(raises)
+    return function(...)
+        local count = select('#', ...)
+        local value, kind
+        -- Python copies each argument, and each can be as large as the heap.
+        if count <= DIRECT_ARGUMENTS_MAX and (count + 1) * gcinfo() < KB_MAX then
+            value, kind = call(...)
+        else
+            value, kind = call_with(count, { ... })
+        end
+        if not kind then return value end
+        if kind == STATUS then return { ok = value } end
+        value = { err = value, ignore_error_stats_update = true }
+        if raises then error(value) end
+        return value
+    end
+end
+
+local redis = { call = command_function(true), pcall = command_function(false) }
+for _, name in next, { 'sha1hex', 'log', 'setresp', 'set_repl', 'acl_check_cmd' } do
+    local action = host[name]
+    redis[name] = function(...)
+        local value, failed = action(select('#', ...), { ... })
+        if failed then error({ err = value }) end
+        if value ~= nil then return value end
+    end
 end
 for name, value in next, host.constants do redis[name] = value end
-
-local function wrong_arguments()
-    return { err = 'ERR wrong number or type of arguments' }
-end
-
-function redis.status_reply(...)
-    if select('#', ...) ~= 1 or type((...)) ~= 'string' then return wrong_arguments() end
-    return { ok = (...) }
-end
-
-function redis.error_reply(...)
-    if select('#', ...) ~= 1 or type((...)) ~= 'string' then return wrong_arguments() end
-    local text = (...)
-    if byte(text) == 45 then text = sub(text, 2) end
-    if not find(text, ' ', 1, true) then text = 'ERR ' .. text end
-    return { err = text }
-end
-
-function redis.replicate_commands() return true end
-function redis.breakpoint() return false end
-function redis.debug() end
-
--- Putting it together ----------------------------------------------------------------------------
-
--- Undoes what a script has set in cjson.
-local reset_settings
-local function load_library(name)
-    local result, reset = loadstring(sources[name], '=[C]')(common)
-    reset_settings = reset or reset_settings
-    return result
-end
-
-globals.coroutine = protect(coroutines)
-globals.math = protect(math)
-globals.table = protect(tables)
-globals.string = protect(string)
+load_module('redis', redis)
 globals.redis = protect(redis)
-for _, name in next, { 'cjson', 'cmsgpack', 'struct', 'bit' } do globals[name] = protect(load_library(name)) end
+
+-- Libraries -----------------------------------------------------------------------------------
+
+-- These two change the standard libraries in place, so the modules after them can be interrupted too.
+globals.unpack = load_module('table', common, hidden, READ_ONLY)
+load_module('string', common, load_module('patterns', common))
+
+local math, reset_random = load_module('math', common, host)
+local cjson, reset_cjson = load_module('cjson', common)
+local cmsgpack, bit = load_module('cmsgpack', common), load_module('bit', common)
+reset_cjson = load_module('codecs', host, cjson, reset_cjson, cmsgpack)
+
+function common.odd_padding(position, size)
+    return bit.band(size - bit.band(position, size - 1), size - 1)
+end
+
+for name, library in next, { table = table, string = string, math = math, cjson = cjson, cmsgpack = cmsgpack,
+    bit = bit, struct = load_module('struct', common) } do
+    globals[name] = protect(library)
+end
 getmetatable('').__metatable = protect({ __index = globals.string })
 
-local function missing(_, name)
-    raise("Script attempted to access nonexistent global variable '" .. shown(name) .. "'")
-end
-visible_globals = protect(globals, missing)
-globals._G = visible_globals
-
+-- The error handler of a whole script. It runs no code of the script.
 local function handle(message)
-    message = seen(message)
-    if ended or message == OUT_OF_MEMORY then return message end
-    local info = place()
-    if type(message) ~= 'table' then message = { err = 'ERR ' .. shown(message) } end
-    if info then
-        message.source = info.source
-        message.line = info.currentline
+    local kind = type(message)
+    if kind == 'userdata' and message ~= null then return message end -- the script has been stopped
+    if kind == 'table' then
+        message = rawget(message, 'err')
+        if type(message) ~= 'string' then message = 'ERR unknown error' end
+    else
+        message = 'ERR ' .. globals.tostring(locate(message))
     end
-    return message
+    local frame = script_frame(false) or {}
+    return { err = message, source = frame.source, line = frame.currentline }
 end
 globals.__redis__err__handler = handle
 
--- Functions -------------------------------------------------------------------------------------
+local _, register_all = load_module('functions', globals, redis, protect, missing, handle)
 
--- The code of a library sees less while it registers its functions than they do when they run.
-local registered
-local FLAGS = { ['no-writes'] = true, ['allow-oom'] = true, ['allow-stale'] = true, ['no-cluster'] = true,
-    ['allow-cross-slot-keys'] = true }
-
-local function refuse(text)
-    error({ err = 'ERR ' .. text }, 0)
-end
-
-local function read_flags(flags)
-    if type(flags) ~= 'table' then
-        refuse('flags argument to redis.register_function must be a table representing function flags')
-    end
-    local found = {}
-    for at = 1, #flags do
-        local flag = type(flags[at]) == 'string' and flags[at]:lower()
-        if not FLAGS[flag] then refuse('unknown flag given') end
-        found[at] = flag
-    end
-    return table.concat(found, ',')
-end
-
-local function read_named(options)
-    if type(options) ~= 'table' then
-        refuse('calling redis.register_function with a single argument is only applicable to Lua table '
-            .. '(representing named arguments).')
-    end
-    local name, callback, description, flags = nil, nil, false, ''
-    for key, value in globals.pairs(options) do
-        if type(key) ~= 'string' then refuse('named argument key given to redis.register_function is not a string') end
-        local option = key:lower()
-        if option == 'function_name' then
-            if type(value) ~= 'string' then
-                refuse('function_name argument given to redis.register_function must be a string')
-            end
-            name = value
-        elseif option == 'description' then
-            if type(value) ~= 'string' then
-                refuse('description argument given to redis.register_function must be a string')
-            end
-            description = value
-        elseif option == 'callback' then
-            if type(value) ~= 'function' then
-                refuse('callback argument given to redis.register_function must be a function')
-            end
-            callback = value
-        elseif option == 'flags' then
-            flags = read_flags(value)
-        else
-            refuse('unknown argument given to redis.register_function')
-        end
-    end
-    if not name then refuse('redis.register_function must get a function name argument') end
-    if not callback then refuse('redis.register_function must get a callback argument') end
-    return name, callback, description, flags
-end
-
-local function register(...)
-    if not registered then refuse('redis.register_function can only be called on FUNCTION LOAD command') end
-    local count = select('#', ...)
-    local name, callback, description, flags = (...), nil, false, ''
-    if count == 1 then
-        name, callback, description, flags = read_named(name)
-    elseif count == 2 then
-        callback = select(2, ...)
-        if type(name) ~= 'string' then refuse('first argument to redis.register_function must be a string') end
-        if type(callback) ~= 'function' then
-            refuse('second argument to redis.register_function must be a function')
-        end
-    else
-        refuse('wrong number of arguments to redis.register_function')
-    end
-    if not find(name, '^[%w_]+$') then
-        refuse('Library names can only contain letters, numbers, or underscores(_) '
-            .. 'and must be at least one character long')
-    end
-    if registered[name] then refuse('Function already exists in the library') end
-    registered[name] = callback
-    registered[#registered + 1] = name
-    registered[#registered + 1] = description
-    registered[#registered + 1] = flags
-end
-
-local function missing_of_library(_, name)
-    raise("Script attempted to access nonexistent global variable '" .. shown(name) .. "'")
-end
-
-local loading_redis, function_redis, function_globals = { register_function = register }, {}, {}
-for name, value in next, redis do
-    if name == 'log' or type(value) ~= 'function' and not find(name, '^REPL') then loading_redis[name] = value end
-    if name ~= 'breakpoint' and name ~= 'debug' and name ~= 'replicate_commands' then function_redis[name] = value end
-end
-for name, value in next, globals do function_globals[name] = value end
-function_globals.__redis__err__handler = nil
-function_globals.redis = protect(function_redis)
-local while_loading = protect({ redis = protect(loading_redis, missing_of_library) }, missing_of_library)
-local while_running = protect(function_globals, missing_of_library)
-local function_environment = protect({})
-function_globals._G = function_environment
--- The same functions see one or the other: `protect` has hidden the metatable from scripts alone.
-local see = debug.getmetatable(function_environment)
-
--- Replies ---------------------------------------------------------------------------------------
-
--- A reply goes to Python as its shape, a letter for each value, and the values.
-local function whole(number)
-    return number < 0 and ceil(number) or floor(number)
-end
-
-local describe
-
-local function describe_table(value, shapes, values, depth)
-    if depth > DEPTH_MAX then
-        shapes[#shapes + 1], values[#values + 1] = '-', 'ERR reached lua stack limit'
-        return
-    end
-    local text = rawget(value, 'err')
-    if type(text) == 'string' then
-        shapes[#shapes + 1], values[#values + 1] = '-', text
-        return
-    end
-    text = rawget(value, 'ok')
-    if type(text) == 'string' then
-        shapes[#shapes + 1], values[#values + 1] = '+', text
-        return
-    end
-    local number = rawget(value, 'double')
-    if type(number) == 'number' then
-        shapes[#shapes + 1], values[#values + 1] = 'd', number
-        return
-    end
-    text = rawget(value, 'big_number')
-    if type(text) == 'string' then
-        shapes[#shapes + 1], values[#values + 1] = 's', text
-        return
-    end
-    local verbatim = rawget(value, 'verbatim_string')
-    if type(verbatim) == 'table' and type(rawget(verbatim, 'format')) == 'string'
-        and type(rawget(verbatim, 'string')) == 'string' then
-        shapes[#shapes + 1], values[#values + 1] = 's', rawget(verbatim, 'string')
-        return
-    end
-    local map, set = rawget(value, 'map'), rawget(value, 'set')
-    if type(map) == 'table' then
-        check_order(map)
-        shapes[#shapes + 1] = '{'
-        for key, item in next, map do
-            describe(key, shapes, values, depth + 1)
-            describe(item, shapes, values, depth + 1)
-        end
-    elseif type(set) == 'table' then
-        check_order(set)
-        shapes[#shapes + 1] = '('
-        for key in next, set do describe(key, shapes, values, depth + 1) end
-    else
-        shapes[#shapes + 1] = '['
-        local at = 1
-        local item = rawget(value, 1)
-        while item ~= nil do
-            describe(item, shapes, values, depth + 1)
-            at = at + 1
-            item = rawget(value, at)
-        end
-    end
-    shapes[#shapes + 1] = ']'
-end
-
-function describe(value, shapes, values, depth)
-    local kind = type(value)
-    if kind == 'table' then
-        describe_table(value, shapes, values, depth)
-    elseif kind == 'string' then
-        shapes[#shapes + 1], values[#values + 1] = 's', value
-    elseif kind == 'number' then
-        shapes[#shapes + 1], values[#values + 1] = 'i', whole(value)
-    else
-        shapes[#shapes + 1] = kind ~= 'boolean' and 'n' or value and 't' or 'f'
-    end
-end
-
-local function answer(value)
-    local shapes, values = {}, {}
-    describe(value, shapes, values, 0)
-    local count, size = #values, 0
-    for at = 1, count do
-        if type(values[at]) == 'string' then size = size + #values[at] end
-    end
-    if size > REPLY_BYTES_MAX then return '!', 'ERR The reply of the script is larger than 512 MB' end
-    local at = 1
-    while count - at >= ARGUMENTS_AT_ONCE do
-        host.take(unpack(values, at, at + ARGUMENTS_AT_ONCE - 1))
-        at = at + ARGUMENTS_AT_ONCE
-    end
-    return table.concat(shapes), count, unpack(values, at, count)
-end
-
-local function answered(ok, ...)
-    if ok then return ... end
-    local message = (...)
-    if type(message) ~= 'string' or message == OUT_OF_MEMORY then error(message, 0) end
-    return '!', 'ERR ' .. message
-end
-
--- What Python calls -------------------------------------------------------------------------------
+-- Entry points --------------------------------------------------------------------------------
 
 local entry = {}
 
--- Have `return f()` at the end of a script be an ordinary call. What it calls may be written in Lua
--- here, and in C in Redis: then the frame of the script would be gone, and with it the line that
--- errors name. The functions inside a script keep their tail calls.
-local CALL, TAIL_CALL, SET_LIST = 28, 29, 34
-local function keep_frame(code, name)
-    local dump = string.dump(code)
-    local function number_at(at) -- of four bytes, the lowest first
-        local a, b, c, d = byte(dump, at, at + 3)
-        return a + 256 * (b + 256 * (c + 256 * d))
+-- Return one value; or an error text, with the source and the line if they are known.
+local function finish(ok, value)
+    globals.KEYS, globals.ARGV = nil, nil
+    if not ok then caught(value) end
+    if gcinfo() > KB_MAX then check_memory(0) end
+    if ok then return value end
+    if type(value) ~= 'table' then return 'ERR ' .. tostring(value), nil, nil end
+    return value.err, value.source, value.line
+end
+
+function entry.load(bytecode)
+    local code, message = load_bytecode(bytecode)
+    return code or function() error(message, 0) end
+end
+
+-- Run a script, or the function `name` of a library. The code of the library runs first each time, so
+-- that no call sees what another has left.
+function entry.run(code, keys, arguments, name)
+    reset_random()
+    reset_cjson()
+    if not name then
+        globals.KEYS, globals.ARGV = keys, arguments
+        return finish(xpcall(code, handle))
     end
-    if sub(dump, 1, 12) ~= '\27LuaQ\0\1\4\8\4\8\0' then return code end
-    -- Behind the header: the name, two lines, four bytes about the function, and its instructions.
-    local first = 13 + 8 + number_at(13) + 12
-    local last = first + 4 * number_at(first)
-    local parts, done, at = {}, 0, first + 4
-    while at <= last do
-        local operation = byte(dump, at) % 64
-        if operation == TAIL_CALL then
-            parts[#parts + 1] = sub(dump, done + 1, at - 1)
-            parts[#parts + 1] = string.char(byte(dump, at) - TAIL_CALL + CALL)
-            done = at
-        elseif operation == SET_LIST and floor(number_at(at) / 16384) % 512 == 0 then
-            at = at + 4 -- a number follows, no instruction
-        end
-        at = at + 4
-    end
-    if done == 0 then return code end
-    return loadstring(table.concat(parts) .. sub(dump, done + 1), name)
+    globals.KEYS, globals.ARGV = nil, nil
+    local ok, failure, functions = register_all(code)
+    if not ok then return finish(ok, failure) end
+    return finish(xpcall(function() return functions[name](keys, arguments) end, handle))
 end
 
--- Compile a script or a library; return a function, or nil and an error.
-function entry.compile(source, is_library)
-    if byte(source) == 27 then return nil, 'bytecode is not loaded' end
-    local name = is_library and '@user_function' or '@user_script'
-    local code, message = loadstring(source, name)
-    if not code then return nil, message end
-    return setfenv(keep_frame(code, name), is_library and function_environment or visible_globals)
-end
-
-function entry.array(...)
-    return { ... }
-end
-
-function entry.extend(array, length, ...)
-    for at = 1, select('#', ...) do array[length + at] = (select(at, ...)) end
-end
-
-function entry.field(name, value)
-    return { [name] = value }
-end
-
-function entry.error(text)
-    return { err = text, ignore_error_stats_update = true }
-end
-
-function entry.map(keys, values, count)
-    local map = {}
-    for at = 1, count do map[keys[at]] = values[at] end
-    return { map = map }
-end
-
-function entry.set(keys, count)
-    local set = {}
-    for at = 1, count do set[keys[at]] = true end
-    return { set = set }
-end
-
-local function begin()
-    ended, low = nil, nil
-    if names_count > 0 then names, names_count = {}, 0 end
-    is_running = true
-end
-
-local function register_all(code)
-    setfenv(code, function_environment)
-    see.__index, registered = while_loading, {}
-    local ok, message = xpcall(code, seen)
-    local result = registered
-    see.__index, registered = while_running, nil
-    return ok, message, result
-end
-
--- Run the code of a library. Return a name, a description or false, and flags for each function; or
--- nil and an error.
+-- Run the code of a library, and return the list of its functions.
 function entry.register(code)
-    begin()
-    local ok, message, result = register_all(code)
-    is_running = false
-    if ended or message == OUT_OF_MEMORY then return nil, ended or host.memory_is_short() end
-    if ok then return unpack(result) end
-    if type(message) == 'table' then message = message.err else message = 'ERR ' .. shown(message) end
-    return nil, type(message) == 'string' and message or 'ERR unknown error'
+    local ok, failure, functions = register_all(code)
+    return finish(ok, ok and functions or failure)
 end
 
--- Collect all memory that no script can reach any more.
+-- Each cycle only halves the buffers and the string table.
 function entry.collect()
-    collect('collect')
-    collect('stop')
+    globals.KEYS, globals.ARGV = nil, nil
+    repeat
+        local before = gcinfo()
+        collect()
+    until gcinfo() >= before
 end
 
--- Return what `entry.run` does: a plain value; or a shape and its values; or '!' and an error.
-local function finish(ok, ...)
-    is_running = false
-    reset_settings()
-    local message = (...)
-    if ok then
-        local kind = type(message)
-        if kind == 'string' or kind == 'boolean' or kind == 'nil' then return message end
-        if kind == 'number' then return whole(message) end
-        return answered(pcall(answer, message))
-    end
-    if message == OUT_OF_MEMORY then message = host.memory_is_short() end
-    if type(message) ~= 'table' then return '!', message end
-    -- No metamethod may run here, where steps are not counted.
-    local text = message
-    for _ = 1, DEPTH_MAX do
-        if type(text) ~= 'table' then break end
-        text = rawget(text, 'err') or rawget(debug.getmetatable(text) or {}, '__index')
-    end
-    text = type(text) == 'string' and text or 'ERR unknown error'
-    return '!', text, rawget(message, 'source'), rawget(message, 'line')
+-- Release the Python objects, which refer back to this state.
+function entry.close()
+    sethook()
+    for _, object in next, python_objects do getmetatable(object).__gc(object) end
 end
 
--- Collect memory also while a script runs. Each cycle runs at once, because the progress of an
--- incremental one depends on addresses.
-function entry.collect_always()
-    refund = refund + 10
-    collect('setstepmul', 0)
-    newproxy(sentinel)
-    collect('restart')
+-- The debug library keeps each hook in a table of the registry, under the address of its thread.
+sethook(python.as_function(host.hook), '', host.TICK_INSTRUCTIONS)
+for key, hooks in next, debug.getregistry() do
+    if type(key) == 'userdata' and type(hooks) == 'table' then entry.address = match(tostring((next(hooks))), '0x%x+') end
 end
-
--- Run a script. Its keys come first, and then its other arguments.
-function entry.run(action, keys_count, ...)
-    begin()
-    if keys_count == 0 then
-        globals.KEYS, globals.ARGV = {}, { ... }
-    elseif keys_count == 1 then
-        globals.KEYS, globals.ARGV = { (...) }, { select(2, ...) }
-    else
-        local arguments, count = { ... }, select('#', ...)
-        globals.KEYS = { unpack(arguments, 1, keys_count) }
-        globals.ARGV = { unpack(arguments, keys_count + 1, count) }
-    end
-    return finish(xpcall(action, handle))
-end
-
--- Run a script whose arguments are in tables already.
-function entry.run_with(action, keys, arguments)
-    begin()
-    globals.KEYS, globals.ARGV = keys, arguments
-    return finish(xpcall(action, handle))
-end
-
--- Run a function. The code of its library comes first, so that no call sees what another has left.
-function entry.call(code, name, keys, arguments)
-    begin()
-    return finish(xpcall(function()
-        local ok, message, result = register_all(code)
-        if not ok then error(message, 0) end
-        return result[name](keys, arguments)
-    end, handle))
-end
-
-collect('stop')
-sethook(tick, '', TICK)
 return entry

@@ -8,7 +8,7 @@ from rafter_core.state_machine import Update
 from rafter_kv.machine.batch import REFUSED, Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import HELD, TOGETHER, TOO_LATE
-from rafter_kv.scripting import script_reach
+from rafter_kv.scripting.level1 import script_reach
 from rafterd.routing.held_keys import WAIT_MILLISECONDS_MAX, HeldKeys
 from rafterd.routing.requests import Request
 

@@ -1,17 +1,26 @@
 """What scripts are compared with."""
 
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
-from tests.kv.differential import Pair, running_pair
-from tests.kv.redis_comparison import MISSING, MISSING_REASON
+from tests.kv.differential import Pair
+from tests.kv.redis_comparison import MISSING, MISSING_REASON, running_redis_port
+from tests.kv.scripting.runtime_kit import RuntimePair
 
 
-@pytest.fixture(scope="package")
-def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
-    """Our machine beside real redis-servers, all with a few keys."""
+@pytest.fixture(scope="package", params=[RuntimePair, Pair], ids=["runtime", "level1"])
+def pair(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Pair]:
+    """Each of our two ways to run scripts, beside real redis-servers."""
     if MISSING:
         pytest.skip(MISSING_REASON)
-    with running_pair(tmp_path_factory.mktemp("redis")) as both:
+    directory = tmp_path_factory.mktemp("redis")
+    with (
+        running_redis_port(directory) as first,
+        running_redis_port(directory) as second,
+        closing(request.param((first, second))) as both,
+    ):
         yield both

@@ -2,8 +2,13 @@
 
 import pytest
 
+from rafter_kv.results import CommandError
+from rafter_kv.scripting.functions import Functions
+from rafter_kv.scripting.runtime import ScriptStopped
+from rafter_kv.state.scripts import ScriptStore
 from tests.kv.differential import Pair
 from tests.kv.scripting.kit import Group
+from tests.kv.scripting.runtime_kit import Calls
 
 COUNTER = b"""#!lua name=counter
 local function add(keys, args)
@@ -131,3 +136,16 @@ def test_a_library_keeps_nothing_between_two_calls() -> None:
     source = library(f"local n = 0 {REGISTER}('f', function() n = n + 1 return n end)")
     assert group.run("FUNCTION", "LOAD", source) == b"lib"
     assert [group.run("FCALL", "f", 0) for _ in range(3)] == [1, 1, 1]
+
+
+def test_a_library_that_loops_ticks_and_is_refused() -> None:
+    functions, calls = Functions(ScriptStore()), Calls()
+    with pytest.raises(CommandError, match="FUNCTION LOAD timeout"):
+        functions.execute([b"FUNCTION|LOAD", b"LOAD", library("while true do end")], calls.tick)
+    assert calls.ticks > 1000
+
+
+def test_a_library_that_allocates_without_end_is_stopped() -> None:
+    source = library("local s = 'x' while true do s = s .. s end")
+    with pytest.raises(ScriptStopped, match="memory"):
+        Functions(ScriptStore()).execute([b"FUNCTION|LOAD", b"LOAD", source])

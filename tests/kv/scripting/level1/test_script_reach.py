@@ -2,7 +2,7 @@ import time
 
 import pytest
 
-from rafter_kv.scripting.script_reach import learn, stays_in_group
+from rafter_kv.scripting.level1.script_reach import learn, stays_in_group
 from rafter_kv.state.scripts import script_name
 
 RELEASE = (

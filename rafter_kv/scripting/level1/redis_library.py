@@ -6,10 +6,7 @@ are the same at all replicas.
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable, Sequence
-from hashlib import sha1
-from math import copysign, inf, isinf, isnan
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import CommandSpec, Operation
@@ -17,26 +14,24 @@ from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
 from rafter_kv.data_commands.shared_members import MEMBER_POSITIONS, make_copies
 from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS
-from rafter_kv.resp.double_text import double_text
 from rafter_kv.results import (
     OK,
     OUT_OF_MEMORY,
-    STRING_TOO_LONG,
     Arguments,
     CommandError,
     LongCommand,
     Portions,
     Result,
 )
-from rafter_kv.scripting.lua_values import LuaValue
+from rafter_kv.scripting.conversion import LuaValue
+from rafter_kv.scripting.redis_api import ScriptError, read_log_line, read_protocol, to_command
 from rafter_kv.slots import slot_of, slot_of_pattern
 from rafter_kv.state.databases import DATABASES
 from rafter_kv.state.key_walk import pick_key
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX
-from rafter_kv.version import REDIS_VERSION
 
 if TYPE_CHECKING:
-    from rafter_kv.scripting.lua_values import Tables
+    from rafter_kv.scripting.level1.lua_values import Tables
     from rafter_kv.state.keyspace import KeySpace
 
 TICK_STEPS: Final = 10_000
@@ -54,8 +49,6 @@ WRITTEN_BYTES_MAX: Final = 512 << 20
 COLLECTED_BYTES_MAX: Final = 32 << 30
 """The sum of Lua's heap sizes over all garbage collections: about what a script has allocated."""
 
-NO_ARGUMENTS: Final = "-ERR Please specify at least one argument for this redis lib call"
-WRONG_ARGUMENTS: Final = "-ERR Lua redis lib command arguments must be strings or integers"
 UNKNOWN: Final = "-ERR Unknown Redis command called from script"
 WRONG_COUNT: Final = "-ERR Wrong number of args calling Redis command from script"
 NOT_ALLOWED: Final = "-ERR This Redis command is not allowed from script"
@@ -82,14 +75,6 @@ _NOT_ALLOWED: Final = frozenset(
 )
 _CONTAINERS: Final = frozenset(name.partition(b"|")[0] for name in DATA_COMMANDS if b"|" in name)
 _WORDS_MAX: Final = 1 << 31
-
-
-class ScriptError(Exception):
-    """A command of a script has failed. `line` is the error line."""
-
-    def __init__(self, line: str) -> None:
-        super().__init__(line)
-        self.line = line
 
 
 class ScriptEnded(Exception):
@@ -354,47 +339,21 @@ class RedisLibrary:
             self._seed = chance.below(1 << 32)
         return self._seed
 
-    def sha1hex(self, *arguments: LuaValue) -> bytes:
-        """redis.sha1hex: return the checksum of a text."""
-        if len(arguments) != 1:
-            raise ScriptError("-ERR wrong number of arguments")
-        return sha1(_text(arguments[0]) or b"", usedforsecurity=False).hexdigest().encode()
-
     def setresp(self, *arguments: LuaValue) -> None:
         """redis.setresp: have results in the form of RESP2 or RESP3."""
-        if len(arguments) != 1:
-            raise ScriptError("-ERR redis.setresp() requires one argument.")
-        if arguments[0] not in (2, 3):
-            raise ScriptError("-ERR RESP version must be 2 or 3.")
-        self.protocol = int(arguments[0])
-
-    def set_repl(self, *arguments: LuaValue) -> None:
-        """redis.set_repl: do nothing, since every replica runs the script."""
-        if len(arguments) != 1:
-            raise ScriptError("-ERR redis.set_repl() requires two arguments.")
-        if arguments[0] not in (0, 1, 2, 3):
-            raise ScriptError(
-                "-ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE."
-            )
+        self.protocol = read_protocol(arguments)
 
     def log(self, *arguments: LuaValue) -> None:
         """redis.log: write a line to the log of the replica that has proposed the script."""
-        if len(arguments) < 2:
-            raise ScriptError("-ERR redis.log() requires two arguments or more.")
-        level = arguments[0]
-        if type(level) is not int and type(level) is not float:
-            raise ScriptError("-ERR First argument must be a number (log level).")
-        if not 0 <= level < 4:
-            raise ScriptError("-ERR Invalid debug level.")
+        level, text = read_log_line(arguments)
         assert self._context is not None
         self._lines += 1
         if self._context.log is not None and self._lines > self._lines_before:
-            texts = [_text(argument) for argument in arguments[1:]]
-            self._context.log(int(level), b" ".join([text for text in texts if text is not None]))
+            self._context.log(level, text)
 
     def acl_check_cmd(self, *arguments: LuaValue) -> bool:
         """redis.acl_check_cmd: say that the user may execute a command, as everybody may."""
-        command = _command(arguments)
+        command = to_command(arguments)
         if isinstance(command, str):
             raise ScriptError(command)
         if isinstance(self._find(command), str) and command[0].upper() not in _NOT_ALLOWED:
@@ -426,7 +385,7 @@ class RedisLibrary:
         return result
 
     def _execute_now(self, arguments: Sequence[LuaValue]) -> Result:
-        command = _command(arguments)
+        command = to_command(arguments)
         if isinstance(command, str):
             return command
         found = self._calls.get(command[0])
@@ -574,30 +533,6 @@ class RedisLibrary:
         return OK
 
 
-def _command(arguments: Sequence[LuaValue]) -> list[bytes] | str:
-    """Return the arguments of redis.call as those of a command, or an error."""
-    if not arguments:
-        return NO_ARGUMENTS
-    command: list[bytes] = []
-    for argument in arguments:
-        text = argument if type(argument) is bytes else _text(argument)
-        if text is None:
-            return WRONG_ARGUMENTS
-        if len(text) > VALUE_BYTES_MAX:
-            return STRING_TOO_LONG
-        command.append(text)
-    return command
-
-
-def _text(value: LuaValue) -> bytes | None:
-    """Return a string or a number of Lua as text, None for anything else."""
-    if type(value) is bytes:
-        return value
-    if type(value) is int:
-        return b"%d" % value
-    return double_text(value) if type(value) is float else None
-
-
 def _randomkey(keyspace: KeySpace, _command: Arguments, now_ms: int) -> Result:
     """RANDOMKEY, whose operation also tells how many keys the group has."""
     return pick_key(keyspace, now_ms)
@@ -617,51 +552,6 @@ def _refuse_keys(
                 if slot is None or not owns_slot(slot):
                     return OTHER_GROUP
     return None
-
-
-# Doubles, for cmsgpack and struct -------------------------------------------------------------
-
-
-def pack_double(value: float, size: int, is_big: bool, is_minus_zero: bool) -> bytes:
-    """Return a double in 4 or 8 bytes."""
-    if is_minus_zero:
-        value = -0.0
-    form = (">" if is_big else "<") + ("f" if size == 4 else "d")
-    try:
-        return struct.pack(form, value)
-    except OverflowError:
-        return struct.pack(form, copysign(inf, value))
-
-
-def pack_short_double(value: float) -> bytes:
-    """Return a double as MessagePack: in 4 bytes if these hold it."""
-    if not isnan(value):
-        text = pack_double(value, 4, True, False)
-        if isinf(value) or struct.unpack(">f", text)[0] == value:
-            return b"\xca" + text
-    return b"\xcb" + struct.pack(">d", value)
-
-
-def unpack_double(text: bytes, is_big: bool) -> float:
-    """Return the double in 4 or 8 bytes."""
-    form = (">" if is_big else "<") + ("f" if len(text) == 4 else "d")
-    value: float = struct.unpack(form, text)[0]
-    return value
-
-
-CONSTANTS: Final[dict[bytes, LuaValue]] = {
-    b"LOG_DEBUG": 0,
-    b"LOG_VERBOSE": 1,
-    b"LOG_NOTICE": 2,
-    b"LOG_WARNING": 3,
-    b"REPL_NONE": 0,
-    b"REPL_AOF": 1,
-    b"REPL_SLAVE": 2,
-    b"REPL_REPLICA": 2,
-    b"REPL_ALL": 3,
-    b"REDIS_VERSION": REDIS_VERSION.encode(),
-    b"REDIS_VERSION_NUM": int("".join(f"{int(part):02x}" for part in REDIS_VERSION.split(".")), 16),
-}
 
 
 def _set_nothing(_bytes_max: int) -> None:

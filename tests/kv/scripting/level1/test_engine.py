@@ -9,9 +9,9 @@ from rafter_core.state_machine import Update
 from rafter_kv.machine.batch import Batch, pack_payload, without_growth
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.scripting import engine
-from rafter_kv.scripting.long_run import SLICE_STEPS
-from rafter_kv.scripting.redis_library import COMMAND_STEPS, STEP_OF_SLICE
+from rafter_kv.scripting.level1 import engine
+from rafter_kv.scripting.level1.long_run import SLICE_STEPS
+from rafter_kv.scripting.level1.redis_library import COMMAND_STEPS, STEP_OF_SLICE
 from rafter_kv.slots import slot_of
 from rafter_kv.state.scripts import script_name
 from tests.kv.data_commands.test_long_commands import Replica

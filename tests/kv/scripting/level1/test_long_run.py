@@ -3,7 +3,7 @@ from collections.abc import Callable
 
 import pytest
 
-from rafter_kv.scripting.long_run import SLICE_STEPS, Abandoned, LongRun
+from rafter_kv.scripting.level1.long_run import SLICE_STEPS, Abandoned, LongRun
 
 Pause = Callable[[int], None]
 

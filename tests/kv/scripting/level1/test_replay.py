@@ -3,7 +3,7 @@
 import pytest
 
 from rafter_kv.machine.batch import Batch, without_growth
-from rafter_kv.scripting import redis_library
+from rafter_kv.scripting.level1 import redis_library
 from tests.kv.scripting.kit import Group
 
 
@@ -51,7 +51,7 @@ def test_endless_concatenation_is_ended(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_the_memory_limit_is_reached_at_the_same_step() -> None:
-    script = """local t, s = {}, ('x'):rep(1e4)
+    script = """local t, s = {}, ('x'):rep(1e5)
         while true do local n = redis.call('incr', 'n') t[{}] = (s .. n):sub(2) .. n end"""
     assert "96 MB of memory" in str(Group(replicas=3).eval(script))
 

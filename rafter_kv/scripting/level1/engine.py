@@ -25,11 +25,12 @@ from rafter_kv.results import (
     in_parts,
     printable,
 )
-from rafter_kv.scripting.functions import SOURCE_BYTES_MAX, Functions, is_flush_mode
-from rafter_kv.scripting.interpreter import CompileError, Interpreter, Program
-from rafter_kv.scripting.long_run import LongRun
-from rafter_kv.scripting.redis_library import RedisLibrary, ScriptContext
-from rafter_kv.scripting.script_reach import learn
+from rafter_kv.scripting.functions import Functions, LibraryLoader, is_flush_mode
+from rafter_kv.scripting.level1.interpreter import Interpreter, Program
+from rafter_kv.scripting.level1.long_run import LongRun
+from rafter_kv.scripting.level1.redis_library import RedisLibrary, ScriptContext
+from rafter_kv.scripting.level1.script_reach import learn
+from rafter_kv.scripting.program import SOURCE_BYTES_MAX, CompileError, Function
 from rafter_kv.scripting.sources import Script, read_script
 from rafter_kv.state.keyspace import KeySpace, ScriptHost
 from rafter_kv.state.scripts import script_name
@@ -37,7 +38,6 @@ from rafter_kv.state.scripts import script_name
 if TYPE_CHECKING:
     from rafter_kv.command_spec import Operation
     from rafter_kv.scripting.functions import Library
-    from rafter_kv.scripting.interpreter import Function
     from rafter_kv.state.scripts import ScriptStore
 
 SHORT_STEPS_MAX: Final = 150_000
@@ -45,6 +45,8 @@ SHORT_BYTES_MAX: Final = 64 << 20
 STEPS_MAX: Final = 200_000_000
 BYTES_MAX: Final = 96 << 20
 """More than a short script may take: what fits there fits here, whatever the interpreter holds."""
+_LOAD_STEPS_MAX: Final = 10_000_000
+_LOAD_BYTES_MAX: Final = 64 << 20
 _KNOWN_MAX: Final = 10_000
 _IDLE_MAX: Final = 4
 
@@ -81,6 +83,18 @@ _COMMANDS: Final = {
 
 _idle: list[Interpreter] = []
 """Interpreters that run nothing at the moment. The machines of a process share them."""
+
+
+def _register(text: bytes, _tick: Callable[[], None]) -> tuple[bytes, list[Function]]:
+    """Load a library in a new interpreter, so that limits are reached alike at all replicas."""
+    interpreter = Interpreter(_LOAD_STEPS_MAX, _LOAD_BYTES_MAX)
+    try:
+        return text, interpreter.functions(text)
+    finally:
+        interpreter.library.close()
+
+
+_LOADER: Final = LibraryLoader(_register)
 
 
 class ScriptEngine(ScriptHost):
@@ -247,7 +261,7 @@ class ScriptEngine(ScriptHost):
 
     def _functions_of(self, store: ScriptStore) -> Functions:
         if self._functions is None or self._store is not store:
-            self._functions, self._store = Functions(store), store
+            self._functions, self._store = Functions(store, _LOADER), store
             if self.find_source is not None:
                 self._functions.add(self.find_source(b"") or b"")
         return self._functions

@@ -3,10 +3,8 @@
 import pytest
 
 from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, PAIRS, SET, Portions, Result
-from rafter_kv.scripting.interpreter import Interpreter
-from rafter_kv.scripting.lua_values import Tables, composed, scalar
-
-INTEGER_MIN = -(1 << 63)
+from rafter_kv.scripting.level1.interpreter import Interpreter
+from rafter_kv.scripting.level1.lua_values import Tables, composed
 
 
 @pytest.fixture(scope="module")
@@ -51,12 +49,6 @@ def test_results_have_the_form_of_the_protocol(
 def test_long_arrays_are_whole(tables: Tables) -> None:
     values = [b"%d" % number for number in range(1001)]
     assert plain(tables.array(values)) == dict(enumerate(values, 1))
-
-
-def test_numbers_that_do_not_fit_are_those_of_c() -> None:
-    for value in (float("nan"), 1e300, -1e300, 1 << 63):
-        assert scalar(value, 2) == INTEGER_MIN
-    assert scalar((1 << 63) - 1, 2) == (1 << 63) - 1
 
 
 def test_a_shape_tells_what_is_in_what() -> None:

@@ -1,0 +1,69 @@
+"""What a running script asks of the server."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from mypy_extensions import mypyc_attr
+
+from rafter_kv.results import CommandError, Result
+
+
+@mypyc_attr(native_class=False)
+class ScriptStopped(Exception):
+    """A script was stopped from outside or at a limit. `line` is the error line, with its "-"."""
+
+    def __init__(self, line: str) -> None:
+        super().__init__(line)
+        self.line = line
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class ScriptCalls:
+    """The server side of one run of a script.
+
+    `call` and `tick` may switch greenlets. An exception from any method ends the script, which
+    cannot catch it, and `run_script` raises it unchanged.
+    """
+
+    def call(self, command: list[bytes]) -> Result:
+        """Execute a command and return its whole result; an error is a line that starts with "-".
+
+        The list is new and not empty. The name is spelled as in the script.
+        """
+        raise NotImplementedError
+
+    def is_permitted(self, command: list[bytes]) -> bool | str:
+        """Return what redis.acl_check_cmd returns, or the error line that it raises."""
+        raise NotImplementedError
+
+    def tick(self) -> None:
+        """Enforce limits, or let others run. Called after each 0.1 to 1 ms of work.
+
+        Work is counted, not timed. Only a script that has used several milliseconds of CPU time
+        since its last tick, not counting `call`, gets an additional one.
+        """
+
+    def log(self, level: int, text: bytes) -> None:
+        """Take a line from redis.log. Levels go from 0 (debug) to 3 (warning)."""
+
+    def seed(self) -> int:
+        """Return the seed for math.random; the low 32 bits count. Called at most once."""
+        return 0
+
+
+class TickLimit:
+    """Passes ticks on, and raises `CommandError(line)` after `ticks_max` of them."""
+
+    def __init__(self, ticks_max: int, line: str, tick: Callable[[], None] | None) -> None:
+        self._remaining = ticks_max
+        self._line = line
+        self._tick = tick
+
+    def tick(self) -> None:
+        """Count a tick."""
+        self._remaining -= 1
+        if self._remaining < 0:
+            raise CommandError(self._line)
+        if self._tick is not None:
+            self._tick()

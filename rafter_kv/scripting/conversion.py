@@ -1,0 +1,126 @@
+"""The rules of Redis for converting between command results and Lua values."""
+
+from __future__ import annotations
+
+from typing import Any, Final, TypeAlias
+
+from rafter_kv.resp.double_text import double_text
+from rafter_kv.results import (
+    BY_KEY,
+    MAP,
+    NO_ARRAY,
+    NUMBER,
+    PAIRS,
+    SET,
+    Portions,
+    Result,
+    printable,
+)
+
+LuaValue: TypeAlias = Any
+"""What lupa hands over: bytes, numbers, booleans, None, or an object of its own."""
+VALUES_AT_ONCE: Final = 200
+_INTEGER_END: Final = 1 << 63
+
+
+class TableBuilder:
+    """Converts command results to Lua values. Subclasses create the tables."""
+
+    __slots__ = ()
+
+    def array(self, values: list[LuaValue]) -> LuaValue:
+        """Return an array of Lua values."""
+        raise NotImplementedError
+
+    def field(self, name: bytes, value: LuaValue) -> LuaValue:
+        """Return a table with one field."""
+        raise NotImplementedError
+
+    def pair(self, first: LuaValue, second: LuaValue) -> LuaValue:
+        """Return an array of two values."""
+        raise NotImplementedError
+
+    def set_of(self, members: list[LuaValue]) -> LuaValue:
+        """Return `{set = {[member] = true, ...}}`."""
+        raise NotImplementedError
+
+    def map_of(self, keys: list[LuaValue], values: list[LuaValue]) -> LuaValue:
+        """Return `{map = {[key] = value, ...}}`."""
+        raise NotImplementedError
+
+    def converted(self, count: int) -> None:
+        """Account for the work of converting so many values."""
+        raise NotImplementedError
+
+    def result(self, result: Result, protocol: int) -> LuaValue:
+        """Return the result of a command, which is no error, as a script sees it."""
+        if type(result) is bytes or type(result) is int:
+            return result
+        if result is None:
+            return None if protocol == 3 else False
+        if type(result) is str:
+            return self.field(b"ok", result[1:].encode())
+        if type(result) is bool:
+            return result if protocol == 3 else int(result)
+        if type(result) is float:
+            return self._double(double_text(result), protocol)
+        if isinstance(result, Portions):
+            result = result.whole()
+        if isinstance(result, dict):
+            result = [MAP, *(part for pair in result.items() for part in pair)]
+        assert isinstance(result, list), "all other results are lists"
+        return self._list(result, protocol)
+
+    def _double(self, text: bytes, protocol: int) -> LuaValue:
+        return self.field(b"double", float(text)) if protocol == 3 else text
+
+    def _list(self, result: list[Result], protocol: int) -> LuaValue:
+        mark = result[0] if result and type(result[0]) is str else ""
+        if mark == NO_ARRAY:
+            return None if protocol == 3 else False
+        if mark == NUMBER:
+            text = result[1]
+            assert isinstance(text, bytes | str)
+            return self._double(text if isinstance(text, bytes) else text.encode(), protocol)
+        if mark not in (MAP, SET, PAIRS, BY_KEY):
+            return self.array(self._elements(result, 0, protocol))
+        values = self._elements(result, 1, protocol)
+        if (mark == BY_KEY and protocol == 2) or (mark == PAIRS and protocol == 3):
+            pairs = zip(values[::2], values[1::2], strict=True)
+            return self.array([self.pair(first, second) for first, second in pairs])
+        if protocol == 3 and mark == SET:
+            return self.set_of(values)
+        if protocol == 3 and mark in (MAP, BY_KEY):
+            return self.map_of(values[::2], values[1::2])
+        return self.array(values)
+
+    def _elements(self, result: list[Result], first: int, protocol: int) -> list[LuaValue]:
+        values: list[LuaValue] = []
+        for at in range(first, len(result)):
+            values.append(self._element(result[at], protocol))
+            if not len(values) % VALUES_AT_ONCE:
+                self.converted(VALUES_AT_ONCE)
+        return values
+
+    def _element(self, value: Result, protocol: int) -> LuaValue:
+        if type(value) is str and value.startswith("-"):
+            return self.field(b"err", value[1:].encode())
+        return self.result(value, protocol)
+
+
+def scalar(value: LuaValue, protocol: int) -> Result:
+    """Return what a script returned, which is no table, as a result."""
+    if value is None or type(value) is bytes:
+        return value
+    if type(value) is bool:
+        if protocol == 3:
+            return value
+        return 1 if value else None
+    if type(value) is int and -_INTEGER_END <= value < _INTEGER_END:
+        return value
+    return -_INTEGER_END  # as C casts what does not fit
+
+
+def line(text: bytes) -> str:
+    """Return a text of a script as one line."""
+    return printable(text.partition(b"\0")[0])
