@@ -6,12 +6,11 @@ kept in `Bridge.failure`, and from then on every call raises `Unwind`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 from rafter_kv.scripting import redis_api
-from rafter_kv.scripting.calls import ScriptStopped
 from rafter_kv.scripting.codecs import JSON_BYTES_MAX, MSGPACK_BYTES_MAX, Codecs
 from rafter_kv.scripting.compiler import compile_source
 from rafter_kv.scripting.conversion import LuaValue
@@ -20,7 +19,8 @@ from rafter_kv.scripting.meter import BYTES_MAX, NO_MEMORY, TICK_INSTRUCTIONS, M
 from rafter_kv.scripting.program import SOURCE_BYTES_MAX, CompileError
 from rafter_kv.scripting.redis_api import ScriptError, to_command
 from rafter_kv.scripting.replies import LINE_BYTES_MAX
-from rafter_kv.scripting.tables import VALUE_BYTES, Tables
+from rafter_kv.scripting.stopped import ScriptStopped
+from rafter_kv.scripting.tables import Tables
 
 STATUS: Final = 1
 ERROR: Final = 2
@@ -54,6 +54,8 @@ class Bridge:
             b"pack_double": redis_api.pack_double,
             b"pack_short_double": redis_api.pack_short_double,
             b"unpack_double": redis_api.unpack_double,
+            b"decode_json": self._codecs.decode,
+            b"escape_json": self._codecs.escape,
             b"unpack_msgpack": self._codecs.unpack,
         }
         # These take the arguments of the script in a table, since there may be many or large ones.
@@ -92,8 +94,8 @@ class Bridge:
         if self.failure is None:
             try:
                 return function(*arguments)
-            except ScriptError as error:
-                return error.line[1:].encode(), ERROR
+            except ScriptError as refusal:
+                return refusal.line[1:].encode(), ERROR
             except BaseException as error:  # noqa: BLE001 - the interpreter raises it
                 self._stop(error)
         raise Unwind
@@ -103,12 +105,14 @@ class Bridge:
             self.failure = error
         self._lua.set_max_memory(0)  # lupa allocates to pass the exception
 
-    def _execute(self, arguments: Sequence[LuaValue]) -> LuaValue:
+    def _execute(self, arguments: tuple[LuaValue, ...]) -> LuaValue:
         command = to_command(arguments)
         result = command if isinstance(command, str) else self._meter.call(command)
         if isinstance(result, bytes):
-            self._meter.allocate(VALUE_BYTES + len(result))
+            self._tables.admit(result)
             return result
+        if result is None and self.protocol == 2:
+            return False
         if isinstance(result, str):
             return result[1:].encode(), ERROR if result.startswith("-") else STATUS
         return self._tables.result(result, self.protocol)

@@ -9,15 +9,6 @@ from mypy_extensions import mypyc_attr
 from rafter_kv.results import CommandError, Result
 
 
-@mypyc_attr(native_class=False)
-class ScriptStopped(Exception):
-    """A script was stopped from outside or at a limit. `line` is the error line, with its "-"."""
-
-    def __init__(self, line: str) -> None:
-        super().__init__(line)
-        self.line = line
-
-
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ScriptCalls:
     """The server side of one run of a script.

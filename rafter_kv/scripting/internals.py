@@ -6,7 +6,18 @@ Lua 5.1 has had its last release, so the layouts are fixed.
 from __future__ import annotations
 
 from collections.abc import Callable
-from ctypes import POINTER, Structure, c_int, c_ubyte, c_uint32, c_ushort, c_void_p
+from ctypes import (
+    POINTER,
+    Structure,
+    c_int,
+    c_size_t,
+    c_ubyte,
+    c_uint32,
+    c_ushort,
+    c_void_p,
+    sizeof,
+    string_at,
+)
 from typing import Final
 
 _SPARE_SLOTS: Final = 3
@@ -16,7 +27,7 @@ _NEEDS_ARG: Final = 4
 class StringTable(Structure):
     """`stringtable`, the first member of `global_State`: a hash table with chained buckets."""
 
-    _fields_ = (("buckets", POINTER(c_void_p)), ("count", c_uint32), ("size", c_int))
+    _fields_ = (("buckets", c_void_p), ("count", c_uint32), ("size", c_int))
 
 
 class LuaThread(Structure):
@@ -35,6 +46,12 @@ class LuaThread(Structure):
         ("hook_period", c_int),
         ("hook_count", c_int),
     )
+
+
+class _String(Structure):
+    """`TString`, which the bytes follow."""
+
+    _fields_ = (("next", c_void_p), ("flags", c_ubyte * 3), ("hash", c_uint32), ("size", c_size_t))
 
 
 class _Closure(Structure):
@@ -65,6 +82,11 @@ class _Prototype(Structure):
         ("parameters", c_ubyte),
         ("vararg_flags", c_ubyte),
     )
+
+
+def string_bytes(address: int) -> bytes:
+    """Return the content of a node of the string table."""
+    return string_at(address + sizeof(_String), _String.from_address(address).size)
 
 
 def secure_varargs(spend: Callable[[int], None], chunk: bytes) -> None:

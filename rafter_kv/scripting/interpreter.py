@@ -8,7 +8,7 @@ from lupa import lua51
 
 from rafter_kv.results import Result, printable
 from rafter_kv.scripting.bridge import Bridge, Unwind
-from rafter_kv.scripting.calls import ScriptCalls, ScriptStopped
+from rafter_kv.scripting.calls import ScriptCalls
 from rafter_kv.scripting.conversion import LuaValue, line
 from rafter_kv.scripting.internals import thread_at
 from rafter_kv.scripting.lua_state import load_sandbox, new_state
@@ -22,6 +22,7 @@ from rafter_kv.scripting.meter import (
 from rafter_kv.scripting.program import CompileError, Function, Program, read_functions
 from rafter_kv.scripting.replies import LINE_BYTES_MAX, ReplyReader
 from rafter_kv.scripting.source_cache import SourceCache
+from rafter_kv.scripting.stopped import ScriptStopped
 from rafter_kv.scripting.tables import Tables
 
 _MODULES: Final = (
@@ -46,6 +47,7 @@ class Interpreter:
         self._load = entry[b"load"]
         self._run = entry[b"run"]
         self._register = entry[b"register"]
+        self._items = entry[b"items"]
         self._collect = entry[b"collect"]
         self._close = entry[b"close"]
 
@@ -53,25 +55,13 @@ class Interpreter:
         self, program: Program, keys: list[bytes], arguments: list[bytes], calls: ScriptCalls
     ) -> Result:
         """See `run_script`."""
-        self._meter.begin(calls)
-        try:
-            returned = self._enter(self._run, program, keys, arguments)
-            if type(returned) is tuple:
-                return _error_line(program, *returned)
-            return ReplyReader(self._meter, self._bridge.protocol).read(returned)
-        finally:
-            self._meter.end()
+        return self._enter(self._run, program, keys, arguments, calls)
 
     def functions(self, library: Program, calls: ScriptCalls) -> list[Function]:
         """Run the code of a library and return its functions. Raises CompileError, or as `run`."""
-        self._meter.begin(calls)
-        try:
-            returned = self._enter(self._register, library, [], [])
-            if type(returned) is tuple:
-                raise CompileError(b"Error registering functions: " + returned[0][:LINE_BYTES_MAX])
-            fields = ReplyReader(self._meter, 2).read(returned)
-        finally:
-            self._meter.end()
+        fields = self._enter(self._register, library, [], [], calls)
+        if isinstance(fields, str):
+            raise CompileError(b"Error registering functions: " + fields[1:].encode())
         assert isinstance(fields, list)
         if not fields:
             raise CompileError(b"No functions registered")
@@ -94,32 +84,46 @@ class Interpreter:
         self._close()
 
     def _enter(
-        self, entry: LuaValue, program: Program, keys: list[bytes], arguments: list[bytes]
-    ) -> LuaValue:
+        self,
+        entry: LuaValue,
+        program: Program,
+        keys: list[bytes],
+        arguments: list[bytes],
+        calls: ScriptCalls,
+    ) -> Result:
         """Call an entry point of the sandbox, and raise what has stopped the script."""
-        bridge = self._bridge
+        bridge, meter, tables = self._bridge, self._meter, self._tables
         bridge.protocol = 2
-        returned: LuaValue = None
+        result: Result = None
         try:
+            meter.begin(calls)
             code = self._loaded.get(program.bytecode)
             if code is None:
                 code = self._load(program.bytecode)
                 self._loaded.add(program.bytecode, code, len(program.bytecode))
-                self._meter.begin(self._meter.calls)  # so ticks do not depend on this cache
+                meter.begin(calls)  # so that ticks do not depend on this cache
             name = program.name if program.is_function else None
-            returned = entry(code, self._tables.array(keys), self._tables.array(arguments), name)
+            returned = entry(code, tables.array(keys), tables.array(arguments), name)
+            if type(returned) is tuple:
+                result = _error_line(program, *returned)
+            else:
+                result = ReplyReader(meter, bridge.protocol, self._items).read(returned)
         except Unwind:
             pass
         except lua51.LuaMemoryError:
             if bridge.failure is None:
                 raise ScriptStopped(NO_MEMORY) from None
-        if bridge.failure is None:
-            return returned
+        finally:
+            failure, bridge.failure = bridge.failure, None
+            tables.end()
+            meter.end()
+        if failure is None:
+            return result
         self._lua.set_max_memory(ALLOCATOR_BYTES_MAX)
         try:
-            raise bridge.failure
+            raise failure
         finally:
-            bridge.failure = None
+            failure = None  # its traceback refers to this frame
 
 
 def _error_line(program: Program, text: bytes, source: bytes | None, number: int | None) -> str:

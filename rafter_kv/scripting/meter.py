@@ -10,9 +10,10 @@ from __future__ import annotations
 from typing import Any, Final
 
 from rafter_kv.results import Result
-from rafter_kv.scripting.calls import ScriptCalls, ScriptStopped
+from rafter_kv.scripting.calls import ScriptCalls
 from rafter_kv.scripting.conversion import LuaValue
 from rafter_kv.scripting.internals import LuaThread
+from rafter_kv.scripting.stopped import ScriptStopped
 from rafter_kv.scripting.ticker import LATE_SECONDS, Ticker, process_seconds, thread_seconds
 
 BYTES_MAX: Final = 96 << 20
@@ -51,6 +52,8 @@ class Meter:
         self._collect = lua.globals()[b"collectgarbage"]
         self._cost = 0
         self._unchecked_bytes = 0
+        self._pauses = 0
+        self._paused_until_bytes = 0  # 0 while the garbage collector is on
         # CPU times, 0 for none: of the pending interrupt, and of the first one since the last tick.
         self._interrupted_at = 0.0
         self._timed_since = 0.0
@@ -69,6 +72,17 @@ class Meter:
         self.is_running = False
         self.calls = _NO_CALLS
         _active.discard(self)
+        if self._paused_until_bytes:
+            self._paused_until_bytes = 0
+            self._collect(b"restart")
+
+    def pause_collector(self) -> int:
+        """Collect no garbage until the heap has doubled. Return a number that names the pause."""
+        if not self._paused_until_bytes:
+            self._collect(b"stop")
+            self._paused_until_bytes = 2 * self.used_bytes()
+            self._pauses += 1
+        return self._pauses
 
     def used_bytes(self) -> int:
         """Return the size of the Lua heap, garbage included."""
@@ -137,15 +151,23 @@ class Meter:
 
     def check_memory(self, size_bytes: int) -> None:
         """Raise ScriptStopped unless so many more bytes fit, if need be after a collection."""
+        if self._paused_until_bytes and self.used_bytes() > self._paused_until_bytes:
+            self._finish_collection()
         # The first collection only finishes the cycle in progress.
         for _ in range(2):
             if not self._shortage(size_bytes):
                 return
-            while not self._collect(b"step"):
-                self.tick()
+            self._finish_collection()
         error = self._shortage(size_bytes)
         if error:
             raise ScriptStopped(error)
+
+    def _finish_collection(self) -> None:
+        if self._paused_until_bytes:
+            self._collect(b"restart")
+            self._paused_until_bytes = 0
+        while not self._collect(b"step"):
+            self.tick()
 
     def _shortage(self, size_bytes: int) -> str:
         needed = self.used_bytes() + size_bytes

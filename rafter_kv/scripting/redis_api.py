@@ -39,13 +39,13 @@ class ScriptError(Exception):
         self.line = line
 
 
-def to_command(arguments: Sequence[LuaValue]) -> list[bytes] | str:
+def to_command(arguments: tuple[LuaValue, ...]) -> list[bytes] | str:
     """Return the arguments of redis.call as those of a command, or an error."""
     if not arguments:
         return NO_ARGUMENTS
     command: list[bytes] = []
     for argument in arguments:
-        text = argument if type(argument) is bytes else to_text(argument)
+        text = argument if isinstance(argument, bytes) else to_text(argument)
         if text is None:
             return WRONG_ARGUMENTS
         if len(text) > VALUE_BYTES_MAX:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from rafter_kv.results import MAP, SET, Result
-from rafter_kv.scripting.calls import ScriptStopped
 from rafter_kv.scripting.conversion import LuaValue, line, scalar
 from rafter_kv.scripting.lua_state import TABLE_TYPE
 from rafter_kv.scripting.meter import Meter
+from rafter_kv.scripting.stopped import ScriptStopped
 
 DEPTH_MAX: Final = 100
 REPLY_BYTES_MAX: Final = 128 << 20
@@ -20,9 +20,10 @@ _TOO_LARGE: Final = "-ERR The script was stopped: its reply is larger than {} MB
 
 
 class ReplyReader:
-    """Reads one reply. It ignores metatables, as Redis does, so no Lua code runs."""
+    """Reads one reply. It ignores metatables, as Redis does, so no script code runs."""
 
-    def __init__(self, meter: Meter, protocol: int) -> None:
+    def __init__(self, meter: Meter, protocol: int, short_items: LuaValue) -> None:
+        self._short_items = short_items
         self._meter = meter
         self._protocol = protocol
         self._size_bytes = 0
@@ -31,6 +32,8 @@ class ReplyReader:
         """Return a Lua value as a result. Raises ScriptStopped if that is too large."""
         if isinstance(value, bytes):
             return value
+        if isinstance(value, bool):  # apart from int, which compiled code would turn it into
+            return scalar(value, self._protocol)
         if isinstance(value, int):
             return scalar(value, self._protocol)
         if isinstance(value, float):
@@ -39,6 +42,9 @@ class ReplyReader:
             return None
         if depth > DEPTH_MAX:
             return _TOO_DEEP
+        short = self._short_items(value)
+        if short is not None:
+            return self._short_array(short, depth + 1)
         items, fields = self._split(value)
         if fields:
             typed = self._typed(fields, depth)
@@ -51,6 +57,12 @@ class ReplyReader:
             self._meter.spend(1)
             items[index] = self.read(items[index], depth + 1)
         return items
+
+    def _short_array(self, values: tuple[LuaValue, ...], depth: int) -> Result:
+        """Convert what `entry.items` in sandbox.lua has returned."""
+        for index in range(1, len(values) - 1):
+            self._count(values[index])
+        return [self.read(values[index], depth) for index in range(1, values.index(None))]
 
     def _split(self, table: LuaValue) -> tuple[list[LuaValue], dict[LuaValue, LuaValue]]:
         """Return the values that come in the order of an array, and the other fields."""

@@ -11,13 +11,13 @@ from typing import Final
 
 from rafter_kv.results import CommandError, Result, printable
 from rafter_kv.scripting.calls import ScriptCalls as ScriptCalls  # noqa: PLC0414
-from rafter_kv.scripting.calls import ScriptStopped as ScriptStopped  # noqa: PLC0414
 from rafter_kv.scripting.compiler import compile_source
 from rafter_kv.scripting.interpreter import Interpreter
 from rafter_kv.scripting.program import SOURCE_BYTES_MAX, CompileError, Function
 from rafter_kv.scripting.program import Program as Program  # noqa: PLC0414
 from rafter_kv.scripting.source_cache import SourceCache
 from rafter_kv.scripting.sources import read_script
+from rafter_kv.scripting.stopped import ScriptStopped as ScriptStopped  # noqa: PLC0414
 from rafter_kv.state.scripts import script_name
 
 IDLE_MAX: Final = 64

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Final
 
 from rafter_kv.scripting.conversion import LuaValue, TableBuilder
-from rafter_kv.scripting.meter import Meter
+from rafter_kv.scripting.meter import SMALL_BYTES, Meter
+from rafter_kv.scripting.similar_strings import SAMPLED_BYTES_MIN, SimilarStrings
 
 VALUE_BYTES: Final = 64
 """About what a value takes in Lua, besides the bytes of a string."""
 _SHORT_VALUES_MAX: Final = 32
+_UNWATCHED_STRINGS_MAX: Final = 256
 
 
 class Tables(TableBuilder):
@@ -19,20 +20,45 @@ class Tables(TableBuilder):
     def __init__(self, lua: LuaValue, meter: Meter) -> None:
         self._table_from = lua.table_from
         self._meter = meter
+        self._sampled_strings = 0
+        self._similar: SimilarStrings | None = None
+
+    def admit(self, value: object) -> int:
+        """Account for a value that is about to pass to Lua. Return its size if it is a string."""
+        size = len(value) if isinstance(value, bytes) else 0
+        self._meter.allocate(VALUE_BYTES + size)
+        if size >= SAMPLED_BYTES_MIN and isinstance(value, bytes):
+            self._sampled_strings += 1
+            if self._sampled_strings > _UNWATCHED_STRINGS_MAX:
+                if self._similar is None:
+                    self._similar = SimilarStrings(self._table_from, self._meter)
+                self._similar.prepare(value)
+        return size
+
+    def end(self) -> None:
+        """Finish a script."""
+        self._sampled_strings = 0
+        self._similar = None
 
     def array(self, values: list[LuaValue]) -> LuaValue:
         """See `TableBuilder`."""
-        if len(values) > _SHORT_VALUES_MAX:
-            return self._table_from(self._metered(values))
-        size = VALUE_BYTES
-        for value in values:
-            size += _size(value)
-        self._meter.allocate(size)
-        return self._table_from(values)
+        if len(values) <= _SHORT_VALUES_MAX:
+            size = 0
+            for value in values:
+                size += self.admit(value)
+            if size > SMALL_BYTES:
+                self._meter.check_memory(size)
+            return self._table_from(values)
+        # Not from a generator: `admit` may call Lua, which clears the stack under `table_from`.
+        table = self._table_from()
+        for index, value in enumerate(values):
+            self.admit(value)
+            table[index + 1] = value
+        return table
 
     def field(self, name: bytes, value: LuaValue) -> LuaValue:
         """See `TableBuilder`."""
-        self._meter.allocate(VALUE_BYTES + _size(value))
+        self.admit(value)
         return self._table_from({name: value})
 
     def pair(self, first: LuaValue, second: LuaValue) -> LuaValue:
@@ -53,16 +79,9 @@ class Tables(TableBuilder):
 
     def _mapping(self, keys: list[LuaValue], values: list[LuaValue]) -> LuaValue:
         table = self._table_from()
-        for key, value in zip(self._metered(keys), self._metered(values), strict=True):
+        for key, value in zip(keys, values, strict=True):
+            self.admit(key)
+            self.admit(value)
             if key is not None:
                 table[key] = value
         return table
-
-    def _metered(self, values: list[LuaValue]) -> Iterator[LuaValue]:
-        for value in values:
-            self._meter.allocate(_size(value))
-            yield value
-
-
-def _size(value: object) -> int:
-    return VALUE_BYTES + len(value) if isinstance(value, bytes) else VALUE_BYTES

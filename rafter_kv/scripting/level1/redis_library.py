@@ -6,7 +6,8 @@ are the same at all replicas.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from traceback import clear_frames
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import CommandSpec, Operation
@@ -321,6 +322,8 @@ class RedisLibrary:
 
     def explain(self, error: BaseException) -> tuple[bytes, bool]:
         """Return the text of an exception that Lua has caught, and whether it ends the script."""
+        # lupa keeps the exception. Lua values in its frames must not outlive their coroutine.
+        clear_frames(error.__traceback__)
         if self._get_used_bytes() > self.bytes_max:
             return self.memory_is_short()[1:].encode(), True
         if isinstance(error, ScriptError | ScriptEnded):
@@ -362,7 +365,7 @@ class RedisLibrary:
 
     # Commands ---------------------------------------------------------------------------------
 
-    def _execute(self, arguments: Sequence[LuaValue]) -> Result:
+    def _execute(self, arguments: tuple[LuaValue, ...]) -> Result:
         if self._replayed:
             place = len(self.results) - self._replayed
             self._replayed -= 1
@@ -384,7 +387,7 @@ class RedisLibrary:
             self.pause(self.steps + self._slices_steps)
         return result
 
-    def _execute_now(self, arguments: Sequence[LuaValue]) -> Result:
+    def _execute_now(self, arguments: tuple[LuaValue, ...]) -> Result:
         command = to_command(arguments)
         if isinstance(command, str):
             return command

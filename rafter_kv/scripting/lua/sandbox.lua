@@ -8,7 +8,7 @@ local getinfo, sethook, gcinfo, collect = debug.getinfo, debug.sethook, gcinfo, 
 local error, type, next, pairs, select, unpack, tostring = error, type, next, pairs, select, unpack, tostring
 local xpcall, rawget, rawset, setmetatable, getmetatable = xpcall, rawget, rawset, setmetatable, getmetatable
 local loadstring, setfenv, match, sub = loadstring, setfenv, string.match, string.sub
-local create, resume = coroutine.create, coroutine.resume
+local create, resume, concat = coroutine.create, coroutine.resume, table.concat
 local null, STATUS, KB_MAX = host.null, host.STATUS, host.BYTES_MAX / 1024
 local READ_ONLY = 'Attempt to modify a readonly table'
 local OUT_OF_MEMORY = 'not enough memory'
@@ -293,7 +293,7 @@ load_module('string', common, load_module('patterns', common))
 local math, reset_random = load_module('math', common, host)
 local cjson, reset_cjson = load_module('cjson', common)
 local cmsgpack, bit = load_module('cmsgpack', common), load_module('bit', common)
-reset_cjson = load_module('codecs', host, cjson, reset_cjson, cmsgpack)
+reset_cjson = load_module('codecs', host, cjson, reset_cjson, cmsgpack, concat)
 
 function common.odd_padding(position, size)
     return bit.band(size - bit.band(position, size - 1), size - 1)
@@ -359,7 +359,18 @@ end
 -- Run the code of a library, and return the list of its functions.
 function entry.register(code)
     local ok, failure, functions = register_all(code)
+    if type(failure) == 'table' and not ok then failure.source = nil end
     return finish(ok, ok and functions or failure)
+end
+
+-- Return true, the values of a short, plain array, and nil; nothing for other tables. This is faster
+-- than iterating from Python.
+function entry.items(value)
+    if #value * gcinfo() > KB_MAX or getmetatable(value) ~= nil or value.err or value.ok or value.double
+        or value.map or value.set or value.big_number or value.verbatim_string then
+        return
+    end
+    return true, unpack(value, 1, #value + 1)
 end
 
 -- Each cycle only halves the buffers and the string table.

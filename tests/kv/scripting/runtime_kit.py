@@ -51,7 +51,7 @@ class KeySpaceCalls(ScriptCalls):
         self._library.pause = lambda _: None
 
     def call(self, command: list[bytes]) -> Result:
-        return self._library._execute_now(command)
+        return self._library._execute_now(tuple(command))
 
     def is_permitted(self, command: list[bytes]) -> bool | str:
         try:

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.kv.differential import Pair
+from tests.kv.scripting.runtime_kit import RuntimePair
 
 FILES = sorted(Path(__file__).with_name("scripts").iterdir())
 
@@ -23,3 +24,10 @@ def test_scripts_answer_as_in_redis_and_leave_the_same(pair: Pair, file: Path) -
     keys = pair.theirs([b"EVAL", b"return table.concat(redis.call('keys','*'),' ')", b"0"]).split()
     for key in sorted(keys):
         pair.run([[b"TYPE", key], [b"STRLEN", key], [b"LRANGE", key, b"0", b"-1"]])
+
+
+@pytest.mark.parametrize("pair", [RuntimePair], indirect=True)
+@pytest.mark.parametrize("layout", [b"!4bi3h", b"!8bi5i7", b">!2bi3d", b"!bi6i3"])
+def test_struct_aligns_as_in_redis(pair: Pair, layout: bytes) -> None:
+    script = b"local s = struct.pack(ARGV[1], 1, 2, 3) return {s, struct.unpack(ARGV[1], s)}"
+    pair.run([[b"EVAL", script, b"0", layout]])
