@@ -11,6 +11,7 @@ from lupa import lua51
 
 from rafter_kv.results import Result
 from rafter_kv.scripting.conversion import VALUES_AT_ONCE, LuaValue, line, scalar
+from rafter_kv.scripting.internals import secure_varargs
 from rafter_kv.scripting.level1.lua_values import Tables, composed
 from rafter_kv.scripting.level1.redis_library import RESERVE_BYTES, RedisLibrary, ScriptEnded
 from rafter_kv.scripting.lua_state import load_sandbox, new_state
@@ -78,6 +79,7 @@ class Interpreter:
             b"pack_short_double": self._careful(pack_short_double),
             b"unpack_double": self._careful(unpack_double),
             b"collected": self._careful(library.collected),
+            b"secure_varargs": partial(secure_varargs, library.spend),
             b"explain": library.explain,
             b"memory_is_short": partial(_memory_is_short, library),
             b"constants": self._lua.table_from(CONSTANTS),

@@ -270,10 +270,16 @@ end
 
 local visible_globals
 
+local function secure(code)
+    refund = refund + 12
+    host.secure_varargs(tostring(code))
+    return code
+end
+
 local function compile(text, name)
     if byte(text) == 27 then return nil, 'bytecode is not loaded' end
     local code, message = loadstring(text, name)
-    return code and setfenv(code, visible_globals), message
+    return code and setfenv(secure(code), visible_globals), message
 end
 
 function globals.loadstring(...)
@@ -570,7 +576,7 @@ function entry.compile(source, is_library)
     local name = is_library and '@user_function' or '@user_script'
     local code, message = loadstring(source, name)
     if not code then return nil, message end
-    return setfenv(keep_frame(code, name), is_library and function_environment or visible_globals)
+    return setfenv(secure(keep_frame(code, name)), is_library and function_environment or visible_globals)
 end
 
 function entry.array(...)

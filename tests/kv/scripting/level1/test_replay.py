@@ -80,6 +80,7 @@ def test_a_long_script_that_has_written_continues_at_maxmemory() -> None:
         ("cmsgpack.unpack(cmsgpack.pack({1.5,'a'}))", 284),
         ("struct.pack('!4bi',1,bit.bxor(math.random(9),3))", 122),
         ("redis.pcall('ping')", 170),
+        ("loadstring('return 1')", 1417),
     ],
 )
 def test_the_step_limit_is_reached_where_level_1_nodes_reach_it(body: str, rounds: int) -> None:
@@ -87,3 +88,16 @@ def test_the_step_limit_is_reached_where_level_1_nodes_reach_it(body: str, round
     group.machines[0].scripts.steps_max = 2_000_000
     group.eval(f"while true do for i=1,20 do {body} end redis.call('incr','n') end")
     assert group.run("GET", "n") == b"%d" % rounds
+
+
+def test_the_instructions_before_a_script_count_as_on_level_1_nodes() -> None:
+    group = Group()
+    group.machines[0].scripts.steps_max = 200_000
+    assert group.eval("for i=1,209653 do end return 1") == 1
+    assert "was ended" in str(group.eval("for i=1,209654 do end return 1"))
+
+
+def test_missing_arguments_of_a_vararg_function_do_not_overflow_the_stack() -> None:
+    names = ",".join(f"p{number}" for number in range(190))
+    script = f"for i = 1, 200 do coroutine.wrap(function({names}, ...) return ... end)() end"
+    assert Group().eval(f"{script} loadstring('{script}')() return 1") == 1
