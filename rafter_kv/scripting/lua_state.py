@@ -36,9 +36,25 @@ def load_sandbox(
 
 @cache
 def _bytecode(path: str) -> bytes:
-    text = files("rafter_kv.scripting").joinpath(f"{path}.lua").read_bytes()
+    text = _pin_lines(files("rafter_kv.scripting").joinpath(f"{path}.lua").read_bytes())
     code: bytes = new_state(0).execute(b"return string.dump(assert(loadstring(..., '=[C]')))", text)
     return code
+
+
+def _pin_lines(text: bytes) -> bytes:
+    """Reflow Lua code so that a line with the comment `-- line N` becomes line N.
+
+    Errors of level 1 can contain these numbers, and must be the same in every version.
+    """
+    if b" -- line " not in text:
+        return text
+    lines = [b""]
+    for line in text.splitlines():
+        code, _, comment = (b" " + line).partition(b" --")
+        if comment.startswith(b" line "):
+            lines += [b""] * (int(comment.split()[1]) - len(lines))
+        lines[-1] += code
+    return b"\n".join(lines)
 
 
 def _refuse_attribute(_object: object, _name: object, _is_setting: bool) -> object:

@@ -6,6 +6,8 @@
 --
 -- The instructions of this file count as steps of the script, and a replay must reach the step limit
 -- where the first run did. So a change must keep the instruction count of its path, or add to `refund`.
+-- Replies are part of the state too. A line whose number can appear in an error has that number fixed
+-- by a comment: see `_pin_lines` in lua_state.py.
 local host, sources = ...
 
 local debug, string, table, math, coroutine = debug, string, table, math, coroutine
@@ -46,10 +48,6 @@ local function load_module(name, ...)
 end
 
 local common = load_module('common', host, raise, null)
-
-function common.odd_padding(_, size)
-    raise('alignment ' .. size .. ' is not a power of 2')
-end
 
 -- Order ---------------------------------------------------------------------------------------
 
@@ -126,19 +124,24 @@ local function uncounted(action)
 end
 
 -- Return a C function behind a check of its arguments. `check` returns an error text to refuse them.
-local GUARD_INSTRUCTIONS = 17
+local GUARD_INSTRUCTIONS = 21
 local function guarded(name, action, check)
     check = uncounted(check)
     local function pass(ok, ...)
         if ok then return ... end
         check_end((...))
-        raise((string.gsub((...), "'%?'", "'" .. name .. "'", 1)))
+        -- Name the function and its caller, as the C function would. A tail call has lost both.
+        local is_tail_call = (getinfo(3, 'S') or {}).what == 'tail'
+        local called = is_tail_call and name or getinfo(2, 'n').name or '?'
+        local message = string.gsub((...), "'%?'", { ["'?'"] = "'" .. called .. "'" }, 1)
+        if is_tail_call then raise(message) end
+        error(message, 3)
     end
     return function(...)
         refund = refund + GUARD_INSTRUCTIONS
         local refusal = check(...)
         if refusal then raise(refusal) end
-        return pass(pcall(action, ...))
+        return select(1, pass(pcall(action, ...))) -- keeps this frame for `pass`
     end
 end
 
@@ -175,13 +178,13 @@ local function pack_results(ok, ...)
     local message = seen((...))
     check_end(message)
     -- As in Redis, what `pcall` returns is the text.
-    if type(message) == 'table' and type(message.err) == 'string' then return false, message.err end
+    if type(message) == 'table' and type(message.err) == 'string' then return false, message.err end -- line 182
     return false, message
 end
 
 function globals.pcall(...)
     if select('#', ...) == 0 then common.raise_argument(1, 'pcall', 'value expected') end
-    return pack_results(pcall(...))
+    return pack_results(pcall(...)) -- line 188
 end
 
 local function pack_handled(ok, ...)
@@ -193,7 +196,7 @@ function globals.xpcall(action, handler)
     return pack_handled(xpcall(action, function(message)
         message = seen(message)
         if ended or message == OUT_OF_MEMORY then return message end
-        return handler(message)
+        return handler(message) -- line 200
     end))
 end
 
@@ -260,7 +263,7 @@ function globals.setmetatable(value, metatable)
         common.raise_argument(2, 'setmetatable', 'nil or table expected')
     end
     if hidden[value] then error(READ_ONLY, 0) end
-    return setmetatable(value, metatable)
+    return setmetatable(value, metatable) -- line 263
 end
 
 function globals.getmetatable(value)
@@ -278,7 +281,7 @@ end
 
 local function compile(text, name)
     if byte(text) == 27 then return nil, 'bytecode is not loaded' end
-    local code, message = loadstring(text, name)
+    local code, message = loadstring(text, name) -- line 275
     return code and setfenv(secure(code), visible_globals), message
 end
 
@@ -290,7 +293,7 @@ end
 function globals.load(read, name)
     local parts = {}
     while true do
-        local part = read()
+        local part = read() -- line 287
         if part == nil or part == '' then break end
         if type(part) ~= 'string' then return nil, 'reader function must return a string' end
         parts[#parts + 1] = part
@@ -351,10 +354,10 @@ end
 
 local coroutines = {
     create = function(action) return counted('create', action) end,
-    resume = function(thread, ...) return pack_resumed(resume(thread, ...)) end,
+    resume = function(thread, ...) return pack_resumed(resume(thread, ...)) end, -- line 331
     wrap = function(action)
         local thread = counted('wrap', action)
-        return function(...) return pack_wrapped(resume(thread, ...)) end
+        return function(...) return pack_wrapped(resume(thread, ...)) end -- line 334
     end,
     running = running,
     status = coroutine.status,
@@ -381,7 +384,7 @@ function tables.insert(...)
 end
 function tables.foreach(value, action)
     for key, item in globals.pairs(value) do
-        local result = action(key, item)
+        local result = action(key, item) -- line 398
         if result ~= nil then return result end
     end
 end
@@ -426,8 +429,8 @@ local function handle(message)
     local info = place()
     if type(message) ~= 'table' then message = { err = 'ERR ' .. shown(message) } end
     if info then
-        message.source = info.source
-        message.line = info.currentline
+        message.source = info.source -- line 462
+        message.line = info.currentline -- line 463
     end
     return message
 end
@@ -622,7 +625,7 @@ function entry.register(code)
     local ok, message, result = register_all(code)
     is_running = false
     if ended or message == OUT_OF_MEMORY then return nil, ended or host.memory_is_short() end
-    if ok then return unpack(result) end
+    if ok then return unpack(result) end -- line 756
     if type(message) == 'table' then message = message.err else message = 'ERR ' .. shown(message) end
     return nil, type(message) == 'string' and message or 'ERR unknown error'
 end

@@ -1,7 +1,7 @@
 -- The library cjson of Redis (lua-cjson 2.1.0): the same text for the same table, the same errors.
-local common = ...
+local common, fast_find = ...
 local raise, null = common.raise, common.null
-local find, sub, byte, char, format = string.find, string.sub, string.byte, string.char, string.format
+local find, sub, byte, char, format = fast_find or string.find, string.sub, string.byte, string.char, string.format
 local gsub, concat, floor, huge = string.gsub, table.concat, math.floor, math.huge
 local next, type, tonumber, select, rawget = next, type, tonumber, select, rawget
 

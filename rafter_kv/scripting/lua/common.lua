@@ -1,4 +1,4 @@
--- Argument checks and other helpers of the libraries. Each sandbox adds `check_order` and `odd_padding`.
+-- Argument checks and other helpers of the libraries. Each sandbox adds `check_order`.
 --
 -- Level 1 counts the instructions of the modules that it loads as steps of the script (see
 -- level1/sandbox.lua), so changes to these must keep the count.
@@ -53,12 +53,13 @@ function common.hexadecimal(digits)
 end
 
 -- Bytes until a position is aligned: (size - (position & (size - 1))) & (size - 1).
+-- Level 1 has no `host.padding`, so there other sizes than powers of 2 are an error.
 function common.padding(position, size)
     if size <= 1 then return 0 end
     local power = 1
     while power < size do power = power * 2 end
     if power == size then return (size - position % size) % size end
-    return common.odd_padding(position, size)
+    return host.padding(position, size) -- line 88
 end
 
 -- Numbers come to Python as integers where they have no fraction, which loses the sign of -0.

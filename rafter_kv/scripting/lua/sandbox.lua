@@ -288,14 +288,15 @@ globals.redis = protect(redis)
 
 -- These two change the standard libraries in place, so the modules after them can be interrupted too.
 globals.unpack = load_module('table', common, hidden, READ_ONLY)
+local find_in_c = string.find
 load_module('string', common, load_module('patterns', common))
 
 local math, reset_random = load_module('math', common, host)
-local cjson, reset_cjson = load_module('cjson', common)
+local cjson, reset_cjson = load_module('cjson', common, find_in_c) -- it searches within one token only
 local cmsgpack, bit = load_module('cmsgpack', common), load_module('bit', common)
 reset_cjson = load_module('codecs', host, cjson, reset_cjson, cmsgpack, concat)
 
-function common.odd_padding(position, size)
+function host.padding(position, size)
     return bit.band(size - bit.band(position, size - 1), size - 1)
 end
 

@@ -101,3 +101,15 @@ def test_missing_arguments_of_a_vararg_function_do_not_overflow_the_stack() -> N
     names = ",".join(f"p{number}" for number in range(190))
     script = f"for i = 1, 200 do coroutine.wrap(function({names}, ...) return ... end)() end"
     assert Group().eval(f"{script} loadstring('{script}')() return 1") == 1
+
+
+@pytest.mark.parametrize(
+    ("call", "text"),
+    [
+        ("coroutine.resume, 1", b"[C]:331: bad argument #1 to 'resume' (coroutine expected)"),
+        ("struct.pack, '!4bi3', 1, 2", b"[C]:88: attempt to call field 'padding' (a nil value)"),
+        ("unpack, 1", b"bad argument #1 to '?' (table expected, got number)"),
+    ],
+)
+def test_error_texts_are_those_of_level_1_nodes(call: str, text: bytes) -> None:
+    assert Group().eval(f"return select(2, pcall({call}))") == text
