@@ -10,6 +10,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from lupa import lua51
+
 from rafter_kv.scripting import redis_api
 from rafter_kv.scripting.codecs import JSON_BYTES_MAX, MSGPACK_BYTES_MAX, Codecs
 from rafter_kv.scripting.compiler import compile_source
@@ -24,6 +26,7 @@ from rafter_kv.scripting.tables import Tables
 
 STATUS: Final = 1
 ERROR: Final = 2
+_TOO_DEEP: Final = "-ERR The script was stopped: stack overflow"
 
 
 class Unwind(Exception):
@@ -37,6 +40,8 @@ class Bridge:
         self.protocol = 2
         self.failure: BaseException | None = None
         self._lua = lua
+        # The sandbox keeps this one instance. As garbage its finalizer could fail inside lupa.
+        self._unwind = Unwind()
         self._meter = meter
         self._tables = tables
         self._codecs = Codecs(lua, meter, tables)
@@ -72,6 +77,7 @@ class Bridge:
         return {
             **{name: partial(self._protected, function) for name, function in functions.items()},
             b"call": self.call,
+            b"unwind": self._unwind,
             b"null": self._codecs.null,
             b"constants": self._lua.table_from(redis_api.CONSTANTS),
             b"STATUS": STATUS,
@@ -88,7 +94,7 @@ class Bridge:
                 return self._execute(arguments)
             except BaseException as error:  # noqa: BLE001 - the interpreter raises it
                 self._stop(error)
-        raise Unwind
+        raise self._unwind.with_traceback(None)
 
     def _protected(self, function: Callable[..., LuaValue], *arguments: LuaValue) -> LuaValue:
         if self.failure is None:
@@ -98,12 +104,13 @@ class Bridge:
                 return refusal.line[1:].encode(), ERROR
             except BaseException as error:  # noqa: BLE001 - the interpreter raises it
                 self._stop(error)
-        raise Unwind
+        raise self._unwind.with_traceback(None)
 
     def _stop(self, error: BaseException) -> None:
         if self.failure is None:
-            self.failure = error
-        self._lua.set_max_memory(0)  # lupa allocates to pass the exception
+            # Calling the garbage collector fails if the script has used up the stack.
+            self.failure = ScriptStopped(_TOO_DEEP) if isinstance(error, lua51.LuaError) else error
+        self._lua.set_max_memory(0)  # lupa may allocate to pass the exception
 
     def _execute(self, arguments: tuple[LuaValue, ...]) -> LuaValue:
         command = to_command(arguments)

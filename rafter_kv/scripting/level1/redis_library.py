@@ -10,6 +10,8 @@ from collections.abc import Callable
 from traceback import clear_frames
 from typing import TYPE_CHECKING, Final
 
+from lupa import lua51
+
 from rafter_kv.command_spec import CommandSpec, Operation
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
@@ -60,6 +62,7 @@ ALL_GROUPS: Final = (
 )
 TOO_LONG: Final = "-ERR The script was ended: it took more than {} million steps"
 NO_MEMORY: Final = "-ERR The script was ended: it needed more than {} MB of memory"
+TOO_DEEP: Final = "-ERR The script was ended: stack overflow"
 TOO_MUCH_WRITTEN: Final = "-ERR The script was ended: it wrote more than {} MB"
 TOO_MUCH_GARBAGE: Final = "-ERR The script was ended: it allocated more than {} MB in total"
 
@@ -328,6 +331,11 @@ class RedisLibrary:
             return self.memory_is_short()[1:].encode(), True
         if isinstance(error, ScriptError | ScriptEnded):
             return error.line[1:].encode(), isinstance(error, ScriptEnded)
+        # These come from the Lua functions that build the result of a command.
+        if isinstance(error, lua51.LuaMemoryError):
+            return self.memory_is_short()[1:].encode(), True
+        if isinstance(error, lua51.LuaError):
+            return (self.too_long() if self.is_ended else TOO_DEEP)[1:].encode(), True
         assert isinstance(error, BaseException), f"scripts have no objects of Python: {error!r}"
         self.failure = error
         return b"ERR internal error", True

@@ -76,3 +76,9 @@ def test_the_server_provides_the_log_the_seed_and_permissions() -> None:
     assert lines == [(3, b"a 1")]
     assert run("return redis.acl_check_cmd('get') == false", calls=Server()) == 1
     assert str(run("redis.acl_check_cmd('x')", calls=Server())).startswith("-ERR unknown")
+
+
+def test_a_collection_at_the_end_of_the_stack_stops_the_script() -> None:
+    calls = Calls(lambda _: bytes(100 << 20))
+    with pytest.raises(ScriptStopped, match="stack overflow"):
+        run("local function f() pcall(f) redis.call('x') end f()", calls=calls)

@@ -113,3 +113,16 @@ def test_missing_arguments_of_a_vararg_function_do_not_overflow_the_stack() -> N
 )
 def test_error_texts_are_those_of_level_1_nodes(call: str, text: bytes) -> None:
     assert Group().eval(f"return select(2, pcall({call}))") == text
+
+
+def test_a_stack_overflow_while_a_result_is_built_ends_the_script() -> None:
+    script = "local function f() pcall(f) redis.pcall('nonsense') end f()"
+    assert Group(replicas=2).eval(script) == redis_library.TOO_DEEP
+
+
+def test_the_step_limit_may_be_reached_while_a_result_is_built() -> None:
+    group = Group(replicas=2)
+    group.run("RPUSH", "l", *range(400))
+    for padding in range(0, 130_000, 1777):
+        script = f"for i = 1, {padding} do end for i = 1, 9 do redis.call('lrange', 'l', 0, -1) end"
+        assert group.eval(script) is None
