@@ -20,7 +20,7 @@ export PIP_ROOT_USER_ACTION := ignore
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv compile run cluster test test-lowest tools programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library fuzz litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: help venv compile run cluster test test-lowest tools programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues fuzz litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 21
@@ -190,6 +190,9 @@ bench-compare: $(STAMP) ## Compare three nodes with three of etcd and of Redis u
 
 bench-library: $(STAMP) ## Compare the library with PySyncObj, and measure a thousand idle groups
 	@$(BIN)/python -m bench.library $(ARGS)
+
+bench-job-queues: $(STAMP) programs ## Compare BullMQ and Celery on rafter and on Redis
+	@$(BIN)/python -m bench.job_queues $(ARGS)
 
 litmus: $(STAMP) ## Race the sleeps and wake-ups of the rings a million times, two processes
 	$(BIN)/python -m tests.transport.litmus $(ARGS)
