@@ -20,7 +20,7 @@ export PIP_ROOT_USER_ACTION := ignore
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv compile run cluster test test-lowest tools programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues fuzz litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: help venv compile run cluster test test-library test-lowest tools programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues fuzz litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 21
@@ -78,6 +78,18 @@ REWRITE = printf '%s\n' tests/*/ | xargs -P 2 -n 6 $(BIN)/python -m pytest --col
 test: $(STAMP) tools $(if $(ARGS),,programs) ## Run all tests
 	$(if $(ARGS),,@$(REWRITE) || true)
 	$(BIN)/python -m pytest -rs $(or $(ARGS),--numprocesses 3)
+
+# The wheel reuses build/compiled, so this takes seconds after `make compile`.
+test-library: export RAFTER_COMPILE := 1
+test-library: $(RUNNABLE) ## Run a library example on the compiled wheel, installed without extras
+	set -e; outside=$$(mktemp -d); trap 'rm -rf "$$outside"' EXIT; unset PYTHONPATH; \
+	  $(BIN)/python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$$outside" .; \
+	  $(BIN)/python -m venv "$$outside/venv"; \
+	  cp examples/counter.py "$$outside"; \
+	  cd "$$outside"; \
+	  venv/bin/python -m pip install --quiet ./*.whl; \
+	  venv/bin/python -c 'import rafterd.testing, rafter_kv.compilation as build; assert build.is_compiled()'; \
+	  timeout 60 venv/bin/python counter.py
 
 # Nothing is compiled for this environment, so the hot path is tested interpreted as well.
 test-lowest: export PYTHONDONTWRITEBYTECODE :=

@@ -31,8 +31,7 @@ def _advice(package: str) -> Callable[[], None]:
     def advise() -> None:
         sys.exit(
             f"the package {package} is not installed. The commands of rafter need more packages "
-            "than its library: pip install 'rafter[server]', or in a checkout: pip install "
-            "'.[server]'"
+            "than its library. In a clone of rafter's repository, run: pip install '.[server]'"
         )
 
     return advise

@@ -441,6 +441,11 @@ def test_no_file_names_somebodys_home() -> None:
     assert found == {}
 
 
+def test_no_file_installs_rafter_by_its_name_which_is_another_project_on_pypi() -> None:
+    by_name = re.compile(r"pip3? install\s+(?:-\S+ )*['\"]?rafter(?![\w/-])")
+    assert [path for path in text_files() if by_name.search(path.read_text("utf-8"))] == []
+
+
 def test_links_between_documents_lead_somewhere() -> None:
     broken = {}
     for path in text_files():

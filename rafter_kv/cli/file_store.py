@@ -194,7 +194,10 @@ def _s3_folder(address: str) -> S3Folder:
     try:
         from rafter_kv.cli.s3_bucket import Bucket
     except ModuleNotFoundError as error:
-        needed = f"addresses of S3 need the package {error.name}: pip install 'rafter[server,s3]'"
+        needed = (
+            f"S3 addresses need the package {error.name}. "
+            "In a clone of rafter's repository, run: pip install '.[server,s3]'"
+        )
         raise OSError(errno.ENOSYS, needed) from error
     bucket, _, prefix = address[len(_S3) :].partition("/")
     return S3Folder(Bucket(bucket), prefix)

@@ -32,8 +32,9 @@ from rafter_kv.machine.steps import (
     is_step,
     step_of,
 )
-from rafter_kv.results import OUT_OF_MEMORY
+from rafter_kv.results import OUT_OF_MEMORY, Result
 from rafter_kv.state.databases import DATABASE_NUMBERS, MARKS, without_mark
+from rafter_kv.state.sessions import BatchStatus
 
 WORD_MAX: Final = (1 << 64) - 1
 COMMANDS_MAX: Final = 1 << 17
@@ -74,6 +75,18 @@ class Payload(NamedTuple):
 
     stamp_ms: int
     items: list[Any]
+
+
+class BatchOutcome(NamedTuple):
+    """What became of one batch.
+
+    With RUN and DUPLICATE, and a batch at hand, `results` has one value for each of its
+    commands; without one it has those of the writes. Otherwise it is empty. The list may be the
+    one that the session keeps: do not change it.
+    """
+
+    status: BatchStatus
+    results: list[Result]
 
 
 class Batch:

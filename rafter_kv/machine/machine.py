@@ -6,7 +6,7 @@ attaches to an entry (its decoded batches) saves work and changes nothing.
 """
 
 from collections.abc import Generator, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
@@ -26,6 +26,7 @@ from rafter_kv.machine.batch import (
     unpack_payload,
     unpacking_commands,
 )
+from rafter_kv.machine.batch import BatchOutcome as BatchOutcome  # noqa: PLC0414 - re-exported
 from rafter_kv.machine.key_watch import KeyWatch
 from rafter_kv.machine.machine_state import MachineState
 from rafter_kv.machine.steps import TOGETHER, TRANSACTION, WATCH, begin_batch, fit_results
@@ -50,18 +51,6 @@ _HEAD_BYTES: Final = 32
 """Of a packed batch: its first command has its name here."""
 _TIME: Final[Arguments] = (b"",)
 """Stands for the command that removes keys past their deadline."""
-
-
-class BatchOutcome(NamedTuple):
-    """What became of one batch.
-
-    With RUN and DUPLICATE, and a batch at hand, `results` has one value for each of its
-    commands; without one it has those of the writes. Otherwise it is empty. The list may be the
-    one that the session keeps: do not change it.
-    """
-
-    status: BatchStatus
-    results: list[Result]
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

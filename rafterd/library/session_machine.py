@@ -23,8 +23,7 @@ import msgpack
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, BatchError, unpack_commands, unpack_payload
-from rafter_kv.machine.machine import BatchOutcome
+from rafter_kv.machine.batch import Batch, BatchError, BatchOutcome, unpack_commands, unpack_payload
 from rafter_kv.machine.served_machine import ServedMachine
 from rafter_kv.state.image_frames import SnapshotError
 from rafter_kv.state.sessions import BatchStatus, Session, Sessions

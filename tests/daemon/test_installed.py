@@ -17,7 +17,7 @@ def test_a_command_says_what_to_install(command: str, monkeypatch: pytest.Monkey
         name for name in sys.modules if name.startswith(("rafterd.main", "rafter_kv.cli"))
     ]:
         monkeypatch.delitem(sys.modules, name)
-    with pytest.raises(SystemExit, match=r"package click is not installed.*'rafter\[server\]'"):
+    with pytest.raises(SystemExit, match=r"package click is not installed.*'\.\[server\]'"):
         getattr(installed, command)()
 
 

@@ -8,7 +8,10 @@ import sys
 import rafterd
 from rafterd import public
 
-OF_THE_SERVER = ("click", "cryptography", "hiredis", "prometheus_client", "rich", "uvloop")
+OF_THE_SERVER = (
+    "anycrc", "click", "cryptography", "greenlet", "hiredis", "lupa", "lzf", "prometheus_client",
+    "rich", "uvloop",
+)  # fmt: skip
 
 
 def test_every_public_name_can_be_imported_and_has_a_contract() -> None:
@@ -23,3 +26,9 @@ def test_the_library_loads_nothing_of_the_server() -> None:
     code = f"import sys, rafterd; rafterd.Node; print({{*{OF_THE_SERVER}}} & {{*sys.modules}})"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout == "set()\n"
+
+
+def test_the_key_value_machine_can_be_imported_from_its_package() -> None:
+    from rafter_kv.machine import KeyValueMachine, machine
+
+    assert KeyValueMachine is machine.KeyValueMachine

@@ -29,7 +29,7 @@ READER: Final = ("AKIDREADER", "the-secret-of-the-reader")
 
 def needs_s3() -> None:
     """Skip the module that calls this where the server or the client is missing."""
-    pytest.importorskip("boto3", reason="boto3 is not installed: pip install 'rafter[s3]'")
+    pytest.importorskip("boto3", reason="boto3 is not installed: pip install '.[s3]'")
     if _program() is None:
         pytest.skip("SeaweedFS (weed) is not installed", allow_module_level=True)
 

@@ -244,5 +244,5 @@ def test_an_upload_that_breaks_off_is_an_error_and_leaves_no_half_object(
 def test_without_its_client_the_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "rafter_kv.cli.s3_bucket", raising=False)
     monkeypatch.setitem(sys.modules, "boto3", None)
-    with pytest.raises(OSError, match=r"need the package boto3: pip install 'rafter\[server,s3\]'"):
+    with pytest.raises(OSError, match=r"need the package boto3\..* pip install '\.\[server,s3\]'"):
         file_store(FOLDER)
