@@ -22,7 +22,16 @@ BUCKETS: Final = 108
 ROW_WORDS: Final = BUCKETS_AT + BUCKETS
 
 ERRORS_MAX: Final = 32
-"""Kinds of errors that are told apart. Only the server names them, and it has fewer."""
+"""How many error codes the shared-memory counters can hold."""
+ERROR_CODES: Final = frozenset((
+    "BUSY", "BUSYGROUP", "BUSYKEY", "CLUSTERDOWN", "CROSSSLOT", "ERR", "EXECABORT", "INVALIDOBJ",
+    "MISCONF", "NOAUTH", "NOGROUP", "NOIMAGE", "NOLOG", "NOPERM", "NOPROTO", "NOSCRIPT",
+    "NOSNAPSHOT", "NOTBUSY", "OOM", "READONLY", "TIMEOUT", "TRYAGAIN", "UNBLOCKED", "UNKILLABLE",
+    "WRONGPASS", "WRONGTYPE",
+))  # fmt: skip
+"""The server's own error codes. Only these become metric labels and INFO fields."""
+OTHER_ERROR: Final = "OTHER"
+"""Counts all other errors: scripts choose their text, which may contain keys or values."""
 
 _EXECUTED: Final = ("-ERR ", "-WRONGTYPE ", "-TIMEOUT ")
 """Errors of commands that were tried. All others are refusals."""
@@ -76,7 +85,7 @@ class ClientStatistics:
         self.commands: dict[bytes, CommandCount] = {}
         """By name, that of a subcommand with its container's: CLIENT|ID."""
         self.errors: dict[str, int] = {}
-        """By the first word of the reply, without its sign."""
+        """By error code: one of `ERROR_CODES`, or `OTHER_ERROR`."""
         # Clients mostly ask the same again.
         self._last_command = b""
         self._last = CommandCount()
@@ -130,13 +139,13 @@ class ClientStatistics:
                 continue
             assert isinstance(reply, str)
             word = reply[1:].partition(" ")[0]
-            if word in self.errors or len(self.errors) < ERRORS_MAX:
-                self.errors[word] = self.errors.get(word, 0) + 1
+            code = word if word in ERROR_CODES else OTHER_ERROR
+            self.errors[code] = self.errors.get(code, 0) + 1
             command = slot.command if commands is None else commands[position]
             if not command:
                 continue
             count = self._of(command)
-            if reply.startswith(_EXECUTED):
+            if code == OTHER_ERROR or reply.startswith(_EXECUTED):
                 count.failed += 1
             else:
                 count.rejected += 1

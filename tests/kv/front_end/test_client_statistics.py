@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
 
 from rafter_kv.connection.connection import RespConnection
@@ -9,6 +12,7 @@ from rafter_kv.front_end.client_statistics import (
     BUCKETS,
     BUCKETS_AT,
     CALLS,
+    ERROR_CODES,
     ERRORS_MAX,
     FAILED,
     MICROSECONDS,
@@ -65,11 +69,23 @@ def test_what_is_no_command_counts_as_an_error_alone() -> None:
     assert statistics.errors == {"ERR": 2}
 
 
-def test_kinds_of_errors_are_bounded() -> None:
+def test_error_texts_of_scripts_neither_become_names_nor_crowd_out_error_codes() -> None:
     statistics = ClientStatistics()
     for number in range(ERRORS_MAX + 5):
-        statistics.count(slot_of((b"GET", f"-E{number} text")), 10.0)
-    assert len(statistics.errors) == ERRORS_MAX
+        statistics.count(slot_of((b"EVAL", f"-USER{number} is locked")), 10.0)
+    statistics.count(slot_of((b"GET", "-CLUSTERDOWN no leader")), 10.0)
+    assert statistics.errors == {"OTHER": ERRORS_MAX + 5, "CLUSTERDOWN": 1}
+    assert statistics.commands[b"EVAL"].failed == ERRORS_MAX + 5
+
+
+def test_every_error_code_of_the_server_has_a_counter() -> None:
+    root = Path(__file__).parents[3]
+    sources = [*root.glob("rafter_kv/**/*.py"), *root.glob("rafterd/**/*.py")]
+    codes = {code for path in sources for code in re.findall(r'"-([A-Z]{2,}) ', path.read_text())}
+    never_sent_to_clients = {"CHANGED", "MACHINE", "RAFTER"}
+    assert "ERR" in codes
+    assert codes - never_sent_to_clients <= ERROR_CODES
+    assert len(ERROR_CODES) < ERRORS_MAX
 
 
 def test_buckets_follow_each_other_and_end_within_a_quarter() -> None:
