@@ -53,8 +53,8 @@ class Routing(Enum):
     """To every group, the answer of one group by chance: RANDOMKEY."""
     ALL_SAME = auto()
     """To every group; all give the same answer: SCRIPT LOAD."""
-    ALL_TRUE = auto()
-    """To every group, an array with 1 where all have it: SCRIPT EXISTS."""
+    ANY_TRUE = auto()
+    """To every group, an array with 1 where any has it: SCRIPT EXISTS."""
     ANY_GROUP = auto()
     """To one group, since all know the same: FUNCTION LIST."""
     WAIT = auto()
@@ -174,6 +174,17 @@ class CommandSpec:
     def keys(self, arguments: Arguments) -> list[bytes]:
         """Return the keys of a command whose arity was found right, in their order."""
         return [arguments[position] for position in self.key_positions(arguments)]
+
+    @property
+    def is_keyless(self) -> bool:
+        """Whether it names no keys, whatever its arguments are."""
+        return not self.first_key and self.find_keys is None
+
+    def patterns(self, arguments: Arguments) -> list[bytes]:
+        """Return the patterns that stand for further keys."""
+        if self.find_patterns is None:
+            return []
+        return [arguments[at] for at in self.find_patterns(arguments) if b"*" in arguments[at]]
 
     def key_positions(self, arguments: Arguments) -> Sequence[int]:
         """Return where the keys are, in their order; none where a count of keys is wrong."""

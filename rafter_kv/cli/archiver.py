@@ -248,7 +248,7 @@ def _changes_keys(payload: bytes) -> bool:
     """Tell whether an entry does more than to end transactions, or to let time pass."""
     if not payload:
         return False
-    _, items = unpack_payload(payload)
+    items = unpack_payload(payload).items
     return is_in_pieces(items) or any(
         step_of(unpack_commands(blob))[0] != FORGET
         for blob in items[_BATCH_FIELDS - 1 :: _BATCH_FIELDS]

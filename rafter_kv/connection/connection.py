@@ -33,8 +33,10 @@ from rafter_kv.connection.routes import (
     find_route_before_login,
     find_route_while_subscribed,
 )
+from rafter_kv.connection.script_pipelines import submit_scripts
 from rafter_kv.connection.shown_commands import show_commands, show_waiting
 from rafter_kv.connection.tracked_commands import track
+from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.front_end.front_end import silent_slot
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot, deliver
 from rafter_kv.resp.marked_values import is_begun
@@ -42,10 +44,11 @@ from rafter_kv.resp.reply_encoding import ERRORS, encode_into
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.results import CROSS_SLOT, wrong_arity
+from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.transactions import TRANSACTIONS_LEVEL
 from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
 from rafter_kv.several_groups.other_database import OtherDatabase
-from rafter_kv.several_groups.scatter import is_across, scatter
+from rafter_kv.several_groups.scatter import is_across, scatter, submit_run
 from rafter_kv.several_groups.watching import watch_keys
 from rafter_kv.slots import SLOT_COUNT, slot_of
 from rafter_kv.version import FEATURE_LEVEL
@@ -492,8 +495,7 @@ class RespConnection(FlowControl):
         if self.tracking is not None:
             track(self, commands)
         slot = self._begin_slot(commands, request_bytes)
-        position = -1
-        answered = 0
+        position, answered = -1, 0
         for command in commands:
             position += 1
             route = get_route(command[0]) or (find_route(command[0]) if command[0] else None)
@@ -529,17 +531,17 @@ class RespConnection(FlowControl):
                 slot = self._begin_slot(commands[-remaining:], 0)
                 position = answered = 0
             if spec.handler is None:
-                slot.note(position, name)
-                answered += scatter(groups, spec, command, slot, position)
+                if name in RUNNING_SCRIPTS and groups.coordinator.is_needed(command):
+                    position = submit_scripts(self, slot, position)
+                    break
+                answered += self._scatter(spec, command, slot, position)
                 if not self.is_held:
                     continue
                 position += 1
                 break
             answered += self._answer(route, command, slot, position)
             get_route = self._get_route  # AUTH, HELLO and RESET choose another
-            if self.groups is not groups:  # SELECT and RESET
-                groups = self.groups
-                submit = groups.submit
+            groups, submit = self.groups, self.groups.submit  # and so do SELECT and RESET
             if self._is_closing or self.is_held:
                 slot.is_last = self._is_closing  # QUIT
                 position += 1
@@ -550,6 +552,18 @@ class RespConnection(FlowControl):
             position += 1
         self._keep_held(commands, len(commands) - remaining + position)
         self._end_slot(slot, position, answered)
+
+    def _scatter(
+        self, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
+    ) -> int:
+        """Submit a data command of any number of keys; return 1 if it is answered already."""
+        groups = self.groups
+        slot.note(position, spec.name)
+        is_only_group = spec.name in RUNNING_SCRIPTS and len(groups.groups) == 1
+        if is_only_group and self.front_end.feature_level >= EFFECTS_LEVEL:
+            submit_run(groups, self.user, command, slot, position)
+            return 0
+        return scatter(groups, spec, command, slot, position)
 
     def _keep_held(self, commands: list[list[bytes]], first: int) -> None:
         """Keep the commands from `first` on for `release`, if the connection is held."""

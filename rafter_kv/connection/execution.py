@@ -3,10 +3,14 @@
 The commands are dispatched as those of a connection are, but to `RecordedGroups`: so each finds its
 groups in the usual way, and in the end it is known what each group has to do. The groups do that
 together or not at all. Then the connection answers the commands that are about itself.
+
+If a command may use the values of several groups, all data commands become a job of the coordinator
+instead.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
@@ -14,33 +18,30 @@ from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.connection.small_transactions import submit_small
 from rafter_kv.connection.tracked_commands import track
 from rafter_kv.data_commands.relocation import parse_database
-from rafter_kv.front_end.message_hub import CHANNEL
+from rafter_kv.data_commands.scripts import SOURCE
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.reply_slot import PENDING, CommandSource, ReplySlot, deliver
 from rafter_kv.machine.batch import COMMANDS_MAX
 from rafter_kv.resp.nested_replies import nested_reply
 from rafter_kv.results import CHANGED, CROSS_SLOT, NO_ARRAY, OK, CommandError, Result, is_error
+from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.local_command import find_subcommand
 from rafter_kv.server_commands.table import COMMANDS
-from rafter_kv.several_groups.joint_names import JOINT_KEYLESS
 from rafter_kv.several_groups.other_database import OtherDatabase
 from rafter_kv.several_groups.recorded_groups import RecordedGroups
-from rafter_kv.several_groups.scatter import scatter
+from rafter_kv.several_groups.scatter import scatter, submit_run
 from rafter_kv.several_groups.transaction import execute_across, execute_in_group
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import with_mark
 
 if TYPE_CHECKING:
     from rafter_kv.command_spec import CommandSpec
     from rafter_kv.connection.flow_control import FlowControl
     from rafter_kv.front_end.front_end import Groups
     from rafter_kv.front_end.key_waiter import KeyWaiter
-    from rafter_kv.several_groups.joint_commands import JointCommands
     from rafter_kv.several_groups.transaction import GroupPart
 
 _ABORTED: Final = "-EXECABORT Transaction discarded because of: "
-_KEYLESS: Final = (
-    f"{_ABORTED}a command whose keys are in several groups cannot be executed with SCAN or SWAPDB"
-)
 _MONITOR: Final = "-ERR MONITOR isn't allowed for DENY BLOCKING client"
 _OF_ONE_REPLICA: Final = frozenset((b"MEMORY|USAGE",))
 """Reads whose results differ between replicas, and must not be in the log. The connection asks for
@@ -93,12 +94,13 @@ class Execution(CommandSource):
         "_commands",
         "_connection",
         "_groups",
+        "_has_effects",
         "_holds_connection",
         "_is_alone",
         "_is_held",
         "_is_over",
         "_is_planning",
-        "_joint",
+        "_job",
         "_moves",
         "_own",
         "_planned",
@@ -136,7 +138,12 @@ class Execution(CommandSource):
         self._groups: Groups = self._recorded
         self._select(connection.database)
         self._specs: list[CommandSpec] = []
-        self._joint: JointCommands | None = None
+        front_end = connection.front_end
+        self._has_effects = front_end.feature_level >= EFFECTS_LEVEL
+        self._job: Job | None = None
+        if any(map(front_end.coordinator.is_needed, commands)):
+            self._job = Job(self._replies, connection.user, self._end)
+            self._job.is_multi = not is_alone
         self._own: list[int] = []  # the commands that the connection answers
         self._moves: list[int] = []
         self._planned = 0
@@ -155,7 +162,7 @@ class Execution(CommandSource):
             part = recorded.part(recorded.group_by_slot[slot_of(key)])
             part.watched += [b"%d" % database, key, token]
         self._plan()
-        is_across = len(recorded.parts) > 1 or self._joint is not None
+        is_across = len(recorded.parts) > 1 or self._job is not None
         if not self._is_over and (self._is_held or self._own or is_across):
             self._holds_connection = True
             self._connection.hold()
@@ -172,7 +179,7 @@ class Execution(CommandSource):
             assert not isinstance(spec, str), "it was checked when it was queued"
             self._specs.append(spec)
             replies.note(position, spec.name)
-            if spec.handler is not None or spec.name in _OF_ONE_REPLICA:
+            if self._is_own(spec):
                 self._own.append(position)
                 if spec.name == b"SELECT":
                     self._select_for(command)
@@ -180,22 +187,35 @@ class Execution(CommandSource):
                 if spec.name in _MOVES:
                     self._moves.append(position)
                 command[0] = spec.name
-                if spec.name in JOINT_KEYLESS:
-                    self._plan_for_all(spec, command, position)
+                if self._job is not None:
+                    self._add_step(self._job, spec, command, position)
+                elif self._has_effects and spec.group == "scripting" and spec.name != SOURCE:
+                    submit_run(self._groups, self._connection.user, command, replies, position)
                 else:
                     replies.waiting -= scatter(self._groups, spec, command, replies, position)
         self._is_planning = False
         if not self._is_held:
             self._submit()
 
-    def _plan_for_all(self, spec: CommandSpec, command: list[bytes], position: int) -> None:
-        """Dispatch a command about all keys: each group does its part, unless others are joint."""
-        recorded, replies = self._recorded, self._replies
-        begin, whole = recorded.count, with_mark(self._groups.database, [*command])
-        if scatter(self._groups, spec, command, replies, position):
-            replies.waiting -= 1
+    def _is_own(self, spec: CommandSpec) -> bool:
+        """Tell whether the connection executes a command, after the groups have done theirs."""
+        if spec.name not in DATA_COMMANDS:
+            return True
+        if self._has_effects and self._job is not None:
+            return False
+        if spec.handler is None:
+            return spec.name in _OF_ONE_REPLICA
+        # SCRIPT and FUNCTION keep their place wherever a script may follow.
+        return not (self._has_effects and len(self._groups.groups) == 1)
+
+    def _add_step(self, job: Job, spec: CommandSpec, command: list[bytes], position: int) -> None:
+        try:
+            if spec.blocking is not None:
+                spec.blocking.timeout_seconds(command)
+        except CommandError as error:
+            deliver((self._replies,), (position,), (error.line,))
         else:
-            recorded.keep_whole(begin, whole, replies, position)
+            job.steps.append(Step(self._groups.database, command, position))
 
     def _select_for(self, command: list[bytes]) -> None:
         try:
@@ -227,20 +247,18 @@ class Execution(CommandSource):
 
     def _submit(self) -> None:
         connection, recorded = self._connection, self._recorded
-        try:
-            self._joint = recorded.divide()
-        except ValueError:
-            self._end(_KEYLESS)
-            return
-        parts = recorded.parts
-        if CROSS_SLOT in self._replies.replies:
+        parts, job = recorded.parts, self._job
+        if job is not None and job.steps:
+            job.watched = {group: part.watched for group, part in parts.items()}
+            connection.when_first(partial(connection.front_end.coordinator.submit, job))
+        elif CROSS_SLOT in self._replies.replies:
             # Redis refuses such a command when it is queued.
             self._end(_ABORTED + CROSS_SLOT[1:])
         elif max(map(_size, parts.values()), default=0) >= COMMANDS_MAX:
             self._end(f"{_ABORTED}a group has more than {COMMANDS_MAX} commands to execute")
         elif not parts:
             self._end(OK)
-        elif len(parts) == 1 and self._joint is None:
+        elif len(parts) == 1:
             ((group, part),) = parts.items()
             execute_in_group(connection.front_end, group, part, connection, self._end)
             if not self._own:
@@ -252,7 +270,7 @@ class Execution(CommandSource):
     def _submit_across(self) -> None:
         connection = self._connection
         parts = self._recorded.parts
-        execute_across(connection.front_end, parts, connection, self._end, self._joint)
+        execute_across(connection.front_end, parts, connection, self._end)
 
     # The end ----------------------------------------------------------------------------------
 
@@ -260,18 +278,10 @@ class Execution(CommandSource):
         """Answer EXEC; see `rafter_kv.several_groups.transaction.End`."""
         self._is_over = True
         if outcome == OK:
-            if self._joint is not None:
-                self._publish(self._joint.messages)
             self._answer_own()
         else:
             self._deliver([NO_ARRAY] if outcome == CHANGED else outcome)
         self._release_connection()
-
-    def _publish(self, messages: list[tuple[bytes, bytes]]) -> None:
-        """Send what scripts have published. Nobody waits for the number of receivers."""
-        hub = self._connection.front_end.messages
-        for channel, message in messages:
-            hub.publish(CHANNEL, channel, message, ReplySlot(_Nobody(False), 1, 0), 0)
 
     def _release_connection(self) -> None:
         if self._holds_connection:
@@ -332,8 +342,8 @@ class Execution(CommandSource):
     def _deliver(self, reply: Result) -> None:
         # The places of the results refer to this object: leave no cycle with them.
         self._replies.connection = _Nobody(False)
-        self._recorded.clear()
-        self._joint = None
+        self._recorded.parts = {}
+        self._job = None
         deliver((self._slot,), (self._position,), (reply,))
 
 

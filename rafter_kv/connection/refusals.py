@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.connection.routes import Route, find_route
 from rafter_kv.data_commands.arguments import VALUE_CONDITIONS, parse_set_options
+from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.resp.marked_values import RefusedCommand
+from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.client_line import log_refusal
 from rafter_kv.server_commands.local_command import unknown_command
 from rafter_kv.server_commands.permissions import why_forbidden
@@ -29,6 +31,10 @@ _HTTP_NAMES: Final = frozenset((b"POST", b"HOST:"))
 _TRANSACTION_MARKS: Final = frozenset((b"MULTI", b"EXEC", b"DISCARD", b"RESET", b"QUIT"))
 _LOGINS: Final = frozenset((b"AUTH", b"HELLO"))
 _NO_LOGIN: Final = RefusedCommand("-NOPERM This user cannot log in within a transaction")
+_NO_SCRIPTS: Final = RefusedCommand(
+    f"-NOPERM Scripts of restricted users need feature level {EFFECTS_LEVEL}: upgrade and start "
+    "all nodes, see rafter-cli status"
+)
 _REPLICATED: Final = frozenset((b"EXEC", b"PFCOUNT", b"PUBLISH", b"SPUBLISH"))
 """Commands that a pause of writes keeps back besides these, as in Redis."""
 
@@ -122,6 +128,8 @@ def refuse_forbidden(
             commands[position] = RefusedCommand(f"-NOPERM {forbidden.text}")
             context = b"multi" if is_transaction else b"toplevel"
             log_refusal(connection, forbidden.reason, forbidden.about, user.name, context)
+        elif route[0] in RUNNING_SCRIPTS and connection.front_end.feature_level < EFFECTS_LEVEL:
+            commands[position] = _NO_SCRIPTS
 
 
 def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[bytes]]:

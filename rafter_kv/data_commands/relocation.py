@@ -81,6 +81,7 @@ def copy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     value = keyspace.take(source, now_ms)
     if value is None or (not replaces and target.take(destination, now_ms) is not None):
         return 0
+    target.look_at(destination, now_ms)  # an overlay learns of the key, in whichever database
     copied, deadline_ms = value, keyspace.deadline_ms(source)
     if isinstance(value, Collection):
         # Both go on with what they share, and copy what they change.

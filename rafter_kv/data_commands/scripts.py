@@ -29,7 +29,12 @@ _EVERY_NODE: Final = ("request_policy:all_nodes", *ALL_SUCCEEDED)
 _BY_SCRIPT: Final = "Depends on the script that is executed."
 _BY_FUNCTION: Final = "Depends on the function that is executed."
 _KEYS: Final = counted_keys(2)
-_ENDS: Final = "Ends a script after 200 million steps, or when it needs 96 MB."
+_ENDS: Final = "A script that reaches a [limit](scripts.md#limits) is stopped and changes nothing."
+
+RUNNING_SCRIPTS: Final = frozenset(
+    (b"EVAL", b"EVALSHA", b"EVAL_RO", b"EVALSHA_RO", b"FCALL", b"FCALL_RO")
+)
+"""The commands that run a script or a function."""
 
 LOW_MEMORY: Final = {
     b"RAFTER.LOW.EVAL": b"EVAL",
@@ -40,7 +45,7 @@ LOW_MEMORY: Final = {
 Such a script may not begin with a write that needs more."""
 
 LOGGED_SCRIPTS: Final = frozenset((*LOW_MEMORY, *LOW_MEMORY.values()))
-"""The commands that run a script at all replicas."""
+"""The commands that run a script at all replicas, at feature level 1."""
 
 
 def run(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -73,7 +78,7 @@ ROWS: Final = (
 
 SUBCOMMAND_ROWS: Final = (
     Row("SCRIPT|EXISTS", -3, _SCRIPT, run, "2.6.0", "Tells which scripts are kept, by SHA-1.",
-        "O(N) where N is the number of scripts asked for.", NONE, Routing.ALL_TRUE,
+        "O(N) where N is the number of scripts asked for.", NONE, Routing.ANY_TRUE,
         tips=(*EVERY_SHARD, "response_policy:agg_logical_and")),
     Row("SCRIPT|FLUSH", -2, _SCRIPT, run, "2.6.0", "Forgets all scripts.",
         "O(N) where N is the number of scripts.", NONE, Routing.ALL_SAME, tips=_EVERY_NODE,

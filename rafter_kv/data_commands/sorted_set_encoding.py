@@ -4,7 +4,6 @@ from typing import Final
 
 from rafter_kv.data_commands.rows import READ, Row
 from rafter_kv.results import Arguments, Result
-from rafter_kv.state.key_changes import CONVERTED
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.sorted_set import SortedSet
 
@@ -14,16 +13,13 @@ IS_COMPACT: Final = b"RAFTER.ISCOMPACT"
 def convert(keyspace: KeySpace, key: bytes, now_ms: int, *, is_write: bool) -> None:
     """Convert the sorted set of a key if it is compact, and if all replicas will do the same.
 
-    They will for a write, and for a read that is executed from the log or among joint commands.
+    They will for a write, and for a read that is executed from the log.
     As in Redis, the conversion is no change of the key for WATCH, notifications and caches.
     """
-    is_joint = keyspace.brought is not None
-    if (is_write or is_joint or keyspace.repeats_reads) and _is_compact(keyspace, key, now_ms):
+    if (is_write or keyspace.repeats_reads) and _is_compact(keyspace, key, now_ms):
         value = keyspace.take(key, now_ms)
         assert isinstance(value, SortedSet), "a fork is of the same type"
         value.is_compact = False
-        if is_joint:
-            keyspace.note(CONVERTED, key)
 
 
 def converting(name: bytes, key: bytes) -> list[bytes]:

@@ -46,7 +46,7 @@ NEW_ENTRIES: Final = ID_MAX
 _OPTION_WORDS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 """How many words an option has, itself included."""
 
-_DOLLAR_IN_GROUP: Final = (
+DOLLAR_IN_GROUP: Final = (
     "-ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of "
     "this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would "
     "just return an empty result set."
@@ -163,7 +163,7 @@ def xreadgroup(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         if stream is None or stream.group(request.group) is None:
             return no_group(key, request.group) + " in XREADGROUP with GROUP option"
         if text == b"$":
-            return _DOLLAR_IN_GROUP
+            return DOLLAR_IN_GROUP
         found.append((key, NEW_ENTRIES if text == b">" else parse_id(text)))
     is_long = any(_reads_many(keyspace, request, key, after, now_ms) for key, after in found)
     reading = _read_as_group(keyspace, request, found, is_long, now_ms)

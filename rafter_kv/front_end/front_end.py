@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from rafter_core.slices import Slices
+    from rafter_kv.front_end.jobs import JobRunner
     from rafter_kv.front_end.key_waiter import KeyWaits
     from rafter_kv.front_end.message_hub import MessageHub
     from rafter_kv.front_end.queued_commands import QueuedCommands
@@ -335,6 +336,10 @@ class Groups(Protocol):
     @property
     def lanes(self) -> TransactionLanes:
         """The way of transactions over several groups."""
+
+    @property
+    def coordinator(self) -> JobRunner:
+        """Executes what may use the values of several groups."""
 
     def submit(
         self,

@@ -98,6 +98,10 @@ class MessageHub:
         """Answer `reply` when all shards that can be reached know the subscriptions made so far."""
         raise NotImplementedError
 
+    def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
+        """Send a message that no client published, and count nobody."""
+        raise NotImplementedError
+
     def publish(
         self, kind: int, channel: bytes, message: bytes, slot: ReplySlot, position: int
     ) -> Result:

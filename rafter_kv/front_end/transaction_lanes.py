@@ -68,6 +68,10 @@ class TransactionLanes:
         """
         raise NotImplementedError
 
+    def call(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
+        """Send one of the DIRECT_REQUESTS at once. `slot` may be complete before this returns."""
+        raise NotImplementedError
+
     def forget(self, home: int, number: int) -> None:
         """Tell a group some time that a transaction which it has decided is finished everywhere."""
         raise NotImplementedError

@@ -40,6 +40,14 @@ class User(NamedTuple):
         )
 
     @property
+    def packed_rules(self) -> bytes:
+        """Its name and permissions, for the node that runs its script; empty if it has all."""
+        if not self.is_restricted:
+            return b""
+        keys = [b"~" + pattern for pattern in self.patterns]
+        return b" ".join([self.name, *keys, *[b"&" + each for each in self.channels], *self.rules])
+
+    @property
     def definition(self) -> tuple[object, ...]:
         """What tells whether another user of this name is the same."""
         return self[:-2]

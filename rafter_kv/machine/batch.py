@@ -5,6 +5,8 @@ batch is made; the same bytes (`blob`) travel to the leader, into the log and to
 Its reads never enter the log: the leader evaluates them between the writes, at apply.
 
 The payload of an entry is msgpack `[stamp_ms, [session, sequence, acknowledged_below, blob, …]]`.
+From feature level 2 on it may have a third field, `expiry_ms`: the entry then removes only keys
+that expired by that earlier time, since an open transaction still sees the others.
 
 A blob of megabytes comes in *pieces*, each in an entry `[stamp_ms, [nil, nil, offset, piece]]`. The
 entry behind them has its batch alone, with nil for the blob. Pieces that any other entry follows
@@ -18,11 +20,12 @@ import msgpack
 import msgspec
 
 from rafter_core.entries import new_tuple
-from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, pack_array, pieces_of
+from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, pack_array, pieces_of
 from rafter_core.long_unpacking import unpacking
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.scripts import LOGGED_SCRIPTS, LOW_MEMORY
 from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.machine.steps import (
     FINISH,
     TOGETHER,
@@ -33,6 +36,7 @@ from rafter_kv.machine.steps import (
     step_of,
 )
 from rafter_kv.results import OUT_OF_MEMORY, Result
+from rafter_kv.script_requests import CALL, DIRECT_REQUESTS, RUN, is_direct_request
 from rafter_kv.state.databases import DATABASE_NUMBERS, MARKS, without_mark
 from rafter_kv.state.sessions import BatchStatus
 
@@ -44,13 +48,18 @@ REFUSED: Final = b"RAFTER.REFUSED"
 """What a leader puts in place of a command that it refuses; no client can send it. Its argument is
 the result."""
 
+_NO_LIMIT: Final = 1 << 61
 _CHECKED_AT_ONCE: Final = 16
 """Commands between two yields, and arguments in a step."""
+_HEADS: Final = (TOGETHER, TRANSACTION, CALL)
 _COUNTS: Final = frozenset(b"%d" % count for count in range(1, TRANSACTION_COMMANDS_MAX + 1))
 _GROWING: Final = frozenset(name for name, spec in DATA_COMMANDS.items() if "denyoom" in spec.flags)
+_SCRIPTING: Final = {
+    name: spec for name, spec in DATA_COMMANDS.items() if spec.group == "scripting"
+}
 _LOW_MEMORY_NAMES: Final = {name: other for other, name in LOW_MEMORY.items()}
 _NO_MEMORY: Final = (REFUSED, OUT_OF_MEMORY.encode())
-_TRANSACTION_WITHOUT_MEMORY: Final = (
+TRANSACTION_WITHOUT_MEMORY: Final = (
     f"-EXECABORT Transaction discarded because of: {OUT_OF_MEMORY[1:]}"
 )
 
@@ -75,6 +84,7 @@ class Payload(NamedTuple):
 
     stamp_ms: int
     items: list[Any]
+    expiry_ms: int
 
 
 class BatchOutcome(NamedTuple):
@@ -169,13 +179,16 @@ class Batch:
 
     def with_commands(self, commands: Sequence[Sequence[bytes]]) -> "Batch":
         """Return the batch with others in place of its commands, each of the same kind."""
+        positions = self.write_positions
+        writes = [*commands] if positions is None else [commands[at] for at in positions]
         return Batch(
             self.group,
             self.session,
             self.sequence,
             self.acknowledged_below,
             commands,
-            self.write_positions,
+            positions,
+            blob_of(writes),
         )
 
 
@@ -207,7 +220,7 @@ def _checked(blob: object, is_write: bool, check: CheckCommands) -> Generator[in
     for begin in range(0, len(commands), _CHECKED_AT_ONCE):
         part = commands[begin : begin + _CHECKED_AT_ONCE]
         check(heads + part, is_write)
-        heads = heads or [each for each in part if each[0] in (TOGETHER, TRANSACTION)][:1]
+        heads = heads or [each for each in part if each[0] in _HEADS][:1]
         yield sum(map(len, part)) // _CHECKED_AT_ONCE
     return commands
 
@@ -226,7 +239,7 @@ def without_growth(batch: Batch) -> Batch:
         is_decided = step_of(batch.commands)[0] == FINISH
         if is_decided or _GROWING.isdisjoint(names):
             return batch
-        return refuse_all(batch, _TRANSACTION_WITHOUT_MEMORY)
+        return refuse_all(batch, TRANSACTION_WITHOUT_MEMORY)
     commands = [
         _NO_MEMORY if name in _GROWING else _with_low_memory(command, name)
         for command, name in zip(batch.commands, names, strict=True)
@@ -235,7 +248,7 @@ def without_growth(batch: Batch) -> Batch:
         if name == TRANSACTION:
             end = position + 1 + int(batch.commands[position][1])
             if not _GROWING.isdisjoint(names[position:end]):
-                commands[position:end] = [_refusal(_TRANSACTION_WITHOUT_MEMORY)] * (end - position)
+                commands[position:end] = [_refusal(TRANSACTION_WITHOUT_MEMORY)] * (end - position)
     return batch.with_commands(commands)
 
 
@@ -345,6 +358,11 @@ def pack_behind_pieces(stamp_ms: int, batch: Batch) -> bytes:
     return _encode([stamp_ms, [batch.session, batch.sequence, batch.acknowledged_below, None]])
 
 
+def with_expiry(payload: bytes, expiry_ms: int) -> bytes:
+    """Return a payload of two fields with `expiry_ms` as the third."""
+    return b"".join((array_header(3), memoryview(payload)[1:], _encode(expiry_ms)))
+
+
 def is_in_pieces(items: list[Any]) -> bool:
     """Tell whether the items of a payload are those of a piece, or of the batch behind pieces."""
     return len(items) == 4 and (items[0] is None or items[3] is None)
@@ -374,20 +392,22 @@ def gather_pieces(pieces: list[bytes], items: list[Any]) -> list[Any]:
 def unpack_payload(payload: bytes) -> Payload:
     """Read the payload of a committed entry. Raises PayloadError: then the replica must stop."""
     try:
-        stamp_ms, items = msgpack.unpackb(payload)
+        stamp_ms, items, *rest = msgpack.unpackb(payload)
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise PayloadError(f"an entry of {len(payload)} bytes is unreadable: {error}") from error
     if type(stamp_ms) is not int or type(items) is not list or len(items) % 4:
         raise PayloadError("an entry holds something else than a stamp and batches")
-    return new_tuple(Payload, (stamp_ms, items))
+    if rest and (len(rest) > 1 or type(rest[0]) is not int):
+        raise PayloadError("an entry has unknown fields after its batches")
+    return new_tuple(Payload, (stamp_ms, items, rest[0] if rest else _NO_LIMIT))
 
 
 def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
     """Refuse what operations do not expect: they trust names and arities. Raises BatchError.
 
-    In a transaction there are reads among the writes.
+    In a transaction there are reads among the writes, and in a CALL writes among the reads.
     """
-    is_together = False
+    is_mixed = False
     if len(commands) > COMMANDS_MAX:
         raise BatchError(f"a batch has at most {COMMANDS_MAX} commands")
     for command in commands:
@@ -403,12 +423,27 @@ def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
         if spec is None and size > 1 and command[0] in MARKS:
             spec, size = DATA_COMMANDS.get(command[1]), size - 1
         if spec is None and _is_internal(command, size, is_write):
-            is_together = is_together or command[0] in (TOGETHER, TRANSACTION)
+            is_mixed = is_mixed or (is_write and command[0] in (TOGETHER, TRANSACTION))
             continue
-        if spec is None or (spec.is_write != is_write and not (is_write and is_together)):
+        if spec is None and not is_write and _is_direct(commands, command):
+            is_mixed = True
+            continue
+        if spec is None and size > 2 and command[-size] == RUN:
+            spec, size = _SCRIPTING.get(command[2 - size]), size - 2
+            is_right = spec is not None and (is_write or not spec.is_write)
+        else:
+            is_right = spec is not None and spec.is_write == is_write
+        if spec is None or not (is_right or is_mixed):
             raise BatchError(f"{command[0][:32]!r} is no {'write' if is_write else 'read'}")
         if not spec.accepts(size):
             raise BatchError(f"{spec.name!r} does not take {size - 1} arguments")
+
+
+def _is_direct(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) -> bool:
+    """Tell whether a command heads a direct request, or is a message in a CALL."""
+    if command is commands[0]:
+        return is_direct_request(command) and (len(commands) == 1 or command[0] == CALL)
+    return commands[0][0] == CALL and command[0] in MESSAGES and len(command) == 3
 
 
 def _is_internal(command: Sequence[bytes], size: int, is_write: bool) -> bool:
@@ -424,6 +459,8 @@ def _interleave(
     writes: list[tuple[bytes, ...]], positions: object, reads: list[tuple[bytes, ...]]
 ) -> list[tuple[bytes, ...]]:
     """Put writes and reads back in the order in which their connections sent them."""
+    if writes and reads and reads[0][0] in DIRECT_REQUESTS:
+        raise BatchError("a direct request has no writes")
     count = len(writes) + len(reads)
     if (
         type(positions) is not list

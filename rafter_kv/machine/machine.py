@@ -5,7 +5,7 @@ batch. The outcome is a function of the log: the time is the entry's stamp, and 
 attaches to an entry (its decoded batches) saves work and changes nothing.
 """
 
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
@@ -27,6 +27,7 @@ from rafter_kv.machine.batch import (
     unpacking_commands,
 )
 from rafter_kv.machine.batch import BatchOutcome as BatchOutcome  # noqa: PLC0414 - re-exported
+from rafter_kv.machine.effects import EFFECTS, MESSAGES, replay
 from rafter_kv.machine.key_watch import KeyWatch
 from rafter_kv.machine.machine_state import MachineState
 from rafter_kv.machine.steps import TOGETHER, TRANSACTION, WATCH, begin_batch, fit_results
@@ -40,6 +41,7 @@ from rafter_kv.results import (
     Result,
     finish,
 )
+from rafter_kv.script_requests import RUN
 from rafter_kv.state.databases import without_mark
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.sessions import BatchStatus, Session
@@ -60,6 +62,10 @@ class KeyValueMachine(MachineState):
     def __init__(self) -> None:
         super().__init__()
         self._watch: KeyWatch | None = None
+        self.publish: Callable[[Arguments], None] | None = None
+        """Takes each PUBLISH and SPUBLISH of scripts, in entries that this replica has proposed."""
+        self.is_mid_entry = False
+        """Whether an entry is half applied."""
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
         # A command that takes long, with the commands from it on that `_run` has left.
@@ -129,7 +135,8 @@ class KeyValueMachine(MachineState):
 
     def _begin_entry(self, update: Update, batches: list[Batch] | None) -> list[Any]:
         """Let the time of an entry come, and return the fields of its batches."""
-        stamp_ms, items = unpack_payload(update.payload)
+        stamp_ms, items, expiry_ms = unpack_payload(update.payload)
+        self.is_mid_entry = True
         if self._pieces or (items and items[0] is None):
             items = gather_pieces(self._pieces, items)
         assert batches is None or 4 * len(batches) == len(items), "the batches are not the entry's"
@@ -142,7 +149,7 @@ class KeyValueMachine(MachineState):
         if watch is not None:
             self._begin_watch(watch, batches is not None)
         for keyspace in self._databases.used():
-            keyspace.remove_due(now_ms, DUE_KEYS_PER_UPDATE_MAX)
+            keyspace.remove_due(min(now_ms, expiry_ms), DUE_KEYS_PER_UPDATE_MAX)
         if watch is not None:
             watch.command_ended(_TIME, self._databases)
         self._sessions.evict(now_ms)
@@ -202,6 +209,7 @@ class KeyValueMachine(MachineState):
             yield from rest
 
     def _end_entry(self, batches: list[Batch] | None) -> None:
+        self.is_mid_entry = False
         if self._watch is not None:
             self._watch.entry_ended()
         if batches is None:
@@ -361,13 +369,15 @@ class KeyValueMachine(MachineState):
                     continue
                 database, command = without_mark(marked)
                 keyspace, operation = databases.open(database), OPERATIONS.get(command[0])
-            if operation is None:
-                if command[0] == WATCH:  # a read of the leader, between writes
-                    results.append(self._look_for_transaction(marked, now_ms))
-                    continue
-                raise PayloadError(f"an entry holds {name!r}, unknown to this version")
             try:
-                result = operation(keyspace, command, now_ms)
+                if operation is not None:
+                    result = operation(keyspace, command, now_ms)
+                elif name == EFFECTS:
+                    result = self._replay(command)
+                elif command[0] in (WATCH, RUN):  # a read of the leader, between writes
+                    result = self._read_for_router(marked, now_ms)
+                else:
+                    raise PayloadError(f"an entry holds {name!r}, unknown to this version")
             except CommandError as error:
                 result = error.line
             if isinstance(result, Portions):
@@ -382,6 +392,23 @@ class KeyValueMachine(MachineState):
                 return results
             results.append(result)
         return results
+
+    def _replay(self, effects: Arguments) -> Result:
+        """Apply the effects of a script; return its reply, or the rest of long work."""
+        work = replay(self._databases, effects, self._effect_applied)
+        try:
+            next(work)
+        except StopIteration as end:
+            reply: Result = end.value
+            return reply
+        return LongCommand(work)
+
+    def _effect_applied(self, command: Arguments) -> None:
+        if command[0] in MESSAGES:
+            if self.publish is not None and self.scripts.is_heard:
+                self.publish(command)
+        elif self._databases.first.changes is not None:
+            self._script_changed(command)
 
     def _is_to_keep(self, command: Arguments, result: Portions) -> bool:
         """Tell whether a long array has to be made now, since the session keeps it.

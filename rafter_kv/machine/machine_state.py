@@ -24,6 +24,7 @@ from rafter_kv.results import (
     Portions,
     Result,
 )
+from rafter_kv.script_requests import RUN
 from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.state.databases import Databases, without_mark
 from rafter_kv.state.image_frames import body_of, checksum
@@ -57,6 +58,8 @@ class MachineState(ServedMachine):
         """Whether all nodes read images that name forgotten sessions, and batches in pieces."""
         self.slices: Slices | None = None
         """Those of the event loop, which tell when the time of a turn is over."""
+        self.run_read_only: Callable[[int, Arguments, int], Result] | None = None
+        """Evaluates a RUN that is a read, given its database and the time; set by the server."""
         self._sessions = Sessions()
         self._transactions = Transactions()
         self._stamp_ms = 0
@@ -72,6 +75,16 @@ class MachineState(ServedMachine):
     def stamp_ms(self) -> int:
         """The log's time: the latest stamp of an applied entry. It never goes back."""
         return self._stamp_ms
+
+    @property
+    def databases(self) -> Databases:
+        """The applied keys and scripts, for reading."""
+        return self._databases
+
+    @property
+    def sessions(self) -> Sessions:
+        """The sessions, for reading."""
+        return self._sessions
 
     @property
     def key_count(self) -> int:
@@ -229,9 +242,9 @@ class MachineState(ServedMachine):
                 else:
                     operation = READ_OPERATIONS.get(name)
                     if operation is None:
-                        results.append(self._look_for_transaction(marked, now_ms))
-                        continue
-                    result = operation(keyspace, command, now_ms)
+                        result = self._read_for_router(marked, now_ms)
+                    else:
+                        result = operation(keyspace, command, now_ms)
             except CommandError as error:
                 result = error.line
             if isinstance(result, Portions):
@@ -241,13 +254,15 @@ class MachineState(ServedMachine):
                 break
         return results
 
-    def _look_for_transaction(self, marked: Arguments, now_ms: int) -> Result:
+    def _read_for_router(self, marked: Arguments, now_ms: int) -> Result:
         database, command = without_mark(marked)
         name, *rest = command
         if name == TOGETHER:
             return OK if self.are_unchanged(rest, now_ms) else CHANGED
         if name == WATCH:
             return [*self._watched_keys.watch(self._databases.open(database), rest)]
+        if name == RUN and self.run_read_only is not None:
+            return self.run_read_only(database, command, now_ms)
         raise ValueError(f"{name!r} is not a read")
 
     @property
@@ -352,7 +367,7 @@ class MachineState(ServedMachine):
         Call it between two entries, and nothing afterwards. An image in the making stays whole.
         """
         self._databases.discard()
-        self.scripts.changed = None
+        self.scripts.changed = self.run_read_only = None
 
     def hash(self) -> int:
         """Digest keys, values, deadlines, sessions with their results, and the log's time.

@@ -28,7 +28,9 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.scripts import LOW_MEMORY, WITHOUT_KEYS
 from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.machine.effects import EFFECTS, locked_keys
 from rafter_kv.results import OK, Result
+from rafter_kv.script_requests import PREPARED, RUN
 from rafter_kv.scripting.level1.script_reach import touches_only_keys
 from rafter_kv.state.databases import without_mark
 from rafter_kv.state.transactions import Hold, Outcome, Transactions
@@ -62,7 +64,7 @@ FORGET: Final = b"RAFTER.FORGET"
 
 LEAST_ARGUMENTS: Final = {HOLD: 5, DECIDE: 2, FINISH: 3, RESOLVE: 3, FORGET: 2}
 """Of each step how many there are at least, with the name; all but the name are numbers."""
-_PARTS: Final = {OTHER: 2, RESULT: 1}
+_PARTS: Final = {OTHER: 2, RESULT: 1, PREPARED: 2}
 
 ABORTED: Final = "-RAFTER.ABORTED"
 """Instead of each result of a DECIDE: the transaction was given up before, nothing was executed."""
@@ -166,7 +168,8 @@ def step_of(commands: Sequence[Arguments]) -> tuple[bytes, int]:
 def keys_of(commands: Sequence[Arguments]) -> dict[bytes, None] | None:
     """Return the keys that commands touch, in order; None for all, if one may touch others.
 
-    Databases are not told apart: some commands are about two of them.
+    Databases are not told apart: some commands are about two of them. Of a script that is still to
+    be evaluated, only the declared keys count: it checks the others when it reaches them.
     """
     keys: dict[bytes, None] = {}
     for marked in commands:
@@ -176,6 +179,11 @@ def keys_of(commands: Sequence[Arguments]) -> dict[bytes, None] | None:
         if spec is None:
             if name in (TOGETHER, WATCH):
                 keys.update(dict.fromkeys(command[2::3] if name == TOGETHER else command[1:]))
+            elif name in (RUN, EFFECTS):
+                declared = _declared_keys(command[2:]) if name == RUN else locked_keys(command)
+                if declared is None:
+                    return None
+                keys.update(dict.fromkeys(declared))
             continue
         if name in WITHOUT_KEYS:
             continue
@@ -186,3 +194,9 @@ def keys_of(commands: Sequence[Arguments]) -> dict[bytes, None] | None:
             return None
         keys.update(dict.fromkeys(named))
     return keys
+
+
+def _declared_keys(command: Arguments) -> list[bytes] | None:
+    """Return the keys of a command in a RUN. Any key may depend on a change of the functions."""
+    spec = DATA_COMMANDS[command[0]]
+    return None if "write" in spec.flags else spec.keys(command)

@@ -34,7 +34,7 @@ def with_group_times(batch: Batch, ahead_ms: int) -> Batch:
     """
     ends = (at for at, command in enumerate(batch.commands) if command[0] == OTHER)
     end = next(ends, len(batch.commands))
-    commands = [_moved(command, ahead_ms) for command in batch.commands[:end]]
+    commands = [in_group_time(command, ahead_ms) for command in batch.commands[:end]]
     commands += batch.commands[end:]
     if all(moved is command for moved, command in zip(commands, batch.commands, strict=True)):
         return batch
@@ -66,10 +66,11 @@ def unit_of_result(command: Sequence[bytes]) -> int:
     return _UNIT_MILLISECONDS[plain[0]] if plain[0] in (b"EXPIRETIME", b"PEXPIRETIME") else 0
 
 
-def _moved(command: Sequence[bytes], ahead_ms: int) -> Sequence[bytes]:
+def in_group_time(command: Sequence[bytes], ahead_ms: int) -> Sequence[bytes]:
+    """Return a command with its wall-clock times converted; the same object if it has none."""
     database, plain = without_mark(command)
     if database:
-        moved_plain = _moved(plain, ahead_ms)
+        moved_plain = in_group_time(plain, ahead_ms)
         return command if moved_plain is plain else [MARKS[database], *moved_plain]
     name = command[0]
     if name in (b"EXPIREAT", b"PEXPIREAT"):

@@ -8,7 +8,7 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.patterns import compile_pattern
-from rafter_kv.front_end.message_hub import ClientSubscriptions, MessageHub
+from rafter_kv.front_end.message_hub import CHANNEL, ClientSubscriptions, MessageHub
 from rafter_kv.front_end.reply_slot import PENDING, deliver
 from rafter_kv.pubsub.subscriptions import Subscriptions
 from rafter_kv.resp.marked_values import LongReply
@@ -76,6 +76,10 @@ class LocalHub(MessageHub):
     def confirm(self, reply: Result, _slot: ReplySlot, _position: int) -> Result:
         """Answer `reply`: nobody else has to know."""
         return reply
+
+    def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
+        """See `MessageHub`."""
+        self.subscriptions.deliver(kind, channel, message)
 
     def publish(
         self, kind: int, channel: bytes, message: bytes, _slot: ReplySlot, _position: int

@@ -7,6 +7,7 @@ import platform
 import re
 import struct
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.compilation import is_compiled
@@ -32,10 +33,15 @@ _ON_REQUEST: Final = frozenset((b"commandstats", b"latencystats"))
 
 
 def _info(connection: ClientConnection, command: list[bytes]) -> Result:
-    wanted = {section.lower() for section in command[1:]} or {b"default"}
-    is_all = not wanted.isdisjoint(_EVERYTHING)
     front_end = connection.front_end
     groups = own_groups(front_end.cluster_view()) if connection.answers_for_shard else None
+    return Verbatim(info_text(front_end, groups, command))
+
+
+def info_text(front_end: FrontEnd, groups: Sequence[int] | None, command: list[bytes]) -> bytes:
+    """Return the text of INFO. Keys are counted in `groups`, or with None in all of the node."""
+    wanted = {section.lower() for section in command[1:]} or {b"default"}
+    is_all = not wanted.isdisjoint(_EVERYTHING)
     sections: dict[str, dict[str, object]] = _own_sections(front_end)
     for title, fields in front_end.server_info(groups).items():
         sections.setdefault(title, {}).update(fields)
@@ -47,7 +53,7 @@ def _info(connection: ClientConnection, command: list[bytes]) -> Result:
         for title, fields in sections.items()
         if is_all or names[title] in wanted
     ]
-    return Verbatim("\r\n".join(texts).encode("utf-8", "replace"))
+    return "\r\n".join(texts).encode("utf-8", "replace")
 
 
 def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:

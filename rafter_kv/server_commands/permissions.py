@@ -37,8 +37,6 @@ def why_forbidden(user: User, spec: CommandSpec, command: list[bytes]) -> Forbid
             f"User {error_text(user.name)} has no permissions to run the '{name.decode()}' command"
         )
         return Forbidden(b"command", name, text)
-    if found.group == "scripting" and user.is_restricted:
-        return Forbidden(b"command", name, "Scripts are for users who may do everything")
     if found.group == "pubsub":
         channel = _forbidden_channel(user, found.name, command)
         if channel is not None:

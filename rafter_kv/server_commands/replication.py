@@ -14,7 +14,7 @@ from rafter_kv.server_commands.local_command import local
 
 if TYPE_CHECKING:
     from rafter_kv.command_spec import CommandSpec
-    from rafter_kv.front_end.front_end import ClientConnection
+    from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
     from rafter_kv.results import Result
 
 _AT_ONCE: Final = (
@@ -24,10 +24,14 @@ _AT_ONCE: Final = (
 
 
 def _wait(connection: ClientConnection, command: list[bytes]) -> Result:
+    return wait_for_replicas(connection.front_end, command)
+
+
+def wait_for_replicas(front_end: FrontEnd, command: list[bytes]) -> Result:
     """WAIT replicas timeout: the replicas that surely have the writes before it, at once."""
     if parse_integer(command[1]) is None:
         return NOT_AN_INTEGER
-    return _refuse_timeout(command[2]) or _copies(connection)
+    return _refuse_timeout(command[2]) or _copies(front_end)
 
 
 def _wait_aof(connection: ClientConnection, command: list[bytes]) -> Result:
@@ -41,7 +45,7 @@ def _wait_aof(connection: ClientConnection, command: list[bytes]) -> Result:
         return NOT_AN_INTEGER
     if replica_count < 0:
         return NOT_POSITIVE
-    return _refuse_timeout(command[3]) or [1, _copies(connection)]
+    return _refuse_timeout(command[3]) or [1, _copies(connection.front_end)]
 
 
 def _refuse_timeout(text: bytes) -> str | None:
@@ -51,9 +55,9 @@ def _refuse_timeout(text: bytes) -> str | None:
     return "-ERR timeout is negative" if timeout_ms < 0 else None
 
 
-def _copies(connection: ClientConnection) -> int:
+def _copies(front_end: FrontEnd) -> int:
     """Return how many replicas besides one have each write that was answered."""
-    groups = connection.front_end.cluster_view().groups
+    groups = front_end.cluster_view().groups
     return min((len(group.replicas) // 2 for group in groups), default=0)
 
 

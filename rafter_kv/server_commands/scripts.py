@@ -1,4 +1,4 @@
-"""SCRIPT and FUNCTION. Every group keeps the same, so each of their subcommands goes to all."""
+"""SCRIPT and FUNCTION. Every group has all functions; a script is cached if any group has it."""
 
 from __future__ import annotations
 
@@ -7,8 +7,17 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.front_end.reply_slot import PENDING, Combine, Gather
-from rafter_kv.results import Result
+from rafter_kv.front_end.reply_slot import (
+    PENDING,
+    Combine,
+    Gather,
+    combine_sum,
+    deliver,
+    joined_error,
+)
+from rafter_kv.front_end.transaction_lanes import StepResults
+from rafter_kv.results import OK, Result
+from rafter_kv.script_requests import EFFECTS_LEVEL, FUNCTION_KIND, KILL, RUN, SCRIPT_KIND
 from rafter_kv.server_commands.local_command import container, local
 
 if TYPE_CHECKING:
@@ -52,16 +61,16 @@ _FUNCTION_HELP: Final = (
 _NOT_BUSY: Final = "-NOTBUSY No scripts in execution right now."
 
 
-def _all_true(results: list[Result]) -> Result:
+def _any_true(results: list[Result]) -> Result:
     """Join arrays of 0 and 1."""
     rows = [result for result in results if isinstance(result, list)]
-    return [int(all(column)) for column in zip(*rows, strict=True)]
+    return [int(any(column)) for column in zip(*rows, strict=True)]
 
 
-_COMBINES: Final[dict[Routing, Combine]] = {
+COMBINES: Final[dict[Routing, Combine]] = {
     Routing.ALL_SAME: lambda results: results[0],
     Routing.ANY_GROUP: lambda results: results[0],
-    Routing.ALL_TRUE: _all_true,
+    Routing.ANY_TRUE: _any_true,
 }
 
 
@@ -72,17 +81,37 @@ def _asking(spec: CommandSpec) -> CommandSpec:
         slot, position = connection.own_slot(), connection.current_position
         groups = connection.groups
         asked = groups.groups[:1] if spec.routing is Routing.ANY_GROUP else groups.groups
-        gather = Gather(slot, position, len(asked), _COMBINES[spec.routing], spec.is_write)
+        gather = Gather(slot, position, len(asked), COMBINES[spec.routing], spec.is_write)
+        run = [RUN, b""] if connection.front_end.feature_level >= EFFECTS_LEVEL else []
         for part, group in enumerate(asked):
-            groups.submit(group, [spec.name, *command[1:]], spec.is_write, gather, part)
+            groups.submit(group, [*run, spec.name, *command[1:]], spec.is_write, gather, part)
         return PENDING
 
     return replace(spec, handler=ask, operation=None)
 
 
-def _kill(_connection: ClientConnection, _command: list[bytes]) -> Result:
-    """SCRIPT KILL and FUNCTION KILL. A script ends by itself, at the same step at all replicas."""
-    return _NOT_BUSY
+def _kill(connection: ClientConnection, command: list[bytes]) -> Result:
+    """SCRIPT KILL and FUNCTION KILL: ask all leaders, past the requests that wait there."""
+    front_end = connection.front_end
+    if front_end.feature_level < EFFECTS_LEVEL:
+        return _NOT_BUSY
+    lanes, lane = front_end.lanes, front_end.lanes.take()
+    if not lane:
+        return "-BUSY Too many cross-group transactions are in flight; retry later"
+    slot, position = connection.own_slot(), connection.current_position
+    counts: list[Result] = []
+
+    def take(_group: int, results: list[Result]) -> None:
+        counts.extend(results)
+        if len(counts) == len(front_end.groups):
+            lanes.give_back(lane)
+            reply = OK if combine_sum(counts) else joined_error(counts, False) or _NOT_BUSY
+            deliver((slot,), (position,), (reply,))
+
+    kill = [KILL, b"%d" % (SCRIPT_KIND if command[0] == b"SCRIPT" else FUNCTION_KIND)]
+    for group in front_end.groups:
+        lanes.call(lane, group, [kill], StepResults(connection, group, 1, take))
+    return PENDING
 
 
 def _container(name: str, summary: str, help_lines: tuple[str, ...], since: str) -> CommandSpec:
@@ -91,12 +120,12 @@ def _container(name: str, summary: str, help_lines: tuple[str, ...], since: str)
         f"{name}|KILL",
         2,
         _kill,
-        "Answers that no script is running.",
+        f"Stops the {name.lower()}s that have run for more than 0.1 s.",
         since=since,
         group="scripting",
         flags=("noscript", "allow_busy"),
         tips=("request_policy:all_shards", "response_policy:one_succeeded"),
-        differs="A script ends at its limit of steps, and cannot be stopped before.",
+        differs="Works on all nodes, and also after writes, which are undone.",
     )
     subcommands = (
         *(_asking(spec) for spec in DATA_COMMANDS.values() if spec.name.startswith(prefix)),

@@ -16,13 +16,11 @@ from itertools import chain, takewhile
 from typing import TYPE_CHECKING
 
 from rafter_kv.command_spec import NO_WAIT, CommandSpec
+from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.key_waiter import AwaitedKeys, KeyWaiter
 from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
-from rafter_kv.results import BY_KEY, NO_ARRAY, OK, CommandError, Result, is_error
-from rafter_kv.several_groups.recorded_groups import SEVERAL, RecordedGroups
-from rafter_kv.several_groups.transaction import execute_across
+from rafter_kv.results import BY_KEY, NO_ARRAY, CommandError, Result, is_error
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import with_mark
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
@@ -216,17 +214,9 @@ class BlockedAcross(BlockedCommand):
     __slots__ = ()
 
     def _send(self, _group: int, command: list[bytes], attempt: _Attempt) -> None:
-        recorded = RecordedGroups(self._groups)
-        marked = with_mark(self._groups.database, command)
-        recorded.submit(SEVERAL, marked, self._spec.is_write, attempt, 0)
-        joint = recorded.divide()
-        source = self._slot.connection
-
-        def end(outcome: Result) -> None:
-            if outcome != OK:
-                deliver((attempt,), (0,), (outcome,))
-
-        execute_across(self._groups, recorded.parts, source, end, joint)
+        job = Job(attempt)
+        job.steps.append(Step(self._groups.database, command, 0))
+        self._groups.coordinator.submit(job)
 
 
 class BlockedReading(BlockedCommand):
@@ -316,9 +306,6 @@ def block(
         parts.setdefault(groups.group_by_slot[slot_of(key)], []).append(key)
     if not parts:  # the operation says what is wrong with the command
         groups.submit(groups.groups[0], command, spec.is_write, slot, position)
-        return 0
-    if len(parts) > 1 and slot.connection.is_transaction:
-        groups.submit(SEVERAL, command, spec.is_write, slot, position)
         return 0
     if len(parts) > 1 and timeout_seconds == NO_WAIT:
         slot.connection.execute_alone(slot, position, command)

@@ -19,7 +19,6 @@ from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.front_end.reply_slot import Combine, Gather, Replies, combine_sum, deliver
 from rafter_kv.resp.marked_values import LongReply, value_bytes
 from rafter_kv.results import Result, is_error, wrong_arity
-from rafter_kv.several_groups.recorded_groups import SEVERAL
 from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
@@ -73,11 +72,8 @@ def _divide(
     if len(command) % step != spec.first_key % step:
         deliver((slot,), (position,), (wrong_arity(name),))
     elif spec.routing is Routing.SAME_GROUP and len(parts) > 1 and not _is_divisible(slot, name):
-        if slot.connection.is_transaction:
-            front_end.submit(SEVERAL, command, spec.is_write, slot, position)
-        else:  # which holds the connection on
-            slot.connection.execute_alone(slot, position, command)
-            return
+        slot.connection.execute_alone(slot, position, command)  # which holds the connection on
+        return
     else:
         combine = _COMBINES.get(spec.routing) or _Interleaving(parts, owners, slot.protocol)
         gather = PartsOfCommand(

@@ -6,6 +6,7 @@ nobody sees the key between two of them. What each command does with its members
 
 from __future__ import annotations
 
+from collections.abc import Generator
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.slices import Work
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
     from rafter_kv.front_end.reply_slot import ReplySlot
 
-_COMBINES: Final[dict[Joining, Combine]] = {
+COMBINES: Final[dict[Joining, Combine]] = {
     Joining.SUM: combine_sum,
     Joining.ANY: lambda results: int(1 in results),
     Joining.FIRST: lambda results: results[0],
@@ -54,6 +55,15 @@ def _divide(
     position: int,
 ) -> Work:
     group = front_end.group_by_slot[slot_of(command[spec.first_key])]
+    parts = yield from parts_of(division, command)
+    combine = COMBINES.get(division.joining) or _Joining(slot.protocol)
+    gather = PartsOfCommand(slot, position, [parts], combine, spec.is_write, front_end.slices)
+    front_end.submit_together(group, parts, spec.is_write, gather, 0)
+    end_dividing(front_end, command, slot)
+
+
+def parts_of(division: Division, command: list[bytes]) -> Generator[int, None, list[list[bytes]]]:
+    """Return the parts of a large command; if it is wrong, one that fails in the same way."""
     first = division.first if division.find_first is None else division.find_first(command)
     step = division.step
     parts: list[list[bytes]] = []
@@ -72,10 +82,7 @@ def _divide(
                 break
             parts.append(head + members)
             yield size if division.check is None else 4 * size
-    combine = _COMBINES.get(division.joining) or _Joining(slot.protocol)
-    gather = PartsOfCommand(slot, position, [parts], combine, spec.is_write, front_end.slices)
-    front_end.submit_together(group, parts, spec.is_write, gather, 0)
-    end_dividing(front_end, command, slot)
+    return parts
 
 
 def _find_wrong(division: Division, members: list[bytes]) -> list[bytes] | None:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from rafter_core.slices import Slices
     from rafter_kv.front_end.front_end import Groups
+    from rafter_kv.front_end.jobs import JobRunner
     from rafter_kv.front_end.key_waiter import KeyWaits
     from rafter_kv.front_end.scan_walks import ScanWalks
     from rafter_kv.front_end.topology import ClusterView
@@ -26,6 +27,7 @@ class RelayedGroups:
         self.scan_walks: ScanWalks = groups.scan_walks
         self.slices: Slices = groups.slices
         self.lanes: TransactionLanes = groups.lanes
+        self.coordinator: JobRunner = groups.coordinator
 
     def cluster_view(self) -> ClusterView:
         """See `Groups`."""

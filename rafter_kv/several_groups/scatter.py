@@ -9,16 +9,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import CommandSpec, Routing
+from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.reply_slot import Combine, Gather, combine_ok, combine_sum
+from rafter_kv.front_end.user import User
 from rafter_kv.results import Result
-from rafter_kv.scripting.level1.script_reach import SCRIPTS, stays_in_group
+from rafter_kv.script_requests import RUN, is_logged
 from rafter_kv.several_groups.blocking import block
 from rafter_kv.several_groups.keyless import ask_groups
 from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX, divide
 from rafter_kv.several_groups.many_members import divide_members
 from rafter_kv.several_groups.read_only_sort import sort_read_only
-from rafter_kv.several_groups.recorded_groups import SEVERAL
-from rafter_kv.slots import slot_of, slot_of_pattern
+from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
@@ -54,7 +55,7 @@ def scatter(
         divide(front_end, spec, command, slot, position)
         return 0
     parts = _keys_by_group(front_end, spec, command)
-    is_wide = _is_wide(front_end, spec, command)
+    is_wide = spec.find_patterns is not None and front_end.coordinator.is_needed(command)
     if not parts:  # the operation says what is wrong with the command
         parts = {front_end.groups[0]: []}
     if len(parts) == 1 and not is_wide:
@@ -65,11 +66,17 @@ def scatter(
             front_end.submit(group, command, spec.is_write, slot, position)
     elif routing in _IN_ONE_GROUP and not slot.connection.is_transaction:
         slot.connection.execute_alone(slot, position, command)
-    elif routing in _IN_ONE_GROUP and spec.name != b"MSET":
-        front_end.submit(SEVERAL, command, spec.is_write, slot, position)
     else:
         _split(front_end, spec, command, slot, position, parts)
     return 0
+
+
+def submit_run(
+    front_end: Groups, user: User, command: list[bytes], slot: ReplySlot, position: int
+) -> None:
+    """Have the leader of the only group evaluate a scripting command."""
+    run, is_write = [RUN, user.packed_rules, *command], is_logged(DATA_COMMANDS[command[0]])
+    front_end.submit(front_end.groups[0], run, is_write, slot, position)
 
 
 def _split(
@@ -91,25 +98,15 @@ def _split(
 
 def is_across(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> bool:
     """Tell whether a command may become a transaction: it then has to wait for those before it."""
-    return spec.routing in _IN_ONE_GROUP and (
-        len(command) > ARGUMENTS_PER_PART_MAX
-        or len(_keys_by_group(front_end, spec, command)) > 1
-        or _is_wide(front_end, spec, command)
+    return (
+        len(front_end.groups) > 1
+        and spec.routing in _IN_ONE_GROUP
+        and (
+            len(command) > ARGUMENTS_PER_PART_MAX
+            or front_end.coordinator.is_needed(command)
+            or len(_keys_by_group(front_end, spec, command)) > 1
+        )
     )
-
-
-def _is_wide(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> bool:
-    """Tell whether a command may want keys of other groups than it names: a script, or SORT."""
-    if len(front_end.groups) == 1:
-        return False
-    if spec.name in SCRIPTS:
-        return not stays_in_group(command)
-    if spec.find_patterns is None:
-        return False
-    own = _keys_by_group(front_end, spec, command)
-    patterns = [command[position] for position in spec.find_patterns(command)]
-    numbers = [slot_of_pattern(pattern) for pattern in patterns if b"*" in pattern]
-    return any(number is None or front_end.group_by_slot[number] not in own for number in numbers)
 
 
 def _keys_by_group(

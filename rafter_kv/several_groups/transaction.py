@@ -18,22 +18,16 @@ from rafter_kv.machine.steps import (
     FINISH,
     HELD,
     HOLD,
-    OTHER,
     RESULT,
     TOGETHER,
     TRANSACTION,
 )
 from rafter_kv.machine.wall_times import unit_of_result
 from rafter_kv.results import OK, Result
-from rafter_kv.several_groups.joint_commands import BYTES_PER_SECOND, brought_bytes, has_gaps
 from rafter_kv.state.databases import without_mark
-from rafter_kv.state.transactions import hold_seconds, with_hold_seconds
 
 if TYPE_CHECKING:
-    from rafter_core.slices import Work
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.several_groups.joint_commands import JointCommands
-    from rafter_kv.several_groups.joint_names import Brought, Place
 
 End: TypeAlias = Callable[[Result], None]
 """Takes the outcome of a transaction: OK, or the reply of an EXEC that has executed nothing.
@@ -44,22 +38,11 @@ the results of all parts were delivered."""
 _LIFETIME_MAX: Final = 1 << 32
 """Seconds, or milliseconds, that certainly make a valid deadline."""
 _TRIES_MAX: Final = 16
-"""Of a transaction that needs its keys for a second; longer ones have fewer."""
 _SOUGHT_MILLISECONDS: Final = 1000
 """How long others begin at a group that has refused: to take what is behind it is in vain."""
-_KEYS_MAX: Final = 1000
-"""Keys that joint commands may ask for one after the other, as a script does."""
-_MORE_KEYS: Final = "-ERR The keys that the command needs change too often; nothing was executed"
-_TOO_MANY_KEYS: Final = "-ERR The command needs too many keys of other groups; nothing was executed"
-_TOO_LARGE: Final = (
-    "-ERR The values are too large to travel between groups: give the keys the same {tag}, or "
-    "raise peer.frame_bytes_max; nothing was executed"
-)
-_LARGEST_MAX: Final = 4
-"""A shard works on as many bytes at a time as so many transactions may have."""
-_TOO_MANY: Final = "-BUSY Too many transactions over several groups; nothing was executed"
+TOO_MANY: Final = "-BUSY Too many transactions over several groups; nothing was executed"
 _TOO_SLOW: Final = "-BUSY The transaction took too long to begin; nothing was executed"
-_NOT_HELD: Final = "-CLUSTERDOWN No answer from the leader of a key's group; nothing was executed"
+NO_ANSWER: Final = "-CLUSTERDOWN No answer from the leader of a key's group; nothing was executed"
 _REPLY_LOST: Final = "-TIMEOUT The transaction was executed, but this reply is lost"
 
 
@@ -128,20 +111,19 @@ def execute_across(
     parts: Mapping[int, GroupPart],
     source: CommandSource,
     end: End,
-    joint: JointCommands | None = None,
 ) -> None:
     """Execute a transaction of several groups; `parts` are by group.
 
-    `joint` commands need keys of several groups; there is a part for each of these.
+    No part may depend on the values of another: see `rafter_kv.transactions` for those.
 
     `groups` are those of database 0, and take commands as they are in the parts. `source` is the
     connection, which executes nothing else until `end` is called.
     """
     lane = groups.lanes.take()
     if lane:
-        _Across(groups, lane, dict(parts), source, end, joint).begin()
+        _Across(groups, lane, dict(parts), source, end).begin()
     else:
-        end(_TOO_MANY)
+        end(TOO_MANY)
 
 
 class _Across:
@@ -150,31 +132,21 @@ class _Across:
     The group with the highest number is its home. The others hold their keys, all at once if that
     is possible without waiting. Otherwise it waits for the first of those that have refused, while
     no group with a higher number holds keys for it: so no two transactions wait for each other.
-    Then the rest is asked again. With joint commands home holds keys as well, since their values
-    are needed before it can decide; and each group may be asked to hold more, without waiting.
+    Then the rest is asked again.
     """
 
     __slots__ = (
-        "_brought",
-        "_chance",
-        "_changes",
         "_end",
-        "_extended",
         "_failure",
         "_freeing",
-        "_groups",
-        "_holders",
         "_holding",
         "_home",
-        "_joint",
-        "_keys_asked",
         "_lane",
         "_lanes",
         "_number",
         "_others",
         "_parts",
         "_refused",
-        "_seconds",
         "_source",
         "_tries",
         "_waiting",
@@ -187,48 +159,31 @@ class _Across:
         parts: dict[int, GroupPart],
         source: CommandSource,
         end: End,
-        joint: JointCommands | None,
     ) -> None:
-        self._groups = groups
         self._lanes = groups.lanes
         self._lane = lane
         self._parts = parts
         self._source = source
         self._end: End | None = end
-        self._joint = joint
-        self._brought: dict[Place, Brought] = {}
-        self._changes: dict[int, list[list[bytes]]] = {}
-        """By group, what the joint commands have made of its keys."""
-        self._others: list[int] = []
-        self._home = 0
-        self._holders: list[int] = []
+        self._home = max(parts)
+        self._others = sorted(parts)[:-1]
         self._number = 0
-        # The same in each run of the joint commands: they then want the same keys again.
-        self._chance = 0
         self._holding: list[int] = []
         """Groups that hold keys, or may."""
-        self._extended: set[int] = set()
-        """Those of them that are asked to hold more."""
         self._refused: list[int] = []
         self._failure: Result = None
         self._tries = 0
-        self._seconds = 1  # for which it needs its keys
-        self._keys_asked = 0
         # Steps that are not answered: those that have to be, and those that free keys.
         self._waiting = 0
         self._freeing = 0
 
     def begin(self) -> None:
         """Have the groups hold their keys."""
-        self._number = with_hold_seconds(self._lanes.new_number(), self._seconds)
-        self._chance = self._chance or self._number >> 24
+        self._number = self._lanes.new_number()
         self._holding = []
-        self._brought = {}
         self._failure = None
         self._tries += 1
-        *self._others, self._home = sorted(self._parts)
-        self._holders = self._others if self._joint is None else [*self._others, self._home]
-        first = self._holders[0]
+        first = self._others[0]
         if self._lanes.now_ms() < self._lanes.sought_ms.get(first, 0) + _SOUGHT_MILLISECONDS:
             self._hold(first, may_wait=True)
         else:
@@ -239,47 +194,39 @@ class _Across:
 
         A single one may wait, since it is the last in order.
         """
-        rest = [group for group in self._holders if group not in self._holding]
+        rest = [group for group in self._others if group not in self._holding]
         for group in rest:
             self._hold(group, may_wait=len(rest) == 1)
 
     def _hold(self, group: int, *, may_wait: bool) -> None:
-        if group in self._holding:
-            self._extended.add(group)
-        else:
-            self._holding.append(group)
+        self._holding.append(group)
         self._waiting += 1
-        reads = [] if self._joint is None else self._joint.reads(group, self._brought)
         may_not_wait = b"0" if may_wait else b"1"
-        words = [HOLD, b"%d" % self._number, b"%d" % self._home, may_not_wait, b"%d" % len(reads)]
-        self._submit(group, words, [*reads, *self._parts[group].commands], self._held)
+        words = [HOLD, b"%d" % self._number, b"%d" % self._home, may_not_wait, b"0"]
+        self._submit(group, words, self._parts[group].commands, self._held)
 
     def _held(self, group: int, results: list[Result]) -> None:
         self._waiting -= 1
         outcome = results[0]
-        if outcome == HELD and group not in self._extended:
+        if outcome == HELD:
             self._holding.remove(group)
             self._refused.append(group)
         elif outcome != OK:
-            if self._failure is None or self._failure == HELD:
+            if self._failure is None:
                 self._failure = outcome
-            if not _is_unknown(outcome) and group not in self._extended:
+            if not is_unknown(outcome):
                 self._holding.remove(group)
-        elif self._joint is not None:
-            self._joint.take_values(group, results[2:], self._brought)
         if self._waiting:
             return
-        refused, self._refused, self._extended = self._refused, [], set()
+        refused, self._refused = self._refused, []
         if self._failure is not None:
             self._give_up(self._failure)
         elif refused:
             self._wait_for(min(refused))
-        elif len(self._holding) < len(self._holders):
+        elif len(self._holding) < len(self._others):
             self._hold_rest()
-        elif self._joint is None:
-            self._decide(self._parts[self._home].commands)
         else:
-            self._execute(self._joint)
+            self._decide(self._parts[self._home].commands)
 
     def _wait_for(self, group: int) -> None:
         """Wait until a group can hold its keys, while none behind it in order does."""
@@ -287,69 +234,11 @@ class _Across:
         for later in [later for later in self._holding if later > group]:
             self._holding.remove(later)
             self._free(later)
-            if self._joint is not None:
-                for place in self._joint.keys.get(later, ()):
-                    self._brought.pop(place, None)
         self._hold(group, may_wait=True)
 
-    def _bring_more(self, joint: JointCommands) -> None:
-        """Have the groups hold the further keys too that the commands have asked for."""
-        if self._keys_asked == _KEYS_MAX:
-            self._give_up(_MORE_KEYS)
-            return
-        self._keys_asked += 1
-        groups = joint.groups_to_ask(self._brought)
-        for group in groups:
-            if group not in self._parts:
-                self._parts[group] = GroupPart()
-                self._others.append(group)
-                self._holders.append(group)
-        if joint.needs_all_keys:  # for which a group that holds some has to begin anew
-            self._give_up(HELD)
-            return
-        for group in groups:
-            self._hold(group, may_wait=False)
-
-    def _execute(self, joint: JointCommands) -> None:
-        """Begin to execute the joint commands, if there is room and time for their values."""
-        lanes, size_bytes = self._lanes, brought_bytes(self._brought)
-        seconds = 1 + size_bytes // BYTES_PER_SECOND
-        if size_bytes > lanes.bytes_max or has_gaps(self._brought):
-            self._give_up(_TOO_LARGE)
-        elif lanes.executing_bytes + size_bytes > _LARGEST_MAX * lanes.bytes_max:
-            self._give_up(_TOO_MANY)
-        elif hold_seconds(with_hold_seconds(1, seconds)) > hold_seconds(self._number):
-            self._seconds = seconds
-            self._give_up(HELD)  # to begin anew, with keys that are held for longer
-        else:
-            lanes.executing_bytes += size_bytes
-            self._groups.slices.begin(self._execute_in_slices(joint, size_bytes))
-
-    def _execute_in_slices(self, joint: JointCommands, size_bytes: int) -> Work:
-        """Execute the joint commands, and have home decide for what they have changed."""
-        lanes, let_go = self._lanes, self._groups.slices.let_go
-        changes = yield from joint.execute(self._brought, lanes.now_ms(), self._chance, let_go)
-        lanes.executing_bytes -= size_bytes
-        if joint.is_too_large:
-            self._give_up(_TOO_MANY_KEYS)
-            return
-        if changes is None:
-            self._bring_more(joint)
-            return
-        self._changes = changes
-        commands = self._results_and_changes(self._home)
-        for group in self._others:
-            commands += [[OTHER, b"%d" % group], *changes.get(group, ())]
-        if sum([len(word) for command in commands for word in command]) > lanes.bytes_max:
-            self._give_up(_TOO_LARGE)
-        else:
-            self._decide(commands)
-
-    def _results_and_changes(self, group: int) -> list[list[bytes]]:
-        """Return what a group gets that has held its keys: places for results, and changes."""
+    def _places_for_results(self, group: int) -> list[list[bytes]]:
         units = [unit_of_result(command) for command in self._parts[group].commands]
-        places = [[RESULT, b"%d" % unit] if unit else [RESULT] for unit in units]
-        return [*places, *self._changes.get(group, ())]
+        return [[RESULT, b"%d" % unit] if unit else [RESULT] for unit in units]
 
     def _decide(self, commands: list[list[bytes]]) -> None:
         words = [DECIDE, *[b"%d" % number for number in (self._number, *self._others)]]
@@ -357,25 +246,20 @@ class _Across:
 
     def _decided(self, home: int, results: list[Result]) -> None:
         outcome = results[0]
-        if _is_unknown(outcome):
+        if is_unknown(outcome):
             # The leaders of the other groups will ask home what has become of it.
             self._leave(outcome)
         elif outcome != OK:
             self._give_up(outcome)
         else:
-            if self._joint is not None:
-                self._joint.deliver()
             part = self._parts[home]
             part.deliver(results[2 : 2 + len(part.commands)])
             is_foreseen = all(self._parts[group].is_foreseen for group in self._others)
             for group in self._others:
                 self._waiting += 1
                 words = [FINISH, b"%d" % self._number, b"2" if is_foreseen else b"1"]
-                self._submit(group, words, self._results_and_changes(group), self._finished)
-            if not self._others:  # joint commands that needed the keys of one group only
-                self._lanes.forget(self._home, self._number)
-                self._leave(OK)
-            elif is_foreseen:
+                self._submit(group, words, self._places_for_results(group), self._finished)
+            if is_foreseen:
                 # It is executed, and nobody sees the keys of the others before they have finished.
                 for group in self._others:
                     self._parts[group].deliver([OK] * len(self._parts[group].commands))
@@ -402,12 +286,10 @@ class _Across:
         """Free the keys, since nothing was executed; try again if another was in the way."""
         for group in self._holding:
             self._free(group)
-        if outcome == HELD or (outcome == ABORTED and self._tries * self._seconds < _TRIES_MAX):
-            if outcome == ABORTED and self._joint is not None:
-                self._seconds *= 2  # many keys take longer than their bytes say
+        if outcome == ABORTED and self._tries < _TRIES_MAX:
             self.begin()
-        elif _is_unknown(outcome):  # of a HOLD: it may hold keys for a while, and no more
-            self._leave(_NOT_HELD)
+        elif is_unknown(outcome):  # of a HOLD: it may hold keys for a while, and no more
+            self._leave(NO_ANSWER)
         else:
             self._leave(_TOO_SLOW if outcome == ABORTED else outcome)
 
@@ -433,9 +315,7 @@ class _Across:
     def _submit(
         self, group: int, step: list[bytes], commands: list[list[bytes]], then: TakeResults
     ) -> None:
-        # With joint commands home has looked at the watched keys when it held them.
-        is_checked = step[0] == FINISH or (step[0] == DECIDE and self._joint is not None)
-        watched = [] if is_checked else self._parts[group].watched
+        watched = [] if step[0] == FINISH else self._parts[group].watched
         slot = StepResults(self._source, group, 2 + len(commands), then)
         self._lanes.submit(self._lane, group, [[TOGETHER, *watched], step, *commands], slot)
 
@@ -454,7 +334,7 @@ def _returns_ok(marked: list[bytes]) -> bool:
     return command[0] == b"SET" and len(command) == 3
 
 
-def _is_unknown(outcome: Result) -> bool:
+def is_unknown(outcome: Result) -> bool:
     """Tell whether a step may have been executed, or may be later."""
     return type(outcome) is str and outcome.startswith("-TIMEOUT")
 

@@ -97,7 +97,7 @@ class Databases(Siblings):
             keyspace.begin_entry(self.first.entry)
             keyspace.changes = None if self.first.changes is None else []
             keyspace.repeats_reads = self.first.repeats_reads
-            keyspace.brought = None if self.first.brought is None else set()
+            keyspace.on_miss = self.first.on_miss
         return keyspace
 
     def find(self, number: int) -> KeySpace:

@@ -13,8 +13,6 @@ MADE_LASTING: Final = 4
 """Its deadline was taken away."""
 FLUSHED: Final = 5
 """All keys were removed or exchanged; the key beside it means nothing."""
-CONVERTED: Final = 6
-"""Its sorted set is not compact any more. Noted among joint commands alone: no client is told."""
 
 KeyChange: TypeAlias = tuple[int, bytes]
 """(what happened, key)"""

@@ -159,7 +159,6 @@ class KeySpace(KeyBuckets):
         "_live",
         "_reads_by_chance",
         "awaited",
-        "brought",
         "changes",
         "databases",
         "divided_count",
@@ -169,8 +168,9 @@ class KeySpace(KeyBuckets):
         "let_go",
         "live_bytes_max",
         "misses",
-        "missing",
+        "on_miss",
         "repeats_reads",
+        "seed",
         "touched",
         "used_bytes",
         "watched",
@@ -203,10 +203,10 @@ class KeySpace(KeyBuckets):
         """The index of the log entry that is being applied."""
         self._draws = self._dropped_bytes = 0
         self._reads_by_chance = 0
-        self.brought: set[bytes] | None = None
-        """The keys that are known, where the others of the group are not; usually None, for all."""
-        self.missing: dict[bytes, None] = {}
-        """Other keys that were looked at meanwhile, as if they were not there."""
+        self.on_miss: Callable[[KeySpace, bytes], bool] | None = None
+        """In an overlay: may fetch a key that is not here, and tells whether it has."""
+        self.seed: int | None = None
+        """Decides the random choice of the present write, instead of its position in the log."""
         self.changes: list[KeyChange] | None = None
         """Takes note of each change; None if nobody wants to know."""
         self.watched: dict[bytes, int] = {}
@@ -218,6 +218,8 @@ class KeySpace(KeyBuckets):
 
     def chance_of_write(self) -> Chance:
         """Return chance for one write: the same at all replicas."""
+        if self.seed is not None:
+            return Chance(self.seed)
         self._draws += 1
         return Chance(self.entry << 24 ^ self._draws)
 
@@ -290,8 +292,8 @@ class KeySpace(KeyBuckets):
             if isinstance(value, PackedCollection):
                 return self._unpack(number, key, value)
             value.is_used = True
-        elif self.brought is not None and key not in self.brought:
-            self.missing[key] = None
+        elif self.on_miss is not None and self.on_miss(self, key):
+            return self.look_at(key, now_ms)
         return value
 
     def has_more_members(self, key: bytes, count: int) -> bool:

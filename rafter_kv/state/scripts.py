@@ -32,6 +32,11 @@ class ScriptStore:
         self.version = 0
         """Grows with each change of the libraries."""
 
+    @property
+    def is_half_full(self) -> bool:
+        """Whether the order of use begins to matter, as scripts may soon be evicted."""
+        return 2 * len(self._scripts) > SCRIPTS_MAX or 2 * self.size_bytes > SCRIPT_BYTES_MAX
+
     def find(self, name: bytes) -> bytes | None:
         """Return the source of a script, None if it is not here."""
         return self._scripts.get(name)

@@ -166,6 +166,25 @@ class Sessions:
             return BatchStatus.REFUSED, None
         return BatchStatus.RUN, session
 
+    def last_sequence(self, identity: int) -> int:
+        """Return the sequence of the last batch that a session has run; 0 if it is unknown."""
+        session = self._sessions.get(identity)
+        return 0 if session is None else session.last_sequence
+
+    def has_room(self, identity: int, acknowledged_below: int, now_ms: int) -> bool:
+        """Tell whether the sequence alone decides if a session's next batches run at this time.
+
+        That holds for up to 512 batches with some megabytes of results: no limit is near.
+        """
+        session = self._sessions.get(identity)
+        if session is None:
+            return acknowledged_below <= 1 and len(self._sessions) + 512 < SESSIONS_MAX
+        return not (
+            self.forgets(identity, now_ms)
+            or 2 * len(session.results) > UNACKNOWLEDGED_MAX
+            or 2 * session.result_bytes > RESULT_BYTES_MAX
+        )
+
     def _acknowledge(self, session: Session, below: int) -> None:
         dropped = session.acknowledge(below)
         if dropped:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import Slices
+from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.command_watch import (
     LOAD_USERS,
     SAVE_USERS,
@@ -31,6 +32,7 @@ from rafter_kv.server_commands.client_questions import client_answers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list
 from rafter_kv.slots import group_by_slot, slot_ranges
+from rafter_kv.transactions.coordinator import Coordinator
 from rafter_transport.peer_log import PeerLog
 from rafter_transport.registry import Registry
 from rafterd.clients.counts import ClientCounts
@@ -112,6 +114,7 @@ class ClientFront:
         lanes: TransactionLanes,
         now_seconds: Callable[[], float],
         call_later: Callable[..., Any],
+        log_script: Callable[[int, bytes], None] = lambda _level, _text: None,
     ) -> None:
         """`is_up(node, shard)` returns whether the link to a shard of another node is up."""
         self.group_by_slot: Sequence[int] = group_by_slot(config.cluster.groups)
@@ -128,6 +131,9 @@ class ClientFront:
         self.slices = slices
         self.key_waits = key_waits
         self.lanes = lanes
+        self.coordinator = Coordinator(
+            ScriptEnvironment(self, config.client.script_cpu_seconds, now_seconds, log_script)
+        )
         self.messages = messages
         self.request_status = status.request
         self.request_replacement = map_requests.replace

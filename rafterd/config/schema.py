@@ -106,6 +106,7 @@ class ClientSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     announce_host: Annotated[str, Meta(max_length=253)] = ""
     connections_max: Count = 10_000
     request_timeout_seconds: Seconds = 4.0
+    script_cpu_seconds: Seconds = 5.0
     key_bytes_max: Annotated[int, Meta(ge=1, le=16 << 20)] = 64 << 10
     value_bytes_max: Annotated[int, Meta(ge=1024, le=16 << 20)] = 8 << 20
     query_buffer_bytes_max: Annotated[int, Meta(ge=16384, le=1 << 30)] = 32 << 20

@@ -6,7 +6,7 @@ the pace of raft, `publish` each 0.1 s and `housekeep` once a second, and sends 
 """
 
 import random
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -40,6 +40,7 @@ from rafterd.routing.requests import (
     not_executed,
 )
 from rafterd.routing.router import Router
+from rafterd.routing.script_hooks import ScriptHooks
 from rafterd.routing.time_exchange import TimeExchange
 from rafterd.routing.unfinished import UnfinishedTransactions
 from rafterd.routing.waiting_list import WaiterId
@@ -85,6 +86,8 @@ class GroupHost(EngineOwner):
         )
         self._link_limits = link_limits(config)
         self.services: dict[int, GroupService] = {}
+        self.make_scripts: Callable[[GroupService, Replica], ScriptHooks] | None = None
+        """Set by an owner whose groups run scripts, before it opens them."""
         self.clock = Clock(environment.wall_seconds, environment.elapsed_seconds)
         nodes = {node: (address.host, address.port) for node, address in config.nodes.items()}
         self.registry = Registry(config.node.id, nodes)
@@ -266,7 +269,7 @@ class GroupHost(EngineOwner):
         def call_waiter(waiter: WaiterId, is_called: bool) -> None:
             self.key_waits.answer(waiter, group, is_called)
 
-        return GroupService(
+        service = GroupService(
             replica,
             machine,
             self.clock,
@@ -277,6 +280,9 @@ class GroupHost(EngineOwner):
             self._config.client.request_timeout_seconds,
             self._surroundings.environment.buggify,
         )
+        if self.make_scripts is not None:
+            service.scripts = self.make_scripts(service, replica)
+        return service
 
     def group_condemned(self, replica: Replica, error: CorruptionError) -> None:
         """Take note of a replica that is out of service."""

@@ -298,7 +298,10 @@ class Groups:
         self._owner.tell(GroupStopped(group, reason))
 
     def _forget(self, group: int) -> None:
-        self._services.pop(group, None)
+        service = self._services.pop(group, None)
+        if service is not None and service.scripts is not None:
+            service.scripts.leadership_lost()
+            service.scripts = None  # they refer to each other
         self._replay_targets.pop(group, None)
         self._told.pop(group, None)
 

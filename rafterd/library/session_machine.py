@@ -148,7 +148,7 @@ class SessionMachine(ServedMachine):
         self._index = update.index
         if not update.payload:
             return []
-        stamp_ms, items = unpack_payload(update.payload)
+        stamp_ms, items, _ = unpack_payload(update.payload)
         self._stamp_ms = max(self._stamp_ms, stamp_ms)
         self._sessions.evict(self._stamp_ms)
         outcomes: list[BatchOutcome] = []

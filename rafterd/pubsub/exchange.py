@@ -85,11 +85,11 @@ class MessageExchange(LocalHub):
             return count
         return self._publications.publish(peers, (kind, channel, message), count, slot, position)
 
-    def tell(self, channel: bytes, message: bytes) -> None:
-        """Send a message that no client published, and count nobody."""
-        self.subscriptions.deliver(CHANNEL, channel, message)
-        for peer in self._others.listeners(CHANNEL, channel):
-            self._publications.send(peer, [Item.MESSAGE, UNCOUNTED, CHANNEL, channel, message])
+    def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
+        """See `MessageHub`."""
+        super().tell(channel, message, kind)
+        for peer in self._others.listeners(kind, channel):
+            self._publications.send(peer, [Item.MESSAGE, UNCOUNTED, kind, channel, message])
 
     def find_names(self, kind: int, pattern: bytes, slot: ReplySlot, position: int) -> Result:
         """Answer the names of a kind with at least one subscriber that match a pattern."""

@@ -64,7 +64,7 @@ class GroupAnswers(ReplicaListener):
         if replica.slow_reads:
             replica.add_slow_read(self._read_in_slices(requests))
             return
-        now_ms = self._now_ms()
+        now_ms = self.now_ms()
         for position, request in enumerate(requests):
             commands = request.batch.commands
             is_long = len(commands) > 1 and sum(map(len, commands)) > READ_ARGUMENTS_MAX
@@ -75,7 +75,7 @@ class GroupAnswers(ReplicaListener):
             count = len(results)
             if self._take_long_results() or count < len(commands):
                 is_last = count == len(commands)
-                replica.add_slow_read(self._answer_portions(request, results, 0, is_last))
+                replica.add_slow_read(self.answer_portions(request, results, 0, is_last))
                 replica.add_slow_read(self._read_rest(request, count, now_ms))
                 replica.add_slow_read(self._read_in_slices(requests[position + 1 :]))
                 return
@@ -84,7 +84,7 @@ class GroupAnswers(ReplicaListener):
 
     def _read_in_slices(self, requests: list[Request]) -> Work:
         for request in requests:
-            yield from self._read_rest(request, 0, self._now_ms())
+            yield from self._read_rest(request, 0, self.now_ms())
             self._machine.let_go(request.batch.commands)
         self.count_keys()
 
@@ -96,7 +96,7 @@ class GroupAnswers(ReplicaListener):
             results = self._machine.look_up_some(commands[begin:end], now_ms)
             is_last = begin + len(results) == len(commands)
             if self._take_long_results():
-                yield from self._answer_portions(request, results, begin, is_last)
+                yield from self.answer_portions(request, results, begin, is_last)
             else:
                 self.answer(request, ReplyStatus.DONE, results, begin, is_last)
             begin += len(results)
@@ -117,12 +117,12 @@ class GroupAnswers(ReplicaListener):
         for request, outcome in zip(requests, outcomes, strict=True):
             status = _STATUS_OF_OUTCOME[outcome.status]
             if is_long:
-                work = self._answer_portions(request, outcome.results, status=status)
+                work = self.answer_portions(request, outcome.results, status=status)
                 self._replica.add_slow_read(work)
             else:
                 self.answer(request, status, outcome.results)
 
-    def _answer_portions(
+    def answer_portions(
         self,
         request: Request,
         results: list[Any],
@@ -207,5 +207,10 @@ class GroupAnswers(ReplicaListener):
         )
         self._replies.write(request, new_tuple(Reply, fields))
 
-    def _now_ms(self) -> int:
+    def keep_alive(self, request: Request) -> None:
+        """Tell a router that its request is in progress, so that it neither resends nor fails."""
+        self.answer(request, ReplyStatus.DONE, [], 0, is_last=False)
+
+    def now_ms(self) -> int:
+        """Return the group's time."""
         return self.time.now_ms(self._machine.stamp_ms)

@@ -30,11 +30,18 @@ from typing import Any, Final, NamedTuple
 from mypy_extensions import mypyc_attr
 
 from rafter_core import ReadDropped
-from rafter_kv.machine.batch import Batch, pack_behind_pieces, pack_payload, without_growth
+from rafter_kv.machine.batch import (
+    Batch,
+    pack_behind_pieces,
+    pack_payload,
+    with_expiry,
+    without_growth,
+)
 from rafter_kv.machine.served_machine import ServedMachine
 from rafter_kv.machine.steps import TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times
 from rafter_kv.results import CHANGED
+from rafter_kv.script_requests import DIRECT_REQUESTS, PREPARED, has_scripts
 from rafter_kv.state.transactions import Outcome, hold_seconds
 from rafterd.engine.environment import Buggify, never
 from rafterd.engine.interfaces import RoundScheduler
@@ -45,6 +52,7 @@ from rafterd.routing.entry_pieces import ENTRY_PIECE_BYTES, PIECES_IN_FLIGHT_MAX
 from rafterd.routing.group_answers import GroupAnswers
 from rafterd.routing.held_keys import HeldKeys
 from rafterd.routing.requests import ReplyStatus, ReplyWriter, Request
+from rafterd.routing.script_hooks import ScriptHooks
 from rafterd.routing.waiting_list import CallWaiter, WaiterId, WaitingList
 from rafterd.words import Counter, GroupWord
 
@@ -72,7 +80,17 @@ class ProposedEntry(Proposal):
     Reads `before` are evaluated right before the entry is applied, reads `after` behind it.
     """
 
-    __slots__ = ("after", "batches", "before", "is_open", "rounds", "service", "writers", "writes")
+    __slots__ = (
+        "after",
+        "batches",
+        "before",
+        "expiry_ms",
+        "is_open",
+        "rounds",
+        "service",
+        "writers",
+        "writes",
+    )
 
     def __init__(
         self,
@@ -90,6 +108,8 @@ class ProposedEntry(Proposal):
         self.after = after
         self.writers = writers
         self.is_open = True
+        self.expiry_ms = 0
+        """The entry removes keys that expired by this time."""
         self.batches: list[Batch] = [request.batch for request in writes]
 
     @property
@@ -152,7 +172,6 @@ class GroupService(GroupAnswers):
     __slots__ = (
         "_buggify",
         "_cancel_linger",
-        "_held_keys",
         "_is_settled",
         "_lingering",
         "_pieces",
@@ -161,8 +180,10 @@ class GroupService(GroupAnswers):
         "_read_rounds",
         "_round_number",
         "_scheduler",
+        "held_keys",
         "in_flight",
         "may_grow",
+        "scripts",
         "waiting",
     )
 
@@ -180,7 +201,7 @@ class GroupService(GroupAnswers):
     ) -> None:
         super().__init__(replica, machine, clock, counters, replies)
         self._buggify = buggify
-        self._held_keys = HeldKeys(machine, request_timeout_seconds)
+        self.held_keys = HeldKeys(machine, request_timeout_seconds)
         self._is_settled = False
         self._scheduler = scheduler
         self._queue: deque[Request] = deque()
@@ -193,9 +214,10 @@ class GroupService(GroupAnswers):
         self._read_rounds: dict[int, _ReadRound] = {}
         self._round_number = 0
         self.in_flight: deque[ProposedEntry] = deque()
+        self.scripts: ScriptHooks | None = None
         self.may_grow = True
         """Whether all nodes of the group have memory left."""
-        self.waiting = WaitingList(machine, call_waiter, self._held_keys.holder_of)
+        self.waiting = WaitingList(machine, call_waiter, self.held_keys.holder_of)
 
     @property
     def is_settled(self) -> bool:
@@ -216,33 +238,60 @@ class GroupService(GroupAnswers):
         if self._lingering:
             self._end_lingering()
         self._count(request.batch)
+        scripts = self.scripts
+        if scripts is not None and request.batch.commands[0][0] in DIRECT_REQUESTS:
+            if self._is_settled:
+                scripts.receive(request)
+            else:
+                self.answer(request, ReplyStatus.NOT_LEADER)
+            return
         if not (self.may_grow or request.is_read):
             request.batch = without_growth(request.batch)
         if request.attempt > 1 and self._join_earlier_attempt(request):
             return
-        if not request.is_read:
-            if self._scheduler.is_disk_full:
-                self.answer(request, ReplyStatus.DISK_FULL)
-                return
-            batch = request.batch
-            if batch.sequence == 1 and self._machine.forgets(batch.session, self._now_ms()):
-                # An expired session: this repetition would run as the first batch of a new one.
-                self.answer(request, ReplyStatus.EXPIRED)
-                return
-        if self._is_settled and self._held_keys.concerns(request):
-            admitted = self._held_keys.admit(request, self._now_ms())
-            if not self._queue and self._held_keys.may_linger(request):
+        if not (request.is_read or self._accept_write(request)):
+            return
+        if self._is_settled and self.held_keys.concerns(request):
+            admitted = self.held_keys.admit(request, self.now_ms())
+            if not self._queue and self.held_keys.may_linger(request):
                 self._lingering = admitted
                 self._cancel_linger = self._scheduler.call_later(
                     LINGER_SECONDS, self._end_lingering
                 )
                 return
-            self._enqueue(admitted)
+            self.enqueue(admitted)
             return
         self._queue.append(request)
         if not request.is_read:
             self._queued_writes += 1
         self._scheduler.mark(self._replica)
+
+    def _accept_write(self, request: Request) -> bool:
+        """Get a batch with writes ready for the queue, or answer it and return False."""
+        batch = request.batch
+        if self._scheduler.is_disk_full:
+            self.answer(request, ReplyStatus.DISK_FULL)
+            return False
+        if batch.sequence == 1 and self._machine.forgets(batch.session, self.now_ms()):
+            # An expired session: this repetition would run as the first batch of a new one.
+            self.answer(request, ReplyStatus.EXPIRED)
+            return False
+        if self.scripts is not None:
+            if batch.commands[-1][0] == PREPARED:
+                self.scripts.prepare(request)
+            else:
+                request.has_scripts = has_scripts(batch.writes())
+        return True
+
+    def pending_writes(self) -> list[Request]:
+        """Return the batches with writes that have passed the locks and are not applied yet."""
+        pending = [request for entry in self.in_flight for request in entry.writes]
+        return pending + [request for request in self._queue if not request.is_read]
+
+    def keep_waiting_alive(self) -> None:
+        """Send a keepalive for each request that waits, as it may behind a long script."""
+        for request in [*self._queue, *self.held_keys.waiting()]:
+            self.keep_alive(request)
 
     def _count(self, batch: Batch) -> None:
         """Count the commands of the group, by which its load is known."""
@@ -255,26 +304,32 @@ class GroupService(GroupAnswers):
         self._cancel_linger()  # it would wake the process for nothing
         self._cancel_linger = _do_nothing
         lingering, self._lingering = self._lingering, []
-        self._enqueue(lingering)
+        self.enqueue(lingering)
 
-    def _enqueue(self, requests: list[Request]) -> None:
+    def enqueue(self, requests: list[Request]) -> None:
         """Put requests that need not wait for keys into the queue."""
         for request in requests:
-            self._queue.append(request)
-            self._queued_writes += not request.is_read
-        if requests:
+            if not request.opens:
+                self._queue.append(request)
+                self._queued_writes += not request.is_read
+        for request in requests:
+            if request.opens and self.scripts is not None:
+                self.scripts.lock_wait_ended(request)
+        if requests and self._queue:
             self._scheduler.mark(self._replica)
 
     def _join_earlier_attempt(self, request: Request) -> bool:
         """Let one reply answer an attempt that waits here and this one; tell if the first stays.
 
         It does if it is a step of a transaction. Otherwise this one takes its own place: its router
-        has sent again what comes before it, which may have been refused in between.
+        has sent again what comes before it, which may have been refused in between. An evaluated
+        attempt stays as well, since later ones depend on it; this one then becomes a duplicate.
         """
-        earlier = self._held_keys.find(request)
+        earlier = self.held_keys.find(request)
         is_queued = False
         for waiting in self._queue:
-            if waiting.ticket == request.ticket and waiting.origin == request.origin:
+            is_same = waiting.ticket == request.ticket and waiting.origin == request.origin
+            if is_same and not waiting.stamp_ms:
                 earlier, is_queued = waiting, True
                 break
         if earlier is None:
@@ -286,15 +341,15 @@ class GroupService(GroupAnswers):
             self._queue.remove(earlier)
             self._queued_writes -= not earlier.is_read
         else:
-            self._enqueue(self._held_keys.withdraw(earlier))
+            self.enqueue(self.held_keys.withdraw(earlier))
         return False
 
     def keep_time(self) -> None:
         """Keep the group's time; several times a second."""
         if self._replica.is_leader:
             self.time.approach(self._machine.stamp_ms)
-            if not self._held_keys.is_idle:
-                self._enqueue(self._held_keys.end_waits(self._now_ms()))
+            if not self.held_keys.is_idle:
+                self.enqueue(self.held_keys.end_waits(self.now_ms()))
             if self._queue:
                 self._scheduler.mark(self._replica)  # one may wait for a change of members
         else:
@@ -303,15 +358,15 @@ class GroupService(GroupAnswers):
     def expire_due_keys(self) -> None:
         """Propose an entry without commands if keys are due and no other entry brings the time."""
         replica = self._replica
-        if not replica.is_leader or self._queued_writes or replica.proposals_count:
+        if not self.is_settled or self._queued_writes or replica.proposals_count:
             return
         deadline_ms = self._machine.next_deadline_ms
         if (
             deadline_ms is not None
-            and deadline_ms <= self._now_ms()
+            and deadline_ms <= self._expiry_ms(self.now_ms())
             and not self._scheduler.is_disk_full
         ):
-            self._propose([], [], [], set(), self._now_ms())
+            self._propose([], [], [], set(), self.now_ms())
 
     @property
     def has_transactions(self) -> bool:
@@ -326,11 +381,11 @@ class GroupService(GroupAnswers):
     @property
     def waiting_count(self) -> int:
         """The number of batches that wait for held keys."""
-        return self._held_keys.waiting_count
+        return self.held_keys.waiting_count
 
     def old_holds(self) -> list[tuple[int, int]]:
         """Return number and home of the transactions that have held keys for too long."""
-        now_ms = self._now_ms()
+        now_ms = self.now_ms()
         return [
             (number, hold.home)
             for number, hold in self._machine.holds.items()
@@ -339,7 +394,7 @@ class GroupService(GroupAnswers):
 
     def old_outcomes(self, age_ms: int) -> list[tuple[int, Outcome]]:
         """Return the transactions that were decided before that."""
-        before_ms = self._now_ms() - age_ms
+        before_ms = self.now_ms() - age_ms
         outcomes = self._machine.outcomes.items()
         return [(number, known) for number, known in outcomes if known.stamp_ms < before_ms]
 
@@ -358,7 +413,7 @@ class GroupService(GroupAnswers):
         if not replica.is_leader:
             self.leadership_lost()
             return
-        if not self._is_settled:
+        if not self._is_settled or (self.scripts is not None and self.scripts.is_evaluating):
             return
         while self._queued_writes and replica.proposals_count < self._entries_max():
             if not self._form_entry():
@@ -369,15 +424,15 @@ class GroupService(GroupAnswers):
     def term_applied(self) -> None:
         """Begin to serve: the entries of the leaders before are applied, which may hold keys."""
         self._is_settled = True
-        self._held_keys.begin()
+        self.held_keys.begin()
         waiting = [*self._queue]
         self._queue.clear()
         self._queued_writes = 0
         for request in waiting:
-            if self._held_keys.concerns(request):
-                self._enqueue(self._held_keys.admit(request, self._now_ms()))
+            if self.held_keys.concerns(request):
+                self.enqueue(self.held_keys.admit(request, self.now_ms()))
             else:
-                self._enqueue([request])
+                self.enqueue([request])
 
     def read_confirmed(self, context: bytes) -> None:
         """Answer the reads of one ReadIndex round."""
@@ -386,10 +441,12 @@ class GroupService(GroupAnswers):
     def leadership_lost(self) -> None:
         """Refuse all waiting requests; none of them was proposed."""
         self.waiting.clear()
+        if self.scripts is not None:
+            self.scripts.leadership_lost()
         waiting = [request for round_ in self._read_rounds.values() for request in round_.requests]
         waiting.extend(self._queue)
         waiting.extend(self._lingering)
-        waiting.extend(self._held_keys.clear())
+        waiting.extend(self.held_keys.clear())
         self._is_settled = False
         self._read_rounds.clear()
         self._queue.clear()
@@ -402,8 +459,7 @@ class GroupService(GroupAnswers):
     def entry_applied(self, writes: list[Request]) -> None:
         """Propose in the coming round what waited for an entry to be applied."""
         self.waiting.look()
-        if not self._held_keys.is_idle:
-            self._enqueue(self._held_keys.applied(writes, self._now_ms()))
+        self._writes_ended(writes)
         if self._queue:
             self._scheduler.mark(self._replica)
 
@@ -421,7 +477,10 @@ class GroupService(GroupAnswers):
         tried again. Otherwise they are refused. Also returns False if the first write has to wait,
         and after a piece of it: the next follows in another round.
         """
-        now_ms, keys = self._now_ms(), EntryKeys()
+        first = next(request for request in self._queue if not request.is_read)
+        if first.has_scripts and not self._evaluate(first):
+            return False
+        now_ms, keys = first.stamp_ms or self.now_ms(), EntryKeys()
         taken: list[Request] = []
         before: list[Request] = []
         writes: list[Request] = []
@@ -442,8 +501,10 @@ class GroupService(GroupAnswers):
                 size_bytes += request.size_bytes
                 if writes and (size_bytes > ENTRY_BYTES_MAX or self._pieces is not None):
                     break
+                if request.has_scripts or request.stamp_ms != first.stamp_ms:
+                    break
                 if not writes:
-                    pieces = self._pieces = self._pieces_of(request.batch)
+                    pieces = self._pieces = self._pieces_of(request)
                     if pieces is not None and not pieces.are_proposed:
                         self._propose_piece(pieces, taken, now_ms)
                         return False
@@ -460,44 +521,60 @@ class GroupService(GroupAnswers):
         if self._propose(before, writes, after, writers, now_ms):
             self._queued_writes -= len(writes)
             return True
-        self._dropped(taken, now_ms)
+        self._dropped(taken)
         return False
 
-    def _dropped(self, taken: list[Request], now_ms: int) -> None:
+    def _evaluate(self, first: Request) -> bool:
+        """Have the scripts at the head of the queue evaluated; tell whether that is done."""
+        scripts, now_ms = self.scripts, self.now_ms()
+        assert scripts is not None, "otherwise no request has scripts"
+        if self.in_flight or not self._may_enter(first, [], EntryKeys(), now_ms):
+            return False
+        if first.has_scripts:  # unless a watched key has changed
+            scripts.evaluate(self._queue, now_ms)
+        return not scripts.is_evaluating
+
+    def _dropped(self, taken: list[Request]) -> None:
         """Put the requests of an entry that raft has dropped back, or refuse them."""
         if self.in_flight:
             self._queue.extendleft(reversed(taken))
             return
         self._pieces = None
+        while any(request.stamp_ms for request in self._queue):  # they depend on the dropped ones
+            taken.append(self._queue.popleft())
         self._counters[Counter.PROPOSALS_DROPPED_TOTAL] += 1
         for request in taken:
             self._queued_writes -= not request.is_read
             self.answer(request, ReplyStatus.NOT_LEADER)
-        if not self._held_keys.is_idle:
-            self._enqueue(self._held_keys.applied(taken, now_ms))
+        self._writes_ended(taken)
 
-    def _pieces_of(self, batch: Batch) -> EntryPieces | None:
+    def _writes_ended(self, requests: list[Request]) -> None:
+        if not self.held_keys.is_idle:
+            self.enqueue(self.held_keys.applied(requests, self.now_ms()))
+            if self.scripts is not None:
+                self.scripts.writes_ended()
+
+    def _pieces_of(self, request: Request) -> EntryPieces | None:
         """Return the pieces of the batch that is to be proposed next; None if it goes whole."""
-        pieces = self._pieces
+        pieces, batch = self._pieces, request.batch
         if pieces is not None and pieces.asked is batch:
             return pieces
         size_bytes = len(batch.blob)
         is_divided = size_bytes > ENTRY_BYTES_MAX or self._buggify("service.small_pieces")
         if not (is_divided and self._machine.takes_pieces()):
             return None
-        ahead_ms = self.time.ahead_ms
+        ahead_ms = 0 if request.stamp_ms else self.time.ahead_ms
         moved = with_group_times(batch, ahead_ms) if ahead_ms else batch
         return EntryPieces(batch, moved, min(ENTRY_PIECE_BYTES, 1 + size_bytes // 2))
 
     def _propose_piece(self, pieces: EntryPieces, reads: list[Request], now_ms: int) -> None:
         """Propose a piece of the batch at the head of the queue; the reads stood before that."""
         entry = ProposedEntry(self, tuple(self._read_rounds), reads, [], [], set())
-        if self._append(pieces.payload(now_ms), entry):
+        if self._append(pieces.payload(now_ms), entry, now_ms):
             pieces.advance()
-            # So its router neither gives it up, nor sends it again.
-            self.answer(self._queue[0], ReplyStatus.DONE, [], 0, is_last=False)
+            self.keep_alive(self._queue[0])
         else:
-            self._dropped([*reads, self._queue.popleft()], now_ms)
+            self._dropped([*reads, self._queue.popleft()])
 
     def _may_enter(
         self, request: Request, writes: list[Request], keys: EntryKeys, now_ms: int
@@ -510,7 +587,7 @@ class GroupService(GroupAnswers):
         will be the stamp of the entry.
         """
         header = request.batch.commands[0]
-        if header[0] != TOGETHER or len(header) == 1:
+        if header[0] != TOGETHER or len(header) == 1 or request.stamp_ms:
             return True
         if not self._machine.are_unchanged(header[1:], now_ms):
             request.refuse(CHANGED)
@@ -532,15 +609,21 @@ class GroupService(GroupAnswers):
             entry.batches = [pieces.batch]
             payload = pack_behind_pieces(now_ms, pieces.batch)
         else:
-            if ahead_ms:
+            if ahead_ms and not (writes and writes[0].stamp_ms):  # evaluation converts the times
                 entry.batches = [with_group_times(batch, ahead_ms) for batch in entry.batches]
             payload = pack_payload(now_ms, entry.batches)
-        if not self._append(payload, entry):
+        if not self._append(payload, entry, now_ms):
             return False
         self._pieces = None
         return True
 
-    def _append(self, payload: bytes, entry: ProposedEntry) -> bool:
+    def _expiry_ms(self, now_ms: int) -> int:
+        return now_ms if self.scripts is None else self.scripts.expiry_ms(now_ms)
+
+    def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:
+        entry.expiry_ms = self._expiry_ms(now_ms)
+        if entry.expiry_ms < now_ms:
+            payload = with_expiry(payload, entry.expiry_ms)
         if not self._replica.propose(payload, entry):
             return False
         self._scheduler.mark(self._replica)

@@ -71,6 +71,41 @@ class HeldKeys:
             return [request]
         return locks.enter(request, keys_of(commands), in_order=not name)
 
+    def lock(
+        self,
+        request: Request,
+        number: int,
+        keys: Iterable[bytes] | None,
+        may_wait: bool,
+        now_ms: int,
+    ) -> list[Request]:
+        """Do as `admit` for an OPEN, whose locks are in no log entry. None stands for all keys."""
+        request.opens, request.waits_until_ms = number, now_ms + self._wait_ms
+        if not may_wait and self._locks.would_wait(keys, self._ending):
+            request.refuse(HELD)
+            return [request]
+        return self._locks.hold(request, number, keys)
+
+    def extend(self, number: int, keys: Iterable[bytes]) -> bool:
+        """Add keys to the locks of a transaction; return False if it would have to wait."""
+        return self._locks.extend(number, keys)
+
+    def unlock(self, number: int, now_ms: int) -> list[Request]:
+        """Release the locks of an OPEN, and return the requests whose wait has ended."""
+        return _without_late(self._locks.release(number, now_ms), now_ms)
+
+    def is_held(self, number: int) -> bool:
+        """Tell whether a transaction has locks."""
+        return self._locks.is_held(number)
+
+    def are_free(self, keys: Iterable[bytes] | None) -> bool:
+        """Tell whether no transaction has locked, or waits for, one of some keys."""
+        return self._locks.is_idle or not self._locks.would_wait(keys)
+
+    def waiting(self) -> list[Request]:
+        """Return the requests that wait."""
+        return self._locks.waiting()
+
     def may_linger(self, request: Request) -> bool:
         """Whether nobody waits for a request that was just admitted, nor for the keys it frees."""
         name, _ = step_of(request.batch.commands)

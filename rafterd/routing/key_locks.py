@@ -145,13 +145,14 @@ class KeyLocks:
     def extend(self, number: int, keys: Iterable[bytes] | None) -> bool:
         """Have a transaction that holds keys hold these too; return False if it would wait."""
         claim = self._held[number]
-        held = {*claim.alone}
-        if _EVERYTHING in held:
+        if not claim.shared:  # it holds everything
             return True
         if keys is None:
             return False
-        more = [key for key in keys if key not in held]
-        if self.would_wait(more):
+        lines = self._lines
+        more = [key for key in keys if key not in lines or claim not in lines[key].claims]
+        # A request that waits for all keys waits for this transaction in any case.
+        if any(key in lines for key in more):
             return False
         for key in more:
             line = self._line(key)
@@ -170,6 +171,10 @@ class KeyLocks:
         if claim is not None:
             self._leave([claim], ready, now_ms)
         return ready
+
+    def waiting(self) -> list[Request]:
+        """Return the requests that wait."""
+        return [claim.request for claim in self._waiting.values() if claim.request is not None]
 
     def find(self, request: Request) -> Request | None:
         """Return the earlier attempt of a request if that still waits here."""
@@ -200,7 +205,7 @@ class KeyLocks:
 
     def clear(self) -> list[Request]:
         """Forget all that is held, and return the requests that waited."""
-        waiting = [claim.request for claim in self._waiting.values() if claim.request is not None]
+        waiting = self.waiting()
         self._waiting.clear()
         self._lines.clear()
         self._held.clear()

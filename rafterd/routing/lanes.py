@@ -71,6 +71,10 @@ class RouterLanes(TransactionLanes):
         """See `TransactionLanes`."""
         self._router.submit_on_lane(lane, group, commands, slot)
 
+    def call(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
+        """See `TransactionLanes`."""
+        self._router.call_on_lane(lane, group, commands, slot)
+
     def forget(self, home: int, number: int) -> None:
         """See `TransactionLanes`."""
         self._finished.setdefault(home, []).append(number)

@@ -20,6 +20,7 @@ class OutboundBatch:
         "first_attempt",
         "first_piece_seconds",
         "is_read",
+        "lost_with",
         "newest_ahead",
         "poisoned",
         "poisoned_after",
@@ -55,6 +56,8 @@ class OutboundBatch:
         """The oldest attempt whose answer counts: since then no earlier batch was refused."""
         self.target: tuple[int, int] | None = None
         """The (node, shard) of the present attempt; None while the batch waits to be sent."""
+        self.lost_with: tuple[int, int] | None = None
+        """The last shard whose link broke while it had this batch, if that has scripts."""
         self.sent_seconds = 0.0
         """When the present attempt was sent."""
         self.first_piece_seconds = 0.0

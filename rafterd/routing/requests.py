@@ -6,18 +6,20 @@ channels REQUEST and REPLY, decoded here strictly: a malformed item is an error 
 never reaches a state machine.
 """
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
 from rafter_kv.machine.batch import Batch, BatchError, CheckCommands, batch_in_slices, refuse_all
+from rafter_kv.machine.steps import keys_of
 from rafter_transport.payload import PayloadError
 
 REQUEST_FIELDS: Final = 2
 """Fields of a REQUEST item before those of its batch."""
 RESULTS_BYTES_PER_ITEM = 512 << 10
+_INSPECTED_BYTES_MAX: Final = 64 << 10
 _VALUE_BYTES: Final = 512
 """What a value of an array counts besides its content: each is unpacked into an object."""
 
@@ -44,17 +46,24 @@ class Request:
     `origin` is the (node, shard) whose router sent it, or None for this shard's own router;
     `ticket` and `attempt` are that router's and go back unchanged. `holds_for` is the transaction
     that it is to hold keys for, 0 if it is no HOLD. While a step waits for keys, `waits_until_ms`
-    is the group's time at which it has waited for long enough.
+    is the group's time at which it has waited for long enough. `opens` is the transaction that an
+    OPEN locks keys for. While it `has_scripts` it cannot be proposed; `stamp_ms` is the time of its
+    evaluation, 0 before.
     """
 
     __slots__ = (
+        "_keys",
+        "_keys_batch",
         "attempt",
         "batch",
+        "has_scripts",
         "holds_for",
         "is_read",
+        "opens",
         "origin",
         "refusal",
         "size_bytes",
+        "stamp_ms",
         "ticket",
         "waits_until_ms",
     )
@@ -71,18 +80,36 @@ class Request:
         self.refusal = ""
         self.holds_for = 0
         self.waits_until_ms = 0
+        self.opens = 0
+        self.has_scripts = False
+        self.stamp_ms = 0
+        self._keys: dict[bytes, None] | None = None
+        self._keys_batch: Batch | None = None
+
+    def replace(self, batch: Batch) -> None:
+        """Have another batch, without scripts, proposed in its place."""
+        self.batch = batch
+        self.size_bytes = len(batch.blob)
+        self.has_scripts = False
 
     def refuse(self, error: str) -> None:
         """Have the log say that nothing of it is executed, and its repetitions alike."""
         self.refusal = error
-        self.batch = refuse_all(self.batch, error)
+        self.replace(refuse_all(self.batch, error))
 
     def join(self, later: "Request") -> None:
-        """Stand for a later attempt of the same batch as well."""
+        """Stand for a later attempt of the same batch as well, which may have another sequence."""
         self.attempt = later.attempt
-        self.batch = later.batch  # the router may have given it another sequence
-        if self.refusal:
-            self.refuse(self.refusal)
+        self.batch = later.batch.with_commands(self.batch.commands)
+
+    def may_touch(self, keys: Iterable[bytes] | None) -> bool:
+        """Tell whether it may touch one of some keys; None stands for all keys."""
+        if keys is None or self.stamp_ms or self.size_bytes > _INSPECTED_BYTES_MAX:
+            return True
+        if self._keys_batch is not self.batch:
+            self._keys_batch, self._keys = self.batch, keys_of(self.batch.commands)
+        own = self._keys
+        return own is None or any(key in own for key in keys)
 
 
 class Reply(NamedTuple):

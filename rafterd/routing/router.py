@@ -37,12 +37,13 @@ from rafter_core.slices import look_through_new_objects
 from rafter_kv.front_end.reply_slot import Replies, deliver
 from rafter_kv.machine.batch import Batch
 from rafter_kv.machine.steps import FINISH, step_of
+from rafter_kv.script_requests import has_scripts
 from rafter_transport.payload import Channel
 from rafterd.engine.environment import Buggify, never
 from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.placement import shard_of_group
-from rafterd.routing.batch_forming import BATCH_COMMANDS_MAX, form_batch, pack_unit
+from rafterd.routing.batch_forming import BATCH_COMMANDS_MAX, NO_WRITES, form_batch, pack_unit
 from rafterd.routing.group_service import GroupService
 from rafterd.routing.leader_lookup import LeaderLookup
 from rafterd.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
@@ -183,12 +184,33 @@ class Router:
 
         It is a batch of writes, and no batch that is not on the same lane delays it.
         """
+        self._take_unit(self._lane_route(lane, group), commands, True, slot, 0)
+
+    def call_on_lane(
+        self, lane: int, group: int, commands: list[list[bytes]], slot: Replies
+    ) -> None:
+        """Send a batch that the log does not see, without waiting for a round or a wave."""
+        route, count = self._lane_route(lane, group), len(commands)
+        self.newest_ticket += 1
+        batch = Batch(group, route.session, 0, 0, commands, [], NO_WRITES)
+        deadline_seconds = self._now_seconds() + self._request_timeout_seconds
+        outbound = OutboundBatch(
+            route, self.newest_ticket, batch, [slot] * count, [*range(count)], deadline_seconds
+        )
+        self._tickets[outbound.ticket] = outbound
+        route.outstanding.append(outbound)
+        self._watch(route)
+        self._send_waiting(route)
+        if slot.waiting:
+            self.scheduler.schedule_flush()
+
+    def _lane_route(self, lane: int, group: int) -> Route:
         route = self._lanes.get((group, lane))
         if route is None:
             members = self._routes[group].members
             route = Route(group, members, self._node, self._new_session())
             self._lanes[group, lane] = route
-        self._take_unit(route, commands, True, slot, 0)
+        return route
 
     def close_lanes(self, lanes: set[int]) -> None:
         """Forget the sessions of lanes on which nothing is under way."""
@@ -250,10 +272,14 @@ class Router:
         """Form batches of a group in the coming round; it must not be marked already."""
         route.is_dirty = True
         self._dirty.append(route)
+        self._watch(route)
+        self.scheduler.schedule()
+
+    def _watch(self, route: Route) -> None:
+        """Have each tick look at a route until it is idle."""
         if not route.is_busy:
             route.is_busy = True
             self._busy.append(route)
-        self.scheduler.schedule()
 
     def _form(self, route: Route) -> None:
         """Form one batch of the oldest commands, which waits to be sent then."""
@@ -528,6 +554,9 @@ class Router:
                     route.is_held = False
                     self._send_waiting(route)
             elif any(o.target == target for o in route.outstanding):
+                if _may_crash_leaders(route, target):
+                    self._time_out(route)
+                    continue
                 self._take_back(route)
                 self._send_waiting(route)
 
@@ -592,6 +621,19 @@ class Router:
         """Answer the oldest commands of a group that were never sent."""
         _, slots, positions, _ = route.take(count)
         deliver(slots, positions, [error] * len(slots))
+
+
+def _may_crash_leaders(route: Route, target: tuple[int, int]) -> bool:
+    """Note that a shard was lost; tell whether it is the second to be lost with the same script.
+
+    The first may have been killed, which clients should not notice.
+    """
+    is_second = False
+    for outbound in route.outstanding:
+        if outbound.target == target and has_scripts(outbound.batch.commands):
+            is_second = is_second or outbound.lost_with not in (None, target)
+            outbound.lost_with = target
+    return is_second
 
 
 def _before(route: Route, outbound: OutboundBatch) -> list[OutboundBatch]:

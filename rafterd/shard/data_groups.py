@@ -5,10 +5,14 @@ from __future__ import annotations
 import contextlib
 from functools import partial
 
+from rafter_kv.evaluation.script_run import ScriptEnvironment
+from rafter_kv.front_end.message_hub import CHANNEL, SHARD_CHANNEL
 from rafter_kv.machine.key_events import KeyEvents
 from rafter_kv.machine.key_watch import KeyWatch
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.rdb.checksum import crc64
+from rafter_kv.results import Arguments
+from rafter_kv.slots import owned_slots
 from rafterd.clients.backup_images import BackupImages
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
@@ -16,6 +20,8 @@ from rafterd.engine.replica import Replica
 from rafterd.host.group_host import GroupHost
 from rafterd.host.replica_making import Unservable
 from rafterd.pubsub.exchange import MessageExchange
+from rafterd.routing.group_service import GroupService
+from rafterd.routing.script_service import ScriptService
 from rafterd.shard.scripts import connect_scripts
 from rafterd.shard.startup import initial_membership
 from rafterd.shared import SharedState
@@ -37,6 +43,7 @@ class DataGroups:
         places: Places,
         messages: MessageExchange,
         images: BackupImages,
+        scripts: ScriptEnvironment,
     ) -> None:
         self._config = config
         self._shared = shared
@@ -44,6 +51,8 @@ class DataGroups:
         self._places = places
         self._messages = messages
         self._images = images
+        self._scripts = scripts
+        host.make_scripts = self._make_scripts
         crc64(b"")  # loads its library, for which the first DUMP would hold the loop
 
     def open(self, group: int, own_id: int) -> None:
@@ -70,7 +79,17 @@ class DataGroups:
         machine.watch_with(KeyWatch(events, self._messages.caches))
         count = self._config.cluster.groups
         connect_scripts(machine.scripts, group, count, self._messages.tell)
+        machine.publish = self._publish
         machine.keep_images_with(partial(self._keep_image, group, machine))
+
+    def _make_scripts(self, service: GroupService, replica: Replica) -> ScriptService:
+        engine = self._host.engine
+        owns_slot = owned_slots(replica.group, self._config.cluster.groups)
+        return ScriptService(service, replica, self._scripts, owns_slot, engine, engine.slices)
+
+    def _publish(self, command: Arguments) -> None:
+        kind = CHANNEL if command[0] == b"PUBLISH" else SHARD_CHANNEL
+        self._messages.tell(command[1], command[2], kind)
 
     def _keep_image(self, group: int, machine: KeyValueMachine, name: bytes) -> None:
         """Keep an image for a backup, if this node has proposed the entry that asks for it.

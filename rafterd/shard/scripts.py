@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.scripting.level1.engine import ScriptEngine, prepare_interpreter
+from rafter_kv.scripting.level1.engine import ScriptEngine
+from rafter_kv.scripting.runtime import prepare_interpreter
 from rafter_kv.slots import owned_slots
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -23,6 +25,10 @@ def connect_scripts(
     prepare_interpreter()
     scripts.owns_slot = owned_slots(group, groups)
     scripts.publish = publish
-    scripts.log = lambda level, text: logger.log(
-        _LEVELS[level], LogEvent("script says", group=group, text=text.decode("utf-8", "replace"))
-    )
+    scripts.log = partial(log_script, group=group)
+
+
+def log_script(level: int, text: bytes, **fields: object) -> None:
+    """Write a line of `redis.log`."""
+    line = text.decode("utf-8", "replace")
+    logger.log(_LEVELS[level], LogEvent("script says", **fields, text=line))

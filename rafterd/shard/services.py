@@ -40,6 +40,7 @@ from rafterd.shard.map import ShardMap
 from rafterd.shard.memory import ShardMemory
 from rafterd.shard.peer_status import publish_peers
 from rafterd.shard.repair_advice import repair_advice
+from rafterd.shard.scripts import log_script
 from rafterd.shard.startup import initial_membership, make_hello, open_log
 from rafterd.words import Counter
 
@@ -116,6 +117,7 @@ class ShardServices:
             places=places,
             messages=self._messages,
             images=self._images,
+            scripts=self.front.coordinator.environment,
         )
         self._keeper = self._make_keeper(owned, environment, on_fatal)
         if boot.shard == 0:
@@ -274,6 +276,7 @@ class ShardServices:
                 schedule=self.engine.schedule,
             ),
             part_requests=self._part_requests,
+            log_script=log_script,
             links=self.exchanger,
             is_up=self.exchanger.is_up,
             key_waits=host.key_waits,
@@ -437,6 +440,7 @@ class ShardServices:
 
     def publish(self) -> None:
         """Publish the counters that are not written when they change."""
+        self.front.coordinator.tick()
         self.front.counts.publish()
         self.front.counts.sample(self._loop.time())
         self.front.watch.look()

@@ -36,7 +36,6 @@ from rafter_kv.state.keyspace import KeySpace, ScriptHost
 from rafter_kv.state.scripts import script_name
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import Operation
     from rafter_kv.scripting.functions import Library
     from rafter_kv.state.scripts import ScriptStore
 
@@ -102,12 +101,8 @@ class ScriptEngine(ScriptHost):
 
     def __init__(self, steps_max: int = STEPS_MAX) -> None:
         self.steps_max = steps_max
-        self.find_source: Callable[[bytes], bytes | None] | None = None
-        """Finds what the state does not have, as `RAFTER.SCRIPT` returns it."""
         self.owns_slot: Callable[[int], bool] | None = None
         """Tells the slots of the group; None if it has all. The same at all replicas."""
-        self.execute_for_all: Operation | None = None
-        """Executes commands about the keys of all groups; None where a script has one group's."""
         self.changed: Callable[[Arguments], None] | None = None
         """Is told of each write that a script makes."""
         self.publish: Callable[[bytes, bytes], None] | None = None
@@ -174,8 +169,6 @@ class ScriptEngine(ScriptHost):
         if source is not None:
             if context.is_logged:
                 store.use(name, source)
-        elif self.find_source is not None:
-            source = self.find_source(name)
         elif not (context.is_logged or context.keyspace.repeats_reads) and name in self._by_name:
             return self._by_name[name]  # another has sent it, for reading only and to this replica
         if source is None:
@@ -224,7 +217,6 @@ class ScriptEngine(ScriptHost):
         self, context: ScriptContext, program: Program, keys: list[bytes], arguments: list[bytes]
     ) -> Result:
         context.owns_slot = self.owns_slot
-        context.execute_for_all = self.execute_for_all
         context.changed = self.changed
         if self.is_heard:
             context.publish = self.publish
@@ -262,8 +254,6 @@ class ScriptEngine(ScriptHost):
     def _functions_of(self, store: ScriptStore) -> Functions:
         if self._functions is None or self._store is not store:
             self._functions, self._store = Functions(store, _LOADER), store
-            if self.find_source is not None:
-                self._functions.add(self.find_source(b"") or b"")
         return self._functions
 
 

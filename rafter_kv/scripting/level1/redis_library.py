@@ -115,7 +115,6 @@ class ScriptContext:
 
     __slots__ = (
         "changed",
-        "execute_for_all",
         "is_full",
         "is_logged",
         "is_read_only",
@@ -134,8 +133,6 @@ class ScriptContext:
         self.is_full = is_full
         self.owns_slot: Callable[[int], bool] | None = None
         """Tells the slots of this group; None if it has all."""
-        self.execute_for_all: Operation | None = None
-        """Executes commands about the keys of all groups, such as KEYS; None if that is refused."""
         self.changed: Callable[[Arguments], None] | None = None
         """Is told of each write."""
         self.publish: Callable[[bytes, bytes], None] | None = None
@@ -419,10 +416,8 @@ class RedisLibrary:
             self._has_written = True
         operation = found.operation
         if context.owns_slot is not None:
-            if not found.spec.first_key and found.spec.find_keys is None:
-                if context.execute_for_all is None:
-                    return ALL_GROUPS
-                operation = context.execute_for_all
+            if found.spec.is_keyless:
+                return ALL_GROUPS
             refusal = _refuse_keys(found.spec, command, context.owns_slot)
             if refusal is not None:
                 return refusal

@@ -1,7 +1,7 @@
 """Commands that move one member, or a value as it is, between the keys of two groups.
 
-Where such a command is the only joint one, no value is built where the transaction runs: each group
-answers two reads, and gets a plain command. So the length of a list costs LMOVE no time.
+No value is built at the coordinator: each group answers two reads, and gets a plain command. So the
+length of a list costs LMOVE no time.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ from rafter_kv.results import NO_ARRAY, NO_SUCH_KEY, OK, WRONG_TYPE, Result
 
 if TYPE_CHECKING:
     from rafter_kv.results import Arguments
-    from rafter_kv.several_groups.joint_names import Brought
+
+Answers = tuple[Result, Result]
+"""The results of the two reads for a key."""
 
 _ENDS: Final = {b"LEFT", b"RIGHT"}
 
@@ -36,7 +38,7 @@ class Move:
         """Return the two reads for one of the keys."""
         raise NotImplementedError
 
-    def execute(self, source: Brought, destination: Brought) -> Moved:
+    def execute(self, source: Answers, destination: Answers) -> Moved:
         """Return what the command does, by the answers to `reads`."""
         raise NotImplementedError
 
@@ -52,7 +54,7 @@ class _ElementMove(Move):
         length, end = [b"LLEN", key], [b"LINDEX", key, b"0" if self._from_left else b"-1"]
         return [length, end if key == self.source else length]
 
-    def execute(self, source: Brought, destination: Brought) -> Moved:
+    def execute(self, source: Answers, destination: Answers) -> Moved:
         _, element = source
         if element is None:
             return Moved([NO_ARRAY] if self._command[0].startswith(b"B") else None)
@@ -69,7 +71,7 @@ class _MemberMove(Move):
     def reads(self, key: bytes) -> list[list[bytes]]:
         return [[b"SCARD", key], [b"SISMEMBER", key, self._command[3]]]
 
-    def execute(self, source: Brought, destination: Brought) -> Moved:
+    def execute(self, source: Answers, destination: Answers) -> Moved:
         count, is_member = source
         if count and WRONG_TYPE in (*source, *destination):
             return Moved(WRONG_TYPE)
@@ -85,7 +87,7 @@ class _ValueMove(Move):
     def reads(self, key: bytes) -> list[list[bytes]]:
         return [[EXACT_DUMP if key == self.source else b"EXISTS", key], [b"PEXPIRETIME", key]]
 
-    def execute(self, source: Brought, destination: Brought) -> Moved:
+    def execute(self, source: Answers, destination: Answers) -> Moved:
         name, (payload, deadline_ms) = self._command[0], source
         if not isinstance(payload, bytes):
             return Moved(0 if name == b"COPY" else NO_SUCH_KEY)

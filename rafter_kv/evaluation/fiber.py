@@ -1,0 +1,159 @@
+"""Fibers: functions that can be suspended at any depth, also inside Lua, on the loop's thread."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Generator
+from time import thread_time
+from typing import Any, Final, TypeVar
+
+from greenlet import getcurrent, greenlet
+
+from rafter_core.slices import STEPS_PER_TURN, Slices, Work
+
+PAUSE_COST: Final = 8 * STEPS_PER_TURN
+"""A fiber lets the event loop run after this much work: a few milliseconds."""
+_IDLE_MAX: Final = 64
+
+Value = TypeVar("Value")
+
+_threads: Final = threading.local()
+"""Has the idle greenlets of each thread: a new one costs more than a short script."""
+
+
+class Cancelled(Exception):
+    """Raised where a fiber is suspended when it is cancelled. Only the fiber itself catches it."""
+
+
+class Fiber:
+    """Runs one function. What that raises goes to whoever resumed it."""
+
+    __slots__ = (
+        "_body", "_cost", "_greenlet", "_is_cancelled", "_is_waiting", "_slices", "cpu_seconds",
+        "is_done",
+    )  # fmt: skip
+
+    def __init__(self, slices: Slices) -> None:
+        self._slices = slices
+        self._body: Callable[[], None] | None = None
+        self._greenlet: Any = None
+        self._cost = 0
+        self._is_waiting = False
+        self._is_cancelled = False
+        self.is_done = False
+        self.cpu_seconds = 0.0
+        """CPU time used up to the last suspension, not counting the first run."""
+
+    def start(self, body: Callable[[], None]) -> None:
+        """Run `body` now, up to its first suspension, and then in later loop iterations."""
+        if self.begin(body) and not self._is_waiting:
+            self._slices.begin_soon(self.rest())
+
+    def start_soon(self, body: Callable[[], None]) -> None:
+        """Do as `start` in the next loop iteration."""
+        self._body = body
+        self._slices.begin_soon(self.rest())
+
+    def begin(self, body: Callable[[], None]) -> bool:
+        """Run `body` up to its first suspension; return whether the caller has to run `rest`."""
+        self._body = body
+        self._resume()
+        return not self.is_done
+
+    def rest(self) -> Work:
+        """Resume the fiber after each pause, until it ends or waits."""
+        while not self.is_done:
+            began_seconds = thread_time()
+            self._resume()
+            self.cpu_seconds += thread_time() - began_seconds
+            if self._is_waiting or self._greenlet is None:
+                return
+            yield STEPS_PER_TURN
+
+    def wake(self) -> None:
+        """End a `wait` in the next loop iteration; do nothing if the fiber is not waiting."""
+        if self._is_waiting:
+            self._is_waiting = False
+            self._slices.begin_soon(self.rest())
+
+    def cancel(self) -> None:
+        """Unwind a suspended fiber now. Not to be called from within it."""
+        self._is_cancelled = True
+        if self._greenlet is not None:
+            self._resume()
+        self.is_done = True
+
+    # Called from within the fiber -------------------------------------------------------------
+
+    def wait(self) -> None:
+        """Suspend until `wake`."""
+        self._is_waiting = True
+        self.pause()
+
+    def pause(self) -> None:
+        """Suspend for one loop iteration."""
+        self._cost = 0
+        if not self._is_cancelled:
+            self._greenlet.parent.switch()
+        if self._is_cancelled:
+            raise Cancelled
+
+    def spend(self, cost: int) -> None:
+        """Account for work, in the steps of `rafter_core.slices`, and pause when it adds up."""
+        self._cost += cost
+        if self._cost >= PAUSE_COST:
+            self.pause()
+
+    def tick(self) -> None:
+        """Account for up to a millisecond of work in Lua."""
+        self.spend(2 * STEPS_PER_TURN)
+
+    def finish(self, work: Generator[int, None, Value]) -> Value:
+        """Run incremental work to its end, with pauses."""
+        while True:
+            try:
+                cost = next(work)
+            except StopIteration as end:
+                value: Value = end.value
+                return value
+            self.spend(cost)
+
+    def run_body(self) -> None:
+        """Run the function; called by the greenlet."""
+        body, self._body = self._body, None
+        assert body is not None, "a fiber runs once"
+        try:
+            body()
+        except Cancelled:
+            pass
+        finally:
+            self.is_done = True
+
+    def _resume(self) -> None:
+        idle: list[Any] = _threads.__dict__.setdefault("idle", [])
+        worker = self._greenlet
+        if worker is None:
+            if idle:
+                worker = idle.pop()
+            else:
+                worker = greenlet(_work)
+                worker.switch()
+            self._greenlet = worker
+        worker.parent = getcurrent()
+        try:
+            worker.switch(self)
+        finally:
+            # A chain of parents must have no cycle, whichever fiber resumes which next.
+            while worker.parent.parent is not None:
+                worker.parent = worker.parent.parent
+            if self.is_done:
+                self._greenlet = None
+                if not worker.dead and len(idle) < _IDLE_MAX:
+                    idle.append(worker)
+
+
+def _work() -> None:
+    """Run one fiber after the other."""
+    while True:
+        parent: Any = getcurrent().parent
+        parent.switch().run_body()

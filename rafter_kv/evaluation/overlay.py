@@ -1,0 +1,373 @@
+"""An overlay: uncommitted writes above a state that they do not change.
+
+The first write to a key puts a copy-on-write clone of its value into the overlay; from then on the
+key is *shadowed*. Reads of other keys go straight to the base. Clones share memory with the base,
+so the base must not change a shadowed key while the overlay is in use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence, Sized
+from typing import Any, Final
+
+import msgpack
+from mypy_extensions import mypyc_attr
+
+from rafter_kv.command_spec import CommandSpec
+from rafter_kv.data_commands.keys import SCAN_COUNT_MAX, scan_options
+from rafter_kv.data_commands.patterns import compile_pattern
+from rafter_kv.data_commands.relocation import parse_database
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.evaluation.fiber import Fiber
+from rafter_kv.machine.batch import pack_commands
+from rafter_kv.machine.effects import (
+    FLUSH_SCRIPTS,
+    MESSAGES,
+    SEEDED,
+    STORE_CHANGES,
+    begin_command,
+    change_store,
+    unseeded,
+)
+from rafter_kv.results import OK, Arguments, LongCommand, Portions, Result, finish
+from rafter_kv.state.chance import Chance
+from rafter_kv.state.databases import DATABASES, MARKS, Databases, without_mark
+from rafter_kv.state.keyspace import KeySpace, type_name
+from rafter_kv.state.scripts import ScriptStore
+from rafter_kv.values.collection import Collection, Value
+from rafter_kv.values.sorted_set import UNSORTED_MAX, SortedSet
+
+ARGUMENT_BYTES: Final = 32
+"""What an argument of a write counts besides its length."""
+COMMAND_COST: Final = 8
+_CLONE_COST: Final = 32
+_CHUNK_BYTES: Final = 64 << 10
+_BYTES_PER_STEP: Final = 512
+_PICKS_MAX: Final = 16
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Base:
+    """The state below an overlay."""
+
+    def __init__(self, scripts: ScriptStore) -> None:
+        self.scripts = scripts
+
+    def read(self, database: int, command: Arguments, now_ms: int) -> Result:
+        """Begin a read command; long work may be returned unfinished."""
+        raise NotImplementedError
+
+    def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        """Return a value that the caller may change, and its deadline."""
+        raise NotImplementedError
+
+
+class AppliedState(Base):
+    """The databases of a state machine in this process."""
+
+    def __init__(self, databases: Databases) -> None:
+        super().__init__(databases.scripts)
+        self._databases = databases
+
+    def read(self, database: int, command: Arguments, now_ms: int) -> Result:
+        """See `Base`."""
+        result = begin_command(self._databases.find(database), command, now_ms)
+        if isinstance(result, LongCommand) and command[0] == b"SCAN":
+            return finish(result.executed())  # expired keys may be removed during a pause
+        return result
+
+    def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        """See `Base`."""
+        keyspace = self._databases.find(database)
+        value = keyspace.look_at(key, now_ms)
+        if not isinstance(value, Collection):
+            return value, None if value is None else keyspace.deadline_ms(key)
+        if isinstance(value, SortedSet) and len(value) > UNSORTED_MAX:
+            value.order()  # otherwise each clone would sort the members again
+        value.readers += 1  # the clone must take nothing away from it
+        clone = value.fork()
+        value.readers -= 1
+        return clone, keyspace.deadline_ms(key)
+
+
+class _Layer:
+    """One database of an overlay. `below` is its number in the base, or None after a flush."""
+
+    __slots__ = ("below", "keyspace", "shadowed")
+
+    def __init__(self, keyspace: KeySpace, below: int) -> None:
+        self.keyspace = keyspace
+        self.below: int | None = below
+        self.shadowed: dict[bytes, bool] = {}
+        """For each shadowed key, whether the base has it."""
+
+
+class Overlay:
+    """Executes commands at one point in time and records the writes. Use it inside `fiber`."""
+
+    def __init__(self, base: Base, now_ms: int, seed: int, fiber: Fiber) -> None:
+        self.base = base
+        self.now_ms = now_ms
+        self.fiber = fiber
+        self.random = Chance(seed)
+        self.let_go: Callable[[list[Sized]], None] | None = None
+        """Frees large values incrementally."""
+        self.notes_changes = False
+        """Whether `changes` is wanted; set it before the first command."""
+        self.written_bytes = 0
+        """The size of the recorded writes."""
+        self.grown_bytes = 0
+        """The memory that the writes have added."""
+        self.scripts = ScriptStore()
+        """The scripts that were added, and all function libraries."""
+        self.scripts.libraries = base.scripts.libraries
+        self._has_base_scripts = True
+        self._databases: Databases | None = None
+        self._layers: dict[int, _Layer] = {}
+        self._chunks: list[bytes] = []
+        self._unpacked: list[Arguments] = []
+        self._packed_bytes = 0
+
+    def execute(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
+        """Run a data command whose arity is right. Read `Portions` before the next command."""
+        if spec.is_write:
+            if spec.name == b"SPOP":
+                command = [SEEDED, b"%d" % self.random.below(1 << 62), *command]
+            return self.write(database, command)
+        self.fiber.spend(COMMAND_COST + len(command))
+        if spec.is_keyless:
+            return self._read_all_keys(database, command)
+        layer = self._layers.get(database)
+        if layer is None:
+            return self._finished(self.base.read(database, command, self.now_ms))
+        keys, below = spec.keys(command), layer.below
+        is_shadowed = spec.find_patterns is not None or any(key in layer.shadowed for key in keys)
+        if below is None or is_shadowed:
+            return self._run(layer, keys, command)
+        return self._finished(self.base.read(below, command, self.now_ms))
+
+    def execute_on_clones(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
+        """Run a command on keys in the overlay itself, even a read, and record nothing."""
+        return self._run(self._layer(database), spec.keys(command), command)
+
+    def write(self, database: int, command: Arguments) -> Result:
+        """Record and run any command that `rafter_kv.machine.effects` can replay."""
+        size_bytes = size_of(command)
+        self.fiber.spend(COMMAND_COST + len(command) + size_bytes // _BYTES_PER_STEP)
+        self._unpacked.append([MARKS[database], *command] if database else command)
+        self.written_bytes += size_bytes
+        if self.written_bytes - self._packed_bytes > _CHUNK_BYTES:
+            self.savepoint()
+        name = command[0]
+        if name in MESSAGES:
+            return 0
+        if name in STORE_CHANGES:
+            self._has_base_scripts = self._has_base_scripts and name != FLUSH_SCRIPTS
+            change_store(self.scripts, command)
+            return OK
+        layer = self._layer(database)
+        command = unseeded(layer.keyspace, command)
+        spec = DATA_COMMANDS[command[0]]
+        if spec.is_keyless:
+            return self._write_all_keys(layer, command)
+        result = self._run(layer, spec.keys(command), command)
+        layer.keyspace.seed = None
+        return result
+
+    def find_script(self, name: bytes) -> bytes | None:
+        """Return the source of a cached script."""
+        source = self.scripts.find(name)
+        return self.base.scripts.find(name) if source is None and self._has_base_scripts else source
+
+    def savepoint(self) -> int:
+        """Return the present position in the recorded writes."""
+        if self._unpacked:
+            self._chunks.append(pack_commands(self._unpacked))
+            self._unpacked, self._packed_bytes = [], self.written_bytes
+        return len(self._chunks)
+
+    def chunks_since(self, savepoint: int) -> list[bytes]:
+        """Return the packed writes after a savepoint."""
+        return self._chunks[savepoint : self.savepoint()]
+
+    def roll_back(self, savepoint: int) -> None:
+        """Undo the writes after a savepoint, by running the earlier ones again."""
+        if self.savepoint() == savepoint:
+            return
+        kept, self._chunks = self._chunks[:savepoint], []
+        self.close()
+        self.written_bytes = self.grown_bytes = self._packed_bytes = 0
+        self.scripts, self._has_base_scripts = ScriptStore(), True
+        self.scripts.libraries = self.base.scripts.libraries
+        for chunk in kept:
+            for marked in msgpack.unpackb(chunk):
+                self.whole(self.write(*without_mark(marked)))
+            self.savepoint()
+
+    def whole(self, result: Result) -> Result:
+        """Return a result without `Portions`."""
+        return self.fiber.finish(result.in_slices()) if isinstance(result, Portions) else result
+
+    def changes(self) -> Iterator[tuple[int, KeySpace]]:
+        """Iterate over the databases of the overlay; their `changes` name the changed keys."""
+        return iter([(number, layer.keyspace) for number, layer in self._layers.items()])
+
+    def close(self) -> None:
+        """Free the clones. The recorded writes stay."""
+        databases, layers = self._databases, self._layers
+        self._databases, self._layers = None, {}
+        if databases is None:
+            return
+        for keyspace in databases.used():
+            keyspace.on_miss = None
+        is_large = self.grown_bytes > 1 << 20 or self.written_bytes > 1 << 20 or self.notes_changes
+        if is_large and self.let_go is not None:
+            databases.free_with(self.let_go)
+            databases.clear()
+            self.let_go([layer.shadowed for layer in layers.values()])
+        databases.close()
+
+    def _layer(self, database: int) -> _Layer:
+        layer = self._layers.get(database)
+        if layer is None:
+            databases = self._databases
+            if databases is None:
+                databases = self._databases = Databases()
+                databases.first.on_miss = self._shadow_missed
+                databases.first.begin_entry(self.random.below(1 << 32))
+                databases.first.changes = [] if self.notes_changes else None
+            layer = self._layers[database] = _Layer(databases.open(database), database)
+        return layer
+
+    def _run(self, layer: _Layer, keys: Sequence[bytes], command: Arguments) -> Result:
+        for key in keys:
+            if key not in layer.shadowed:
+                self._shadow(layer, key)
+        keyspace = layer.keyspace
+        before_bytes = keyspace.used_bytes
+        result = self._finished(begin_command(keyspace, command, self.now_ms))
+        self.grown_bytes += keyspace.used_bytes - before_bytes
+        return result
+
+    def _finished(self, result: Result) -> Result:
+        return self.fiber.finish(result.executed()) if isinstance(result, LongCommand) else result
+
+    def _shadow(self, layer: _Layer, key: bytes) -> bool:
+        """Clone a key into a layer; return whether the base has it."""
+        layer.shadowed[key] = False
+        if layer.below is None:
+            return False
+        value, deadline_ms = self.base.clone(layer.below, key, self.now_ms)
+        if value is None:
+            return False
+        layer.shadowed[key] = True
+        keyspace = layer.keyspace
+        changes, keyspace.changes = keyspace.changes, None
+        keyspace.put(key, value)
+        if deadline_ms is not None:
+            keyspace.set_deadline(key, deadline_ms)
+        keyspace.changes = changes
+        self.fiber.spend(1 if isinstance(value, bytes) else _CLONE_COST)
+        return True
+
+    def _shadow_missed(self, keyspace: KeySpace, key: bytes) -> bool:
+        """Clone a key that a command reaches without naming it, as SORT and MOVE do."""
+        assert self._databases is not None, "the key space is one of these"
+        for number, each in self._databases.numbered():
+            if each is keyspace:
+                layer = self._layer(number)
+                return key not in layer.shadowed and self._shadow(layer, key)
+        return False
+
+    # Commands on all keys of a database -------------------------------------------------------
+
+    def _write_all_keys(self, layer: _Layer, command: Arguments) -> Result:
+        name = command[0]
+        layers = [layer] if name == b"FLUSHDB" else [*map(self._layer, range(DATABASES))]
+        result = begin_command(layer.keyspace, command, self.now_ms)
+        if result == OK and name == b"SWAPDB":
+            one, other = parse_database(command[1]), parse_database(command[2])
+            self._layers[one], self._layers[other] = layers[other], layers[one]
+        elif result == OK:
+            for flushed in layers:
+                flushed.below, flushed.shadowed = None, {}
+        self.fiber.spend(_CLONE_COST * len(layers))
+        return result
+
+    def _read_all_keys(self, database: int, command: Arguments) -> Result:
+        layer = self._layer(database)
+        if command[0] == b"SCAN":
+            return self._scan(layer, command)
+        if command[0] == b"KEYS":
+            return [key for page in self._pages(layer, command[1]) for key in page]
+        count = layer.keyspace.key_count - sum(layer.shadowed.values())
+        self.fiber.spend(4 * _CLONE_COST + len(layer.shadowed) // 32)
+        if layer.below is not None:
+            count += self._read_below(layer, [b"DBSIZE"])
+        if command[0] == b"DBSIZE":
+            return count
+        key = self._random_key(layer, count)
+        return [] if key is None else [count, key]
+
+    def _read_below(self, layer: _Layer, command: Arguments) -> Any:  # noqa: ANN401 - by command
+        """Read the base of a layer, or the layer itself if it was flushed."""
+        if layer.below is None:
+            return self.whole(begin_command(layer.keyspace, command, self.now_ms))
+        return self.whole(self.base.read(layer.below, command, self.now_ms))
+
+    def _scan(self, layer: _Layer, command: Arguments) -> Result:
+        """Return a page of the base without the deleted keys. New keys come with the last page."""
+        options = scan_options(command)
+        page = self._read_below(layer, command)
+        if isinstance(options, str) or isinstance(page, str):
+            error: str = page
+            return error
+        self.fiber.spend(options.keys_count)
+        if layer.below is None or not layer.shadowed:
+            return [*page]
+        position, typed = page
+        kind, keys = options.type_name, typed
+        if kind:  # a shadowed key may have another type by now
+            _, keys = self._read_below(layer, [*command, b"TYPE", b""])
+        if position == b"0":
+            matches = compile_pattern(options.pattern)
+            keys = [*keys, *[k for k, old in layer.shadowed.items() if not old and matches(k)]]
+        found: list[Result] = []
+        in_base = set(typed)
+        for key in keys:
+            self.fiber.spend(1)
+            if key in layer.shadowed:
+                value = layer.keyspace.look_at(key, self.now_ms)
+                if value is not None and kind in ("", type_name(value)):
+                    found.append(key)
+            elif key in in_base:
+                found.append(key)
+        return [position, found]
+
+    def _pages(self, layer: _Layer, pattern: bytes) -> Iterator[list[bytes]]:
+        options, position = [b"MATCH", pattern, b"COUNT", b"%d" % (SCAN_COUNT_MAX // 4)], b""
+        while position != b"0":
+            page: Any = self._scan(layer, [b"SCAN", position or b"0", *options])
+            position = page[0]
+            yield page[1]
+
+    def _random_key(self, layer: _Layer, count: int) -> bytes | None:
+        for _ in range(_PICKS_MAX if count else 0):
+            is_own = self.random.below(count) < layer.keyspace.key_count
+            picked: Any = (
+                begin_command(layer.keyspace, [b"RANDOMKEY"], self.now_ms)
+                if is_own
+                else self._read_below(layer, [b"RANDOMKEY"])
+            )
+            if picked and (is_own or picked[1] not in layer.shadowed):
+                key: bytes = picked[1]
+                return key
+        return next((page[0] for page in self._pages(layer, b"*") if page), None)
+
+
+def size_of(command: Arguments) -> int:
+    """Return what a write counts towards the limits on written bytes."""
+    size_bytes = ARGUMENT_BYTES * len(command)
+    for argument in command:
+        size_bytes += len(argument)
+    return size_bytes

@@ -1,0 +1,82 @@
+"""What routers send to leaders for scripts and interactive transactions, from feature level 2 on.
+
+No client can send these commands, and none of them enters the log. See docs/transactions.md.
+
+RUN user command…
+    A scripting command, which the leader evaluates. `user` holds the ACL rules to check, or is
+    empty. The result is CROSS_GROUP if the script needs more than this group can give.
+PREPARED token
+    Follows HOLD or DECIDE; the leader replaces it with the effects of the transaction's workspace.
+
+Each of the others heads a batch of reads, which the leader answers outside its queue:
+
+OPEN number may-wait all-keys key…
+    Lock keys and open a workspace. Returns [token, wall-clock time, whether memory is full].
+CALL number token script time age
+    Lock the keys of the commands that follow, and run them in the workspace. Returns [next token,
+    whether the workspace has writes]. `time` is the transaction's timestamp, taken `age`
+    milliseconds ago. `script` is the kind of the long-running script of the coordinator, or 0.
+RENEW number script
+    Extend the lease of a workspace.
+CLOSE number token
+    Discard a workspace and unlock its keys. Returns OK once the leadership is confirmed, if the
+    token is the current one: then all reads of the workspace were valid.
+KILL script
+    Stop long-running scripts of a kind. Returns how many there were.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from rafter_kv.command_spec import CommandSpec
+from rafter_kv.results import Arguments
+
+EFFECTS_LEVEL: Final = 2
+
+RUN: Final = b"RAFTER.RUN"
+PREPARED: Final = b"RAFTER.PREPARED"
+OPEN: Final = b"RAFTER.OPEN"
+CALL: Final = b"RAFTER.CALL"
+RENEW: Final = b"RAFTER.RENEW"
+CLOSE: Final = b"RAFTER.CLOSE"
+KILL: Final = b"RAFTER.KILL"
+DIRECT_REQUESTS: Final = {OPEN: 3, CALL: 5, RENEW: 2, CLOSE: 2, KILL: 1}
+"""The requests that bypass the queue, each with the count of numbers after its name."""
+
+SCRIPT_KIND: Final = 1
+FUNCTION_KIND: Final = 2
+
+CROSS_GROUP: Final = "?cross-group"
+"""The script changed nothing, and has to run at a coordinator. No script can return this."""
+LOST: Final = "-RAFTER.LOST"
+"""The leader has no such workspace: it is new in office, or the lease has expired."""
+KILLED: Final = "-RAFTER.KILLED"
+"""A KILL came for the long-running script of the coordinator."""
+
+LOCKED_KEYS_MAX: Final = 8192
+"""A transaction that needs more keys of a group locks the whole group."""
+
+
+def is_logged(spec: CommandSpec) -> bool:
+    """Tell whether a command is sent as a write. EVAL_RO is: it adds its script to the cache."""
+    return spec.is_write or spec.name == b"EVAL_RO"
+
+
+def is_run(marked: Arguments) -> bool:
+    """Tell whether a command, with or without a database prefix, is a RUN."""
+    name = marked[0]
+    return name == RUN or (len(name) < 4 and name[0] == 64 and marked[1] == RUN)  # 64 is "@"
+
+
+def has_scripts(commands: Sequence[Arguments]) -> bool:
+    """Tell whether any of the commands is a RUN."""
+    return any(is_run(command) for command in commands)
+
+
+def is_direct_request(command: Arguments) -> bool:
+    """Tell whether a command from another process is a well-formed one of DIRECT_REQUESTS."""
+    count = DIRECT_REQUESTS.get(command[0], 0)
+    numbers = command[1 : 1 + count]
+    return 0 < count == len(numbers) and all(len(each) < 40 and each.isdigit() for each in numbers)

@@ -1,0 +1,135 @@
+"""All groups, as a script sees them that runs at the coordinator."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from rafter_kv.command_spec import CommandSpec, Routing
+from rafter_kv.data_commands.scripts import SOURCE
+from rafter_kv.evaluation.script_run import ScriptData
+from rafter_kv.results import CommandError, Result
+from rafter_kv.script_requests import RUN
+from rafter_kv.scripting.functions import Functions
+from rafter_kv.scripting.runtime import Program, known_script, load_script
+from rafter_kv.server_commands.scripts import COMBINES
+from rafter_kv.state.chance import Chance
+from rafter_kv.state.scripts import ScriptStore
+from rafter_kv.transactions.dispatch import Dispatcher, Take
+from rafter_kv.transactions.participants import Participants
+
+
+class UnknownScript(Exception):
+    """The coordinator group lacks a script. Look for it in the others, and start again."""
+
+    def __init__(self, name: bytes) -> None:
+        super().__init__(name)
+        self.name = name
+
+
+class ClusterData(ScriptData):
+    """The data of one attempt. `found` has the sources that were looked for in all groups."""
+
+    def __init__(
+        self, participants: Participants, found: Mapping[bytes, bytes | None], seed: int
+    ) -> None:
+        self._participants = participants
+        self._tick = participants.fiber.tick
+        self._random = Chance(seed)
+        self.dispatcher = Dispatcher(participants, self._random)
+        self._found: Mapping[bytes, bytes | None] | None = found
+        self._cached: dict[bytes, Program] = {}
+        self._forwarded: set[tuple[int, bytes]] = set()
+        self._functions: Functions | None = None
+
+    def manage(self, spec: CommandSpec, command: list[bytes]) -> Result:
+        """Execute a subcommand of SCRIPT or FUNCTION."""
+        if spec.routing not in (Routing.ALL_SAME, Routing.ANY_TRUE):
+            return self._ask_home(command)
+        self._cached, self._functions = {}, None
+        if spec.name == b"SCRIPT|FLUSH":
+            self._found = None
+        groups = self._participants.front_end.groups
+        results = self.dispatcher.ask(0, [(group, [RUN, b"", *command]) for group in groups])
+        return COMBINES[spec.routing](results)
+
+    def forward(self, group: int, database: int, run: list[bytes], take: Take) -> None:
+        """Have the leader of a group evaluate a RUN in its workspace."""
+        if run[2] in (b"EVAL", b"EVAL_RO"):
+            with suppress(CommandError):  # the leader reports it
+                self.keep_script(load_script(run[3], self._tick))
+        elif run[2].startswith(b"EVALSHA"):
+            name = run[3].lower()
+            if (group, name) not in self._forwarded:  # with its source, which the group may lack
+                self._forwarded.add((group, name))
+                program = self.find_script(name) if name else None
+                if program is not None:
+                    run[2:4] = run[2].replace(b"SHA", b""), program.source
+        self.dispatcher.queue(group, database, run, take)
+
+    def _ask_home(self, command: list[bytes]) -> Result:
+        result: Result = self.dispatcher.ask(0, [(self._participants.home, [RUN, b"", *command])])[
+            0
+        ]
+        return result
+
+    def call(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
+        """See `ScriptData`."""
+        return self.dispatcher.execute(database, spec, command)
+
+    def publish(self, command: list[bytes]) -> None:
+        """See `ScriptData`."""
+        self.dispatcher.queue(self._participants.home, 0, command, _ignore)
+
+    def find_script(self, name: bytes) -> Program | None:
+        """See `ScriptData`."""
+        if name in self._cached:
+            return self._cached[name]
+        program = known_script(name)
+        if program is None:
+            source = self._ask_home([SOURCE, name])
+            program = load_script(source, self._tick) if isinstance(source, bytes) else None
+        elif self._ask_home([b"SCRIPT|EXISTS", b"EXISTS", name]) != [1]:
+            program = None
+        if program is not None:
+            self._cached[name] = program
+        elif self._found is not None:
+            if name not in self._found:
+                raise UnknownScript(name)
+            source = self._found[name]
+            program = None if source is None else load_script(source, self._tick)
+        return program
+
+    def keep_script(self, program: Program) -> None:
+        """See `ScriptData`."""
+        if program.name not in self._cached:
+            self._cached[program.name] = program
+            load = [RUN, b"", b"SCRIPT|LOAD", b"LOAD", program.source]
+            self.dispatcher.queue(self._participants.home, 0, load, _ignore)
+
+    def find_function(self, name: bytes) -> Program | None:
+        """See `ScriptData`."""
+        if self._functions is None:
+            libraries = self._ask_home([SOURCE, b""])
+            if not isinstance(libraries, bytes):
+                raise CommandError(str(libraries))
+            self._functions = Functions(ScriptStore())
+            self._functions.add(libraries)
+        return self._functions.program(name)
+
+    def is_full(self, keys: Sequence[bytes]) -> bool:
+        """See `ScriptData`."""
+        groups = {self.dispatcher.group_of(key) for key in keys} or {self._participants.home}
+        return any(self._participants.is_full(group) for group in sorted(groups))
+
+    def wall_ms(self) -> int:
+        """See `ScriptData`."""
+        return self._participants.now_ms
+
+    def seed(self) -> int:
+        """See `ScriptData`."""
+        return self._random.below(1 << 32)
+
+
+def _ignore(_result: Result) -> None:
+    """Drop a result."""
