@@ -2,7 +2,8 @@
 
 It keeps the contract of the real one: commands of one group run in order, results come back
 after `submit` returned, touched connections are flushed once behind them. `hold` keeps results
-back until `release`, to see a connection while it waits.
+back until `release`, to see a connection while it waits. Scripts are evaluated in overlays, and
+only their effects are applied.
 """
 
 from __future__ import annotations
@@ -20,32 +21,40 @@ import uvloop
 
 from rafter_core.slices import Slices
 from rafter_kv.connection.connection import RespConnection
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.evaluation.evaluator import Evaluator
+from rafter_kv.evaluation.fiber import Fiber
+from rafter_kv.evaluation.overlay import AppliedState, Overlay
+from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.command_watch import USE_USERS
 from rafter_kv.front_end.front_end import ClientConnection, ClientLimits, ClientRegistry
 from rafter_kv.front_end.key_waiter import KeyWaiter, KeyWaits
+from rafter_kv.front_end.message_hub import CHANNEL, SHARD_CHANNEL
 from rafter_kv.front_end.reply_slot import Replies, deliver
 from rafter_kv.front_end.scan_walks import ScanWalks
 from rafter_kv.front_end.topology import ClusterView, GroupView, NodeView
 from rafter_kv.front_end.tracked_keys import TrackedKeys
-from rafter_kv.front_end.transaction_lanes import TransactionLanes
+from rafter_kv.machine.batch import REFUSED, Batch, check_commands, without_growth
+from rafter_kv.machine.effects import EFFECTS, MESSAGES, begin_command, replay
 from rafter_kv.machine.steps import TOGETHER, TRANSACTION, WATCH
 from rafter_kv.password import Password
 from rafter_kv.pubsub.local_hub import LocalHub
-from rafter_kv.results import CHANGED, OK, CommandError, Portions
+from rafter_kv.results import CHANGED, OK, Arguments, Portions, finish
+from rafter_kv.script_requests import EFFECTS_LEVEL, has_scripts
 from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.server_commands.client_questions import client_answers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list
-from rafter_kv.slots import group_by_slot, slot_of, slot_ranges
+from rafter_kv.slots import group_by_slot, owned_slots, slot_of, slot_ranges
 from rafter_kv.state.databases import Databases, without_mark
 from rafter_kv.state.key_changes import FLUSHED, KeyChange
 from rafter_kv.state.watched_keys import WatchedKeys
+from rafter_kv.transactions.coordinator import Coordinator
 from rafter_kv.values.stream import Stream
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.tls_session import TlsSession
 from rafter_transport.tls_stream import TlsStream
 from tests.kv.fake_lanes import FakeLanes
+from tests.kv.fibers import run_in
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.reply_slot import Replies, ReplySlot
@@ -131,11 +140,12 @@ class FakeFrontEnd:
         self.statistics_resets = 0
         self.flushes = 0
         self.reports: list[str] = []
-        self.lanes: TransactionLanes = FakeLanes(self)
+        self.full_groups: set[int] = set()  # those that have reached maxmemory
+        self.lanes = FakeLanes(self)
         self.submitted: list[tuple[int, list[bytes], bool]] = []
         self.database = 0
         self.key_waits = FakeKeyWaits(self.databases)
-        self._pending: list[tuple[int, list[bytes], Replies, int]] = []
+        self._pending: list[tuple[int, list[list[bytes]], bool, Replies, int]] = []
         self._touched: list[ClientConnection] = []
         self._pushed: list[ClientConnection] = []
         self._is_scheduled = False
@@ -155,6 +165,12 @@ class FakeFrontEnd:
         )
         self.watched_keys = WatchedKeys(1)
         self._refused: Replies | None = None  # the slot of a transaction whose keys have changed
+        self.script_log: list[tuple[int, bytes]] = []
+        self.coordinator = Coordinator(
+            ScriptEnvironment(
+                self, 60.0, time.monotonic, lambda *line: self.script_log.append(line)
+            )
+        )
 
     def _call_soon(self, callback: Callable[[], None]) -> None:
         self.slice_turns += 1
@@ -175,7 +191,7 @@ class FakeFrontEnd:
 
     @property
     def pending_count(self) -> int:
-        return len(self._pending)
+        return sum(len(commands) for _, commands, *_ in self._pending)
 
     def submit(
         self,
@@ -186,7 +202,7 @@ class FakeFrontEnd:
         position: int,
     ) -> None:
         self.submitted.append((group, command, is_write))
-        self._pending.append((group, command, slot, position))
+        self._pending.append((group, [command], is_write, slot, position))
         self._schedule()
 
     def nodes_below(self, _level: int) -> Sequence[int]:
@@ -199,8 +215,9 @@ class FakeFrontEnd:
         self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
     ) -> None:
         self.together.append((group, commands))
-        for position, command in enumerate(commands, first):
-            self.submit(group, command, is_write, slot, position)
+        self.submitted += [(group, command, is_write) for command in commands]
+        self._pending.append((group, commands, is_write, slot, first))
+        self._schedule()
 
     def schedule_flush(self, connection: ClientConnection) -> None:
         self._touched.append(connection)
@@ -220,12 +237,14 @@ class FakeFrontEnd:
         if not self._is_held:
             pending, self._pending = self._pending, []
             now_ms = time.time_ns() // 1_000_000
-            for group, command, slot, position in pending:
-                result = self._look_for_transaction(group, command, slot, now_ms)
-                if result is None:
-                    result = self.execute(group, command, now_ms)
-                fill(slot, position, result)
-                self.key_waits.look()
+            for group, commands, is_write, slot, first in pending:
+                logged = self._as_logged(group, commands, is_write, now_ms)
+                for position, command in enumerate(logged, first):
+                    result = self._look_for_transaction(group, command, slot, now_ms)
+                    if result is None:
+                        result = self.execute(group, command, now_ms)
+                    fill(slot, position, result)
+                    self.key_waits.look()
         touched, self._touched = self._touched, []
         for connection in touched:
             self.flushes += 1
@@ -234,8 +253,42 @@ class FakeFrontEnd:
         for connection in pushed:
             connection.flush_pushes()
 
+    def evaluator(self, group: int, now_ms: int) -> Evaluator:
+        """Return an evaluator with a new overlay above a group."""
+        base = AppliedState(self.databases[group])
+        return Evaluator(
+            self.coordinator.environment,
+            Overlay(base, now_ms, self.lanes.new_number(), Fiber(self.slices)),
+            owns_slot=owned_slots(group, len(self.groups)),
+            is_full=group in self.full_groups,
+        )
+
+    def _as_logged(
+        self, group: int, commands: Sequence[Arguments], is_write: bool, now_ms: int
+    ) -> Sequence[Arguments]:
+        """Return commands as a leader proposes them: with effects in place of scripts."""
+        if has_scripts(commands):
+            assert self.feature_level >= EFFECTS_LEVEL
+            check_commands([*map(tuple, commands)], is_write)
+        if is_write and group in self.full_groups:
+            commands = without_growth(Batch(group, 1, 1, 0, commands, None, b"")).commands
+        if not has_scripts(commands):
+            return commands
+        evaluator = self.evaluator(group, now_ms)
+        logged = run_in(evaluator.overlay.fiber, lambda: evaluator.rewrite(commands, None))
+        evaluator.overlay.close()
+        return logged
+
+    def _publish(self, command: Arguments) -> None:
+        if command[0] in MESSAGES:
+            kind = CHANNEL if command[0] == b"PUBLISH" else SHARD_CHANNEL
+            self.messages.tell(command[1], command[2], kind)
+
+    def failure_of(self, group: int) -> str | None:
+        return self.failure if not self.failing_groups or group in self.failing_groups else None
+
     def _look_for_transaction(
-        self, group: int, command: list[bytes], slot: Replies, now_ms: int
+        self, group: int, command: Arguments, slot: Replies, now_ms: int
     ) -> Result:
         number, (name, *rest) = without_mark(command)
         databases = self.databases[group]
@@ -254,19 +307,19 @@ class FakeFrontEnd:
             return CHANGED
         return None
 
-    def execute(self, group: int, command: list[bytes], now_ms: int) -> Result:
-        if self.failure is not None and (not self.failing_groups or group in self.failing_groups):
+    def execute(self, group: int, command: Arguments, now_ms: int) -> Result:
+        if self.failure_of(group) is not None:
             return self.failure
         number, plain = without_mark(command)
-        operation = DATA_COMMANDS[plain[0]].operation
-        assert operation is not None
+        if plain[0] == REFUSED:
+            return plain[1].decode()
         keyspace = self.databases[group].open(number)
         changes: list[KeyChange] = []
         keyspace.changes = changes if self.tracking_clients else None
-        try:
-            result = operation(keyspace, plain, now_ms)
-        except CommandError as error:
-            result = error.line
+        if plain[0] == EFFECTS:
+            result = finish(replay(self.databases[group], plain, self._publish))
+        else:
+            result = begin_command(keyspace, plain, now_ms)
         if isinstance(result, Portions):
             result = result.whole()
         if (FLUSHED, b"") in changes:

@@ -4,32 +4,59 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from rafter_kv.evaluation.evaluator import Evaluator
+from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.front_end.reply_slot import Replies, deliver
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
-from rafter_kv.machine.steps import begin_batch, fit_results
-from rafter_kv.results import CHANGED
+from rafter_kv.machine.batch import check_commands
+from rafter_kv.machine.effects import pack_effects
+from rafter_kv.machine.steps import TOGETHER, begin_batch, fit_results, step_of
+from rafter_kv.results import CHANGED, OK, Result
+from rafter_kv.script_requests import (
+    CALL,
+    CLOSE,
+    CROSS_GROUP,
+    EFFECTS_LEVEL,
+    KILL,
+    LOST,
+    OPEN,
+    PREPARED,
+)
+from rafter_kv.scripting.runtime import ScriptStopped
+from rafter_kv.state.databases import without_mark
 from rafter_kv.state.transactions import Transactions
+from tests.kv.fibers import run_in
 
 if TYPE_CHECKING:
     from tests.kv.fake_front_end import FakeFrontEnd
 
 
 class FakeLanes(TransactionLanes):
-    """Executes steps as the state machines do, at the loop's next turn."""
+    """Executes steps and direct requests as leaders do, at the loop's next turn, without locks."""
 
     def __init__(self, front: FakeFrontEnd) -> None:
         super().__init__()
         self._front = front
         self._number = 0
         self.transactions = {group: Transactions() for group in front.groups}
+        self.workspaces: dict[tuple[int, int], Evaluator | None] = {}
+        """By group and transaction; None until the first call."""
+        self.taken = 0
+        self.refusals: dict[bytes, list[str]] = {}
+        """By the name of a request or step: answers to the next ones, which are not executed."""
+        self.traffic: list[tuple[int, list[list[bytes]], list[Result]]] = []
+        """Group, commands and results of all that was answered."""
 
     def take(self) -> int:
+        self.taken += 1
         return 1
 
     def give_back(self, lane: int) -> None:
         assert lane == 1
+        self.taken -= 1
 
     def new_number(self) -> int:
         self._number += 1
@@ -42,15 +69,83 @@ class FakeLanes(TransactionLanes):
         assert lane == 1
         asyncio.get_running_loop().call_soon(self._run, group, commands, slot)
 
+    def call(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
+        assert self._front.feature_level >= EFFECTS_LEVEL
+        check_commands([*map(tuple, commands)], False)
+        self.submit(lane, group, commands, slot)
+
     def _run(self, group: int, commands: list[list[bytes]], slot: Replies) -> None:
-        front, now_ms, count = self._front, time.time_ns() // 1_000_000, len(commands)
-        watched = commands[0][1:]
-        if front.watched_keys.are_unchanged(front.databases[group], watched, now_ms):
-            results, waiting = begin_batch(self.transactions[group], commands, now_ms)
-            results += [front.execute(group, [*command], now_ms) for command in waiting]
+        count = len(commands)
+        refusals = self.refusals.get(step_of(commands)[0] or commands[0][0])
+        results: list[Result]
+        if refusals:
+            results = [refusals.pop(0)] * count
+        elif commands[0][0] == TOGETHER:
+            results = fit_results(self._step(group, commands), count)
+        elif self._front.failure_of(group) is not None:
+            results = [self._front.failure] * count
         else:
-            results = [CHANGED] * count
-        deliver([slot] * count, range(count), fit_results(results, count))
+            results = self._answer(group, commands)
+        self.traffic.append((group, commands, results))
+        deliver([slot] * count, range(count), results)
+        self._front.key_waits.look()
+
+    def _step(self, group: int, commands: list[list[bytes]]) -> list[Result]:
+        front, now_ms = self._front, self.now_ms()
+        evaluator = self._close(group, step_of(commands)[1])
+        if commands[-1][0] == PREPARED:
+            if evaluator is None:
+                return [LOST] * len(commands)
+            overlay = evaluator.overlay
+            effects = pack_effects(overlay.now_ms, None, OK, overlay.chunks_since(0))
+            commands = [*commands[:-1], effects]
+        if not front.watched_keys.are_unchanged(front.databases[group], commands[0][1:], now_ms):
+            return [CHANGED] * len(commands)
+        results, waiting = begin_batch(self.transactions[group], commands, now_ms)
+        return results + [front.execute(group, [*command], now_ms) for command in waiting]
+
+    def _close(self, group: int, number: int) -> Evaluator | None:
+        evaluator = self.workspaces.pop((group, number), None)
+        if evaluator is not None:
+            evaluator.overlay.close()
+        return evaluator
+
+    def _answer(self, group: int, commands: list[list[bytes]]) -> list[Result]:
+        front, header = self._front, commands[0]
+        name, number = header[0], int(header[1])
+        if name == KILL:
+            return [front.coordinator.environment.kill(number)]
+        if name == OPEN:
+            self.workspaces[group, number] = None
+            return [[1, self.now_ms(), int(group in front.full_groups)]]
+        if (group, number) not in self.workspaces:
+            return [LOST] * len(commands)
+        if name == CLOSE:
+            self._close(group, number)
+        if name != CALL:
+            return [OK]
+        evaluator = self.workspaces[group, number] or front.evaluator(group, int(header[4]))
+        self.workspaces[group, number] = evaluator
+        fiber = evaluator.overlay.fiber = Fiber(front.slices)
+        try:
+            results = run_in(
+                fiber, lambda: [self._execute(group, evaluator, each) for each in commands[1:]]
+            )
+        except ScriptStopped as stop:
+            return [stop.line] * len(commands)
+        if CROSS_GROUP in results:
+            return [CROSS_GROUP] * len(commands)
+        return [[1, int(evaluator.overlay.written_bytes > 0)], *results]
+
+    def _execute(self, group: int, evaluator: Evaluator, marked: Sequence[bytes]) -> Result:
+        front, overlay = self._front, evaluator.overlay
+        if marked[0] == TOGETHER:
+            databases = front.databases[group]
+            is_same = front.watched_keys.are_unchanged(databases, marked[1:], overlay.now_ms)
+            return OK if is_same else CHANGED
+        result = overlay.whole(evaluator.execute(*without_mark(marked)))
+        evaluator.check_size()
+        return result
 
     def forget(self, home: int, number: int) -> None:
         self.transactions[home].forget([number])
