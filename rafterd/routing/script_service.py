@@ -122,7 +122,7 @@ class ScriptService(ScriptHooks):
     def _run_read_only(self, database: int, command: Arguments, now_ms: int) -> Result:
         """Run a script as a read, at its place between the entries."""
         fiber = Fiber(self._slices)
-        evaluator = self._evaluator(now_ms, fiber, self._service.held_keys.are_free)
+        evaluator = self._evaluator(now_ms, fiber, self._may_read)
         results: list[Result] = []
 
         def run() -> None:
@@ -134,6 +134,10 @@ class ScriptService(ScriptHooks):
             return results[0]
 
         return LongCommand(finish()) if fiber.begin(run) else results[0]
+
+    def _may_read(self, keys: Iterable[bytes] | None) -> bool:
+        """Tell whether keys are free. A long read may outlast the leadership, and so the locks."""
+        return self._service.is_settled and self._service.held_keys.are_free(keys)
 
     # Cross-group transactions -----------------------------------------------------------------
 
