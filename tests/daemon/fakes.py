@@ -11,15 +11,21 @@ from __future__ import annotations
 import random
 from collections import deque
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from rafter_core.slices import Slices
 from rafter_kv.connection.connection import RespConnection
+from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.pubsub.local_hub import LocalHub
+from rafter_kv.slots import group_by_slot
+from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.replica import Replica
+from rafterd.routing.router import Router
 
 ShardAddress = tuple[int, int]
 """(node, shard)."""
@@ -91,6 +97,26 @@ def reraise(error: BaseException) -> None:
 def lone_hub() -> LocalHub:
     """Return the subscriptions of a shard that has no others beside it."""
     return LocalHub(Slices(lambda _: None, lambda _: None))
+
+
+def script_environment(
+    lanes: TransactionLanes,
+    slices: Slices,
+    now_seconds: Callable[[], float],
+    groups: int,
+    router: Router | None = None,
+) -> ScriptEnvironment:
+    """Return an environment whose front end has only what scripts and coordinators use."""
+    front_end: Any = SimpleNamespace(
+        lanes=lanes,
+        slices=slices,
+        feature_level=FEATURE_LEVEL,
+        groups=range(1, groups + 1),
+        group_by_slot=group_by_slot(groups),
+    )
+    if router is not None:
+        front_end.submit, front_end.submit_together = router.submit, router.submit_together
+    return ScriptEnvironment(front_end, 60.0, now_seconds, lambda _level, _text: None)
 
 
 class _InTransit(NamedTuple):

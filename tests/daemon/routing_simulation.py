@@ -23,6 +23,8 @@ from rafter_core.message_wire import messages_from_wire, messages_to_wire
 from rafter_core.slices import Slices
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.slots import owned_slots
+from rafter_kv.transactions.coordinator import Coordinator
 from rafter_transport.payload import Channel
 from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.replica import Replica
@@ -41,9 +43,10 @@ from rafterd.routing.requests import (
     not_executed,
 )
 from rafterd.routing.router import Router
+from rafterd.routing.script_service import ScriptService
 from rafterd.routing.unfinished import UnfinishedTransactions
 from rafterd.shared import SharedState
-from tests.daemon.fakes import Fabric, FakeConnection, ShardAddress, reraise
+from tests.daemon.fakes import Fabric, FakeConnection, ShardAddress, reraise, script_environment
 
 STEP_SECONDS = 0.01
 STEPS_PER_TICK = 2
@@ -68,12 +71,14 @@ class Stored(NamedTuple):
 class Replies(ReplyWriter):
     """The real way of replies; their kinds are counted."""
 
-    def __init__(self, cluster: Cluster, sender: ReplySender) -> None:
-        self._cluster = cluster
+    def __init__(self, shard: Shard, sender: ReplySender) -> None:
+        self._shard = shard
         self._sender = sender
 
     def write(self, request: Request, reply: Reply) -> None:
-        self._cluster.statuses[reply.status] += 1
+        self._shard.cluster.statuses[reply.status] += 1
+        if request.origin is None:
+            self._shard.note_keepalive(reply)
         self._sender.write(request, reply)
 
 
@@ -120,9 +125,14 @@ class Shard(RoundScheduler):
             1 << 20,
         )
         self.slices = Slices(lambda turn: self.call_later(0.0, turn), reraise)
+        self.coordinator = Coordinator(
+            script_environment(
+                self.lanes, self.slices, cluster.now_seconds, len(cluster.members), self.router
+            )
+        )
         self.unfinished = UnfinishedTransactions(self.lanes, self.services)
         self.answers = ReplySender(self.endpoint, self.router, self)
-        self.replies = Replies(cluster, self.answers)
+        self.replies = Replies(self, self.answers)
         shards = cluster.fabric.shards[self.node]
         for group, members in cluster.members.items():
             if self.node in members and shard_of_group(group, shards) == self.shard:
@@ -151,6 +161,10 @@ class Shard(RoundScheduler):
             self.shared.counter_words(self.shard),
             self,
             self.replies,
+        )
+        owns_slot = owned_slots(group, len(cluster.members))
+        service.scripts = ScriptService(
+            service, replica, self.coordinator.environment, owns_slot, self, self.slices
         )
         replica.listener = service
         self.replicas[group] = replica
@@ -188,6 +202,7 @@ class Shard(RoundScheduler):
             service.keep_time()
         if self.cluster.fabric.now % STEPS_PER_LOOK == 0:
             self.unfinished.look()
+            self.coordinator.tick()
 
     def run(self) -> None:
         """Do what is due, then run rounds until there is nothing to do."""
@@ -276,7 +291,15 @@ class Shard(RoundScheduler):
             if outbound is not None and not reply.is_last:
                 for client in self.cluster.clients:
                     client.piece_arrived(outbound.slots)
+            self.note_keepalive(reply)
             self.router.receive_reply(reply)
+
+    def note_keepalive(self, reply: Reply) -> None:
+        """Restart the timeouts of the commands that wait behind a long script."""
+        outbound = self.router._tickets.get(reply.ticket)
+        if outbound is not None and not (reply.is_last or reply.results):
+            for client in self.cluster.clients:
+                client.piece_arrived([*outbound.slots, *outbound.route.slots])
 
     def _on_link_state(self, node: int, shard: int, is_up: bool) -> None:
         if not is_up and node != self.node:
@@ -520,7 +543,7 @@ class Cluster:
                 assert not service._read_rounds
                 assert not service.in_flight
                 assert not service._queued_writes
-                assert not service._held_keys.waiting_count
+                assert not service.held_keys.waiting_count
 
     def values(self, group: int) -> dict[bytes, bytes]:
         """Return the final strings of a group, from the replica that has applied the most."""

@@ -1,10 +1,12 @@
 """Transactions over several groups in the simulated cluster, and a check of their history.
 
-Each transaction appends a token of its own to some strings and reads others, in the groups or, as
-joint commands, beside them; plain commands do so too. A string is the history of its writes, so it
-is known what each of them saw. `check_history` looks for an order of all of them that explains this
-and agrees with real time, after Elle: what must stand before what makes a graph, and a cycle in it
-means that there is no such order.
+Each transaction appends a token of its own to some strings and reads others, as plain commands do.
+Half of them are jobs of the coordinator: a script, or a MULTI or a pipeline of scripts and
+commands. A string is the history of its writes, so it is known what each of them saw.
+
+`check_history` looks for an order of all of them that explains this and agrees with real time,
+after Elle: what must stand before what makes a graph, and a cycle in it means that there is no such
+order.
 
 Some clients watch keys first, and read them. What they read has to be there still when their
 transaction is executed.
@@ -16,6 +18,7 @@ from __future__ import annotations
 
 import multiprocessing
 import os
+import random
 import sys
 from collections.abc import Callable
 from itertools import pairwise
@@ -23,10 +26,10 @@ from typing import Any
 
 import click
 
+from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.machine.steps import WATCH
 from rafter_kv.results import Result
-from rafter_kv.several_groups.joint_commands import JointCommands
 from rafter_kv.several_groups.transaction import (
     GroupPart,
     execute_across,
@@ -34,6 +37,7 @@ from rafter_kv.several_groups.transaction import (
     execute_in_group,
 )
 from rafter_kv.slots import group_by_slot, slot_of
+from rafter_kv.transactions.interactive import RETRY_SECONDS
 from rafterd.routing import held_keys
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.routing_simulation import (
@@ -49,11 +53,22 @@ from tests.linear.cycles import shortest_cycle, strong_components
 SHARDS = {1: 2, 2: 1, 3: 2, 4: 1}
 MEMBERS: dict[int, tuple[int, ...]] = {1: (1, 2, 3), 2: (2, 3, 4), 3: (1, 3, 4)}
 FAULT_STEPS = 250
+RETRY_STEPS_MAX = int(3 * RETRY_SECONDS / STEP_SECONDS)
+"""Coordinators retry after conflicts, and further jobs queue behind those that do."""
 STEP_WAITS_MILLISECONDS = int(1000 * REQUEST_TIMEOUT_STEPS * STEP_SECONDS / 2)
 """What a step waits for keys: half as long as routers wait for an answer."""
 TABLE = group_by_slot(len(MEMBERS))
 Place = tuple[int, bytes]
 """A group and a key."""
+SCRIPT = b"""
+local seen = {}
+for at = 1, #ARGV, 2 do
+    seen[#seen + 1] = redis.call('GET', ARGV[at]) or ''
+    if ARGV[at + 1] ~= '' then redis.call('SET', ARGV[at], seen[#seen] .. ARGV[at + 1]) end
+end
+return seen
+"""
+"""Takes pairs of a key and a token, which is empty for a read. A stale read loses tokens."""
 
 
 class Transaction:
@@ -73,35 +88,55 @@ class Transaction:
         self.client = client
         self.watches = bool(watched)
         self._places = places
-        self._results = _Results(FakeConnection(), len(places))
-        self._parts: dict[int, GroupPart] = {}
-        self._joint = JointCommands(TABLE) if generator.random() < 0.3 else None
-        for position, (group, key) in enumerate(places):
-            is_known = not self._parts or self._joint is None or generator.random() < 0.7
-            part = self._parts.setdefault(group, GroupPart()) if is_known else GroupPart()
-            command, is_write = [b"GET", key], generator.random() < 0.6
-            if is_write:
-                token = self.appends[group, key] = b"%06d," % self.submitted
-                command = [b"APPEND", key, token]
-            if self._joint is None:
-                part.add(command, is_write, self._results, position)
-            else:
-                if is_known:  # otherwise it is found out about when the commands are executed
-                    self._joint.add_key((0, key))
-                self._joint.add(command, self._results, position)
+        for place in places:
+            if generator.random() < 0.6:
+                self.appends[place] = b"%06d," % self.submitted
+        self.is_job = generator.random() < 0.5
+        commands = self._with_scripts(generator) if self.is_job else [*map(self._command, places)]
+        self._commands = commands
+        self._results = _Results(FakeConnection(), len(commands))
         if watched:
             _Watched(client, watched, self._begin)
         else:
             self._begin({}, {})
 
+    def _command(self, place: Place) -> list[bytes]:
+        token = self.appends.get(place)
+        return [b"APPEND", place[1], token] if token else [b"GET", place[1]]
+
+    def _with_scripts(self, generator: random.Random) -> list[list[bytes]]:
+        """Divide the keys among commands, and scripts that declare all, some or none of theirs."""
+        commands, rest = [], self._places
+        while rest:
+            count = generator.randint(1, len(rest))
+            places, rest = rest[:count], rest[count:]
+            if count == 1 and generator.random() < 0.4:
+                commands.append(self._command(places[0]))
+                continue
+            keys = [key for _, key in places if generator.random() < 0.7]
+            pairs = [word for place in places for word in (place[1], self.appends.get(place, b""))]
+            commands.append([b"EVAL", SCRIPT, b"%d" % len(keys), *keys, *pairs])
+        return commands
+
     def _begin(self, tokens: dict[Place, bytes], values: dict[Place, bytes]) -> None:
         """Have it executed, if the watched keys have these tokens and values still."""
         self._watched = values
+        parts: dict[int, GroupPart] = {}
         for (group, key), token in tokens.items():
-            self._parts.setdefault(group, GroupPart()).watched += [b"0", key, token]
+            parts.setdefault(group, GroupPart()).watched += [b"0", key, token]
+        if self.is_job:
+            job = Job(self._results, None, self._ended)
+            job.steps = [Step(0, command, at) for at, command in enumerate(self._commands)]
+            job.watched = {group: part.watched for group, part in parts.items()}
+            job.is_multi = self.watches or self._cluster.generator.random() < 0.5
+            self.client.shard.coordinator.submit(job)
+            return
+        for at, place in enumerate(self._places):
+            part = parts.setdefault(place[0], GroupPart())
+            part.add(self._commands[at], place in self.appends, self._results, at)
         shard: Any = self.client.shard
-        if len(self._parts) == 1 and self._joint is None:
-            ((group, part),) = self._parts.items()
+        if len(parts) == 1:
+            ((group, part),) = parts.items()
             if any(part.writes) and not part.watched and self._cluster.generator.random() < 0.7:
                 replies = _Small(part, self._ended)
                 execute_among_others(shard.router, group, part.commands, replies)
@@ -110,18 +145,23 @@ class Transaction:
         else:
             if self._cluster.generator.random() < 0.5:
                 # What appends return is not looked at: as well it could be known before.
-                for part in self._parts.values():
+                for part in parts.values():
                     part.is_foreseen = all(part.writes)
-            execute_across(shard, self._parts, FakeConnection(), self._ended, self._joint)
+            execute_across(shard, parts, FakeConnection(), self._ended)
 
     def _ended(self, outcome: Result) -> None:
         assert not self.replied, "a transaction ends once"
         self._cluster.moment += 1
         self.replied = self._cluster.moment
+        replies = self._results.replies
+        if self.is_job and outcome == "+OK" and len(replies) == 1 and isinstance(replies[0], str):
+            outcome = replies[0]  # a single command carries its own error
         self.outcome = outcome
+        assert not str(outcome).startswith(("-ERR", "-RAFTER", "?")), f"{self} failed"
         if outcome == "+OK":
-            for place, result in zip(self._places, self._results.replies, strict=True):
-                if place not in self.appends and type(result) is not str:
+            results = [r for each in replies for r in (each if isinstance(each, list) else [each])]
+            for place, result in zip(self._places, results, strict=True):
+                if isinstance(result, bytes) or (result is None and place not in self.appends):
                     self.reads[place] = result or b""
             for place, value in self._watched.items():
                 assert self.reads.setdefault(place, value) == value, f"{self} watched {place}"
@@ -210,15 +250,18 @@ class TransactionCluster(Cluster):
         client = generator.choice(self.clients)
         self.transactions.append(Transaction(self, client, places, watched))
 
+    def unanswered(self) -> list[Transaction]:
+        """Return the transactions whose clients are still connected and waiting."""
+        return [t for t in self.transactions if not t.replied and t.client in self.clients]
+
     def check_holds(self) -> None:
         """Check that no group knows of any transaction, and that all were answered."""
-        for transaction in self.transactions:
-            is_lost = transaction.client.shard not in self.shards.values()
-            assert transaction.replied or is_lost, f"never answered: {transaction}"
+        assert not self.unanswered(), f"never answered: {self.unanswered()}"
         for process in self.shards.values():
             for group, machine in process.machines.items():
                 assert not machine.holds, f"group {group} holds keys for ever"
                 assert not machine.outcomes, f"group {group} never forgets an outcome"
+                assert process.services[group].held_keys.is_idle, f"group {group} keeps locks"
             assert not process.lanes.under_way
 
     def check_transactions(self) -> None:
@@ -326,6 +369,10 @@ def run(seed: int, *, has_faults: bool = True) -> TransactionCluster:
             cluster.submit_something()
         cluster.step()
     cluster.heal()
+    for _ in range(RETRY_STEPS_MAX):
+        if not cluster.unanswered():
+            break
+        cluster.step()
     for _ in range(14 * REQUEST_TIMEOUT_STEPS):
         cluster.step()
     cluster.check_idle()
