@@ -42,7 +42,7 @@ MUTANTS = (
         (
             Change(
                 "rafter_kv.several_groups.transaction:_Across._held",
-                "len(self._holding) < len(self._holders)",
+                "len(self._holding) < len(self._others)",
                 "False",
             ),
         ),
@@ -116,8 +116,8 @@ MUTANTS = (
         (
             Change(
                 "rafterd.routing.requests:Request.join",
-                "if self.refusal:",
-                "if False:",
+                "later.batch.with_commands(self.batch.commands)",
+                "later.batch",
             ),
         ),
         Script((HELD_KEYS + "test_a_hold_that_may_not_wait_is_refused",)),

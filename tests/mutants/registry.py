@@ -9,6 +9,7 @@ from tests.mutants import (
     patches_moves,
     patches_reads,
     patches_replacing,
+    patches_scripts,
     patches_sleep,
     patches_storage,
     patches_transactions,
@@ -25,6 +26,7 @@ MODULES = (
     patches_members,
     patches_moves,
     patches_transactions,
+    patches_scripts,
 )
 MUTANTS: dict[str, Mutant] = {
     mutant.name: mutant for module in MODULES for mutant in module.MUTANTS

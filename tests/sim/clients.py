@@ -19,6 +19,7 @@ from tests.linear.history import History, Operation, Outcome
 from tests.sim.intents import Intent, selection
 from tests.sim.nodes import SimNode
 from tests.sim.plans import CLIENT_PORT, Plan
+from tests.sim.scripts import SCRIPTS_EXECUTED
 from tests.sim.workload import Workload
 
 NOT_EXECUTED = (b"nothing was executed", b"needs feature level")
@@ -201,6 +202,8 @@ class SimClient(asyncio.Protocol):
                 self.database = int(call.intent.command[1])
         if isinstance(reply, hiredis.ReplyError):
             text = str(reply).encode()
+            if b"user_script" in text or text.startswith((b"RAFTER.", b"NOSCRIPT")):
+                self._world.violated(f"client {self._number}: {call.intent} failed with {text!r}")
             is_failed = any(each in text for each in NOT_EXECUTED)
             self._record(call, Outcome.FAILED if is_failed else Outcome.UNKNOWN, None)
             return
@@ -216,6 +219,8 @@ class SimClient(asyncio.Protocol):
         if outcome is Outcome.OK:
             self.succeeded.add(intent.key)
             self.answered[intent.command] = reply
+            if intent.command[0] == b"EVAL":
+                self._world.tally[SCRIPTS_EXECUTED] += 1
         if intent.kind is None:
             return
         if outcome is Outcome.UNKNOWN and intent.is_read:

@@ -126,6 +126,7 @@ class Cluster:
             self.plan.clients * self.plan.depth,
             OLD_KINDS if self.plan.starts_old else KEY_KINDS,
             self.plan.databases,
+            has_scripts=plan.has_transactions,
         )
         self.clients: list[SimClient] = []
         self._mover = self._make_mover() if plan.has_moves else None

@@ -6,6 +6,7 @@ import pytest
 
 from tests.nemesis import replies
 from tests.sim.plans import quick_with_transactions
+from tests.sim.scripts import SCRIPTS_EXECUTED
 from tests.sim.simulation import Simulation
 from tests.sim.transactors import EXECUTED
 
@@ -16,6 +17,7 @@ def test_transactions_are_executed_under_faults_and_the_seed_determines_them() -
     first, again = (Simulation(SEED, change=quick_with_transactions).run() for _ in range(2))
     assert not first.violation
     assert first.tally[EXECUTED] > 0
+    assert first.tally[SCRIPTS_EXECUTED] > 0
     assert again.digest == first.digest
 
 

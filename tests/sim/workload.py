@@ -8,6 +8,7 @@ from collections.abc import Callable
 from rafter_kv.slots import group_by_slot, slot_of
 from tests.sim import member_steps
 from tests.sim.intents import Intent
+from tests.sim.scripts import SCRIPTS_SHARE, as_script
 
 OPERATIONS_PER_KEY_MAX = 200
 OLD_KINDS = ("register", "register", "register", "counter", "list", "batch")
@@ -39,6 +40,7 @@ class Workload:
         concurrency: int,
         kinds: tuple[str, ...] = KINDS,
         databases: int = 1,
+        has_scripts: bool = False,
     ) -> None:
         """`concurrency` is how many operations may be under way at once."""
         self.moment = 0
@@ -51,6 +53,7 @@ class Workload:
         self._groups = groups
         self._kinds = kinds
         self._databases = databases
+        self._has_scripts = has_scripts
         # The checker can tell quickly while few operations of a key are under way at once.
         self._keys_per_kind = 1 + concurrency // (len(kinds) * KEY_CONCURRENCY * groups)
         self._count = 0
@@ -74,6 +77,12 @@ class Workload:
 
     def next(self, client: int, database: int = 0) -> Intent:
         """Draw one operation of a client whose connection has chosen this database."""
+        intent, draw = self._next_command(client, database), self._draw
+        if self._has_scripts and intent.kind is not None and draw.random() < SCRIPTS_SHARE:
+            return as_script(draw, intent, draw.choice(self.tags))
+        return intent
+
+    def _next_command(self, client: int, database: int) -> Intent:
         self._count += 1
         draw = self._draw
         value = b"%d.%d" % (client, self._count)

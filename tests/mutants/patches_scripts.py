@@ -1,0 +1,82 @@
+"""Mutants of scripts: stale overlays, and locks that are lost in an election."""
+
+from __future__ import annotations
+
+from tests.mutants.mutant import Mutant, Script, Sim
+from tests.mutants.patching import Change
+from tests.sim.plans import quick_with_transactions
+
+SERVICE = "tests/daemon/routing/test_script_service.py::"
+WORKSPACES = "tests/daemon/routing/test_workspaces.py::"
+SLOW_COMMITS = Sim(("slow disk",), change=quick_with_transactions)
+ELECTIONS = Sim(("leader transfer",), change=quick_with_transactions)
+
+MUTANTS = (
+    Mutant(
+        "overlay-misses-entries",
+        "a script is evaluated while entries are in flight, and does not see their writes",
+        (Change("rafterd.routing.group_service:GroupService._evaluate", "self.in_flight or ", ""),),
+        SLOW_COMMITS,
+    ),
+    Mutant(
+        "workspace-misses-writes",
+        "a workspace reads keys without waiting for the writes that were admitted before its locks",
+        (
+            Change(
+                "rafterd.routing.workspaces:Workspaces._find_blockers",
+                "request.may_touch(keys)",
+                "False",
+            ),
+        ),
+        SLOW_COMMITS,
+    ),
+    Mutant(
+        "duplicates-in-overlay",
+        "a script sees the writes of batches that their sessions will not run",
+        (
+            Change(
+                "rafterd.routing.script_service:ScriptService._evaluate",
+                "batch.sequence == last + 1",
+                "True",
+            ),
+        ),
+        Script((SERVICE + "test_duplicates_and_gaps_never_reach_the_overlay",)),
+    ),
+    Mutant(
+        "prepared-without-workspace",
+        "a new leader prepares a transaction whose locks and writes were lost in the election",
+        (
+            Change(
+                "rafterd.routing.workspaces:Workspaces.prepare",
+                "request.refuse(LOST)",
+                "request.refuse(OK)",
+            ),
+        ),
+        ELECTIONS,
+    ),
+    Mutant(
+        "closed-without-workspace",
+        "a new leader confirms the reads of a transaction whose locks were lost in the election",
+        (
+            Change(
+                "rafterd.routing.workspaces:Workspaces.receive",
+                "elif workspace is None:",
+                "elif workspace is None and name == CLOSE: self._answer(request, OK)\n"
+                "    elif workspace is None:",
+            ),
+        ),
+        Script((WORKSPACES + "test_reads_are_not_confirmed_after_their_locks_were_lost",)),
+    ),
+    Mutant(
+        "workspace-outlives-locks",
+        "a leader that is elected again commits a workspace of its earlier term",
+        (
+            Change(
+                "rafterd.routing.script_service:ScriptService.leadership_lost",
+                "self._workspaces.clear()",
+                "pass",
+            ),
+        ),
+        Script((WORKSPACES + "test_a_transaction_that_lost_its_locks_cannot_prepare",)),
+    ),
+)
