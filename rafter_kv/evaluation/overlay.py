@@ -58,7 +58,7 @@ class Base:
         raise NotImplementedError
 
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
-        """Return a value that the caller may change, and its deadline."""
+        """Return a value that the caller may change, and its deadline even if that has passed."""
         raise NotImplementedError
 
 
@@ -81,7 +81,7 @@ class AppliedState(Base):
         keyspace = self._databases.find(database)
         value = keyspace.look_at(key, now_ms)
         if not isinstance(value, Collection):
-            return value, None if value is None else keyspace.deadline_ms(key)
+            return value, keyspace.deadline_ms(key)
         if isinstance(value, SortedSet) and len(value) > UNSORTED_MAX:
             value.order()  # otherwise each clone would sort the members again
         value.readers += 1  # the clone must take nothing away from it
@@ -93,13 +93,15 @@ class AppliedState(Base):
 class _Layer:
     """One database of an overlay. `below` is its number in the base, or None after a flush."""
 
-    __slots__ = ("below", "keyspace", "shadowed")
+    __slots__ = ("below", "expired", "keyspace", "shadowed")
 
     def __init__(self, keyspace: KeySpace, below: int) -> None:
         self.keyspace = keyspace
         self.below: int | None = below
         self.shadowed: dict[bytes, bool] = {}
         """For each shadowed key, whether the base has it."""
+        self.expired: list[bytes] = []
+        """Shadowed keys that have expired in the base, whose DBSIZE may still count them."""
 
 
 class Overlay:
@@ -259,6 +261,8 @@ class Overlay:
             return False
         value, deadline_ms = self.base.clone(layer.below, key, self.now_ms)
         if value is None:
+            if deadline_ms is not None:
+                layer.expired.append(key)
             return False
         layer.shadowed[key] = True
         keyspace = layer.keyspace
@@ -301,9 +305,11 @@ class Overlay:
         if command[0] == b"KEYS":
             return [key for page in self._pages(layer, command[1]) for key in page]
         count = layer.keyspace.key_count - sum(layer.shadowed.values())
-        self.fiber.spend(4 * _CLONE_COST + len(layer.shadowed) // 32)
+        self.fiber.spend(4 * _CLONE_COST + len(layer.shadowed) // 32 + len(layer.expired))
         if layer.below is not None:
             count += self._read_below(layer, [b"DBSIZE"])
+            for expired in layer.expired:
+                count -= self.base.clone(layer.below, expired, self.now_ms)[1] is not None
         if command[0] == b"DBSIZE":
             return count
         key = self._random_key(layer, count)
