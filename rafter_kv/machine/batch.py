@@ -27,7 +27,9 @@ from rafter_kv.data_commands.scripts import LOGGED_SCRIPTS, LOW_MEMORY
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.machine.steps import (
+    DECIDE,
     FINISH,
+    HOLD,
     TOGETHER,
     TRANSACTION,
     TRANSACTION_COMMANDS_MAX,
@@ -36,7 +38,7 @@ from rafter_kv.machine.steps import (
     step_of,
 )
 from rafter_kv.results import OUT_OF_MEMORY, Result
-from rafter_kv.script_requests import CALL, DIRECT_REQUESTS, RUN, is_direct_request
+from rafter_kv.script_requests import CALL, DIRECT_REQUESTS, PREPARED, RUN, is_direct_request
 from rafter_kv.state.databases import DATABASE_NUMBERS, MARKS, without_mark
 from rafter_kv.state.sessions import BatchStatus
 
@@ -51,6 +53,7 @@ the result."""
 _NO_LIMIT: Final = 1 << 61
 _CHECKED_AT_ONCE: Final = 16
 """Commands between two yields, and arguments in a step."""
+_PREFIXES: Final = frozenset(MARKS[1:])
 _HEADS: Final = (TOGETHER, TRANSACTION, CALL)
 _COUNTS: Final = frozenset(b"%d" % count for count in range(1, TRANSACTION_COMMANDS_MAX + 1))
 _GROWING: Final = frozenset(name for name, spec in DATA_COMMANDS.items() if "denyoom" in spec.flags)
@@ -418,11 +421,11 @@ def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
                 raise BatchError("arguments are bytes")
         spec = DATA_COMMANDS.get(command[0])
         size = len(command)
-        if spec is None and is_write and is_step(command):
+        if spec is None and is_write and is_step(command) and _is_in_place(commands, command):
             continue
-        if spec is None and size > 1 and command[0] in MARKS:
+        if spec is None and size > 1 and command[0] in _PREFIXES:
             spec, size = DATA_COMMANDS.get(command[1]), size - 1
-        if spec is None and _is_internal(command, size, is_write):
+        if spec is None and _is_internal(command, size, is_write, commands[0][0]):
             is_mixed = is_mixed or (is_write and command[0] in (TOGETHER, TRANSACTION))
             continue
         if spec is None and not is_write and _is_direct(commands, command):
@@ -433,10 +436,19 @@ def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
             is_right = spec is not None and (is_write or not spec.is_write)
         else:
             is_right = spec is not None and spec.is_write == is_write
+            if is_mixed and not is_write and command[-size] in _SCRIPTING:
+                spec = None  # a workspace runs them only inside RUN
         if spec is None or not (is_right or is_mixed):
             raise BatchError(f"{command[0][:32]!r} is no {'write' if is_write else 'read'}")
         if not spec.accepts(size):
             raise BatchError(f"{spec.name!r} does not take {size - 1} arguments")
+
+
+def _is_in_place(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) -> bool:
+    """Tell whether a command is not a stray PREPARED, which would enter the log unreplaced."""
+    return command[0] != PREPARED or (
+        len(commands) == 3 and command is commands[2] and step_of(commands)[0] in (HOLD, DECIDE)
+    )
 
 
 def _is_direct(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) -> bool:
@@ -446,13 +458,13 @@ def _is_direct(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) ->
     return commands[0][0] == CALL and command[0] in MESSAGES and len(command) == 3
 
 
-def _is_internal(command: Sequence[bytes], size: int, is_write: bool) -> bool:
+def _is_internal(command: Sequence[bytes], size: int, is_write: bool, head: bytes) -> bool:
     """Tell whether a command, of so many words without its mark, is one that routers add."""
     if command[0] == TRANSACTION:
         return is_write and size == 2 and command[1] in _COUNTS
     if command[0] == TOGETHER:
         return size % 3 == 1 and all(number in DATABASE_NUMBERS for number in command[1::3])
-    return command[-size] == WATCH and size > 1 and not is_write
+    return command[-size] == WATCH and size > 1 and not is_write and head != CALL
 
 
 def _interleave(
