@@ -53,14 +53,20 @@ class CopiedValues(Base):
 
     def add(self, database: int, key: bytes, payload: Result, deadline_ms: Result) -> None:
         """Take a fetched value."""
-        lanes, size_bytes = self._lanes, len(payload) if isinstance(payload, bytes) else 0
+        if is_error(payload) or is_error(deadline_ms):
+            raise ScriptStopped(TOO_LARGE)
+        self.reserve(len(payload) if isinstance(payload, bytes) else 0)
+        self.dumps[database, key] = payload, deadline_ms
+
+    def reserve(self, size_bytes: int) -> None:
+        """Count fetched bytes towards the limits of the command and the shard, until `close`."""
+        lanes = self._lanes
         self._size_bytes += size_bytes
         lanes.executing_bytes += size_bytes
-        if is_error(payload) or is_error(deadline_ms) or self._size_bytes > lanes.bytes_max:
+        if self._size_bytes > lanes.bytes_max:
             raise ScriptStopped(TOO_LARGE)
         if lanes.executing_bytes > _LARGEST_MAX * lanes.bytes_max:
             raise ScriptStopped(TOO_MANY)
-        self.dumps[database, key] = payload, deadline_ms
 
     def close(self) -> None:
         """Let other commands have the room."""

@@ -141,10 +141,10 @@ class Dispatcher:
         if spec.name in (b"XREAD", b"XREADGROUP"):
             return self._read_streams(database, command)
         move = move_of(command)
-        if move is not None:
-            return self._move(database, move)
         copied = CopiedValues(self._participants.front_end.lanes, self._fiber)
         try:
+            if move is not None:
+                return self._move(database, move, copied)
             return self._with_copies(database, spec, command, copied)
         finally:
             copied.close()
@@ -198,10 +198,11 @@ class Dispatcher:
         reads = [(self.group_of(key), [*options, key, at]) for key, at in streams]
         return _combined(self.ask(database, reads), _joined_streams)
 
-    def _move(self, database: int, move: Move) -> Result:
+    def _move(self, database: int, move: Move, copied: CopiedValues) -> Result:
         found = self._ask_by_key(database, move.reads(move.source) + move.reads(move.destination))
         if any(is_error(each) and each != WRONG_TYPE for each in found):
             raise ScriptStopped(TOO_LARGE)  # for the link
+        copied.reserve(sum([len(each) for each in found if isinstance(each, bytes)]))
         moved = move.execute((found[0], found[1]), (found[2], found[3]))
         self._write([(database, command) for command in moved.commands])
         return moved.result
