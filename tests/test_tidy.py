@@ -59,6 +59,7 @@ WITHOUT_TWIN: dict[str, str] = {
     "rafterd/library/export.py": "test_group.py exports and reads",
     "rafterd/library/machine.py": "interfaces; test_session_machine.py has machines of each kind",
     "rafter_kv/cli/blocks.py": "test_backup_file.py damages each byte of such a file",
+    "rafter_kv/front_end/jobs.py": "records and an interface; test_coordinator.py uses them",
     "rafter_kv/front_end/transaction_lanes.py": "an interface; test_lanes.py has who implements it",
     "rafter_kv/machine/machine_state.py": "a base; test_machine.py has its one subclass",
     "rafter_kv/machine/served_machine.py": "an interface; test_machine.py has who implements it",
@@ -73,6 +74,7 @@ WITHOUT_TWIN: dict[str, str] = {
     "rafterd/public.py": "a list of names; test_package.py imports them",
     "rafterd/words.py": "names without behaviour; test_shared.py uses them",
     "rafterd/routing/group_answers.py": "a base; test_group_service.py has its one subclass",
+    "rafterd/routing/script_hooks.py": "an interface; test_script_service.py has its one subclass",
     "rafterd/shard/data_groups.py": "test_group_keeping.py has real groups that come and go",
     "rafterd/supervisor/metric_tables.py": "tables alone; test_metrics.py reads them all",
 }

@@ -17,20 +17,18 @@ import msgpack
 
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import CommandError, Portions, Result
-from rafter_kv.scripting.runtime import ScriptStopped, load_script, run_script
-from rafter_kv.state.databases import Databases
+from rafter_kv.scripting.runtime import ScriptStopped, load_script
 from tests.fuzz.lua_scripts import COSTLY_STATEMENTS, UNCOUNTED_STATEMENTS, generate
 from tests.kv.scripting.kit import NOW_MS, Group
-from tests.kv.scripting.runtime_kit import Calls, KeySpaceCalls, run
+from tests.kv.scripting.runtime_kit import run, run_with_data
 
 ADDRESS_SPACE_BYTES = 2 << 30
 HANG_SECONDS = 60
 
 
 def check_runtime(script: bytes) -> None:
-    calls = Calls(KeySpaceCalls(Databases().first, NOW_MS).call, ticks_max=200)
     try:
-        _sent(run_script(load_script(script), [b"key"], [b"1", b"x"], calls))
+        _sent(run_with_data(load_script(script), [b"key"], [b"1", b"x"], NOW_MS, ticks_max=200))
     except (CommandError, ScriptStopped) as error:
         _sent(error.line)
     assert run("return {redis.call('a'), cjson.encode({{}}), false}") == [1, b"[{}]", None]

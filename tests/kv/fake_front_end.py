@@ -236,13 +236,13 @@ class FakeFrontEnd:
         self._is_scheduled = False
         if not self._is_held:
             pending, self._pending = self._pending, []
-            now_ms = time.time_ns() // 1_000_000
+            now_ms = self.lanes.now_ms()
             for group, commands, is_write, slot, first in pending:
                 logged = self._as_logged(group, commands, is_write, now_ms)
                 for position, command in enumerate(logged, first):
                     result = self._look_for_transaction(group, command, slot, now_ms)
                     if result is None:
-                        result = self.execute(group, command, now_ms)
+                        result = self.execute(group, [*command], now_ms)
                     fill(slot, position, result)
                     self.key_waits.look()
         touched, self._touched = self._touched, []
@@ -307,7 +307,7 @@ class FakeFrontEnd:
             return CHANGED
         return None
 
-    def execute(self, group: int, command: Arguments, now_ms: int) -> Result:
+    def execute(self, group: int, command: list[bytes], now_ms: int) -> Result:
         if self.failure_of(group) is not None:
             return self.failure
         number, plain = without_mark(command)

@@ -45,6 +45,8 @@ class FakeLanes(TransactionLanes):
         self.workspaces: dict[tuple[int, int], Evaluator | None] = {}
         """By group and transaction; None until the first call."""
         self.taken = 0
+        self.fixed_ms = 0
+        """The time of all groups, unless it is 0."""
         self.refusals: dict[bytes, list[str]] = {}
         """By the name of a request or step: answers to the next ones, which are not executed."""
         self.traffic: list[tuple[int, list[list[bytes]], list[Result]]] = []
@@ -63,7 +65,7 @@ class FakeLanes(TransactionLanes):
         return self._number << 32 | 1
 
     def now_ms(self) -> int:
-        return time.time_ns() // 1_000_000
+        return self.fixed_ms or time.time_ns() // 1_000_000
 
     def submit(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
         assert lane == 1
@@ -76,10 +78,13 @@ class FakeLanes(TransactionLanes):
 
     def _run(self, group: int, commands: list[list[bytes]], slot: Replies) -> None:
         count = len(commands)
-        refusals = self.refusals.get(step_of(commands)[0] or commands[0][0])
+        step, number = step_of(commands)
+        refusals = self.refusals.get(step or commands[0][0])
         results: list[Result]
         if refusals:
             results = [refusals.pop(0)] * count
+            if step or commands[0][0] == CLOSE:
+                self._close(group, number or int(commands[0][1]))
         elif commands[0][0] == TOGETHER:
             results = fit_results(self._step(group, commands), count)
         elif self._front.failure_of(group) is not None:
@@ -94,6 +99,7 @@ class FakeLanes(TransactionLanes):
         front, now_ms = self._front, self.now_ms()
         evaluator = self._close(group, step_of(commands)[1])
         if commands[-1][0] == PREPARED:
+            check_commands([*map(tuple, commands)], True)
             if evaluator is None:
                 return [LOST] * len(commands)
             overlay = evaluator.overlay

@@ -136,8 +136,8 @@ def test_commands_of_several_groups_see_what_others_of_the_transaction_have_done
         reply = b"*6\r\n+OK\r\n+OK\r\n:2\r\n" + wrong_type + b"+OK\r\n$1\r\n3\r\n"
         assert execute(client, *commands) == reply
         assert execute(client, b"RENAME a c", b"DBSIZE", b"KEYS a") == b"*3\r\n+OK\r\n:2\r\n*0\r\n"
-        refusal = execute(client, b"RENAME c a", b"SCAN 0")
-        assert refusal.startswith(b"-EXECABORT Transaction discarded because of: a command whose ")
+        page = b"*2\r\n$1\r\n0\r\n*1\r\n$1\r\na\r\n"
+        assert execute(client, b"RENAME c a", b"SCAN 0 MATCH [ac]") == b"*2\r\n+OK\r\n" + page
 
 
 @pytest.mark.parametrize("keys", [b"0", b"1 a", b"2 a b"])

@@ -2,15 +2,22 @@
 
 from collections.abc import Callable, Sequence
 
-from rafter_kv.results import CommandError, Result
-from rafter_kv.scripting.functions import Functions
-from rafter_kv.scripting.level1.redis_library import RedisLibrary, ScriptContext
-from rafter_kv.scripting.redis_api import ScriptError
-from rafter_kv.scripting.runtime import ScriptCalls, ScriptStopped, load_script, run_script
-from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.evaluation.evaluator import Evaluator
+from rafter_kv.evaluation.fiber import Fiber
+from rafter_kv.evaluation.overlay import AppliedState, Overlay
+from rafter_kv.evaluation.script_run import ScriptRun
+from rafter_kv.machine.effects import replay
+from rafter_kv.results import Portions, Result, finish
+from rafter_kv.script_requests import RUN
+from rafter_kv.scripting.runtime import Program, ScriptCalls, ScriptStopped, load_script, run_script
+from rafter_kv.state.databases import MARKS, Databases
 from tests.kv.differential import Pair, canonical_name
+from tests.kv.fake_front_end import FakeFrontEnd
+from tests.kv.fibers import run_in
 
 OUT_OF_TICKS = "-ERR out of ticks"
+_FRONT_END = FakeFrontEnd(1)
 
 
 class Calls(ScriptCalls):
@@ -42,40 +49,33 @@ def run(script: str, *arguments: bytes, calls: ScriptCalls | None = None) -> Res
     return run_script(load_script(script.encode()), [], [*arguments], calls or Calls())
 
 
-class KeySpaceCalls(ScriptCalls):
-    """Executes commands directly on a key space, by the dispatcher of level 1."""
+def evaluator_above(databases: Databases, now_ms: int) -> Evaluator:
+    """Return the evaluator of a group that has all slots. Use it in the fiber of its overlay."""
+    overlay = Overlay(AppliedState(databases), now_ms, 1, Fiber(_FRONT_END.slices))
+    return Evaluator(_FRONT_END.coordinator.environment, overlay)
 
-    def __init__(self, keyspace: KeySpace, now_ms: int) -> None:
-        self._library = RedisLibrary(1 << 60, 1 << 60, int, lambda _: None)
-        self._library.begin(ScriptContext(keyspace, now_ms, is_logged=True, is_full=False))
-        self._library.pause = lambda _: None
 
-    def call(self, command: list[bytes]) -> Result:
-        return self._library._execute_now(tuple(command))
-
-    def is_permitted(self, command: list[bytes]) -> bool | str:
-        try:
-            return self._library.acl_check_cmd(*command)
-        except ScriptError as error:
-            return error.line
+def run_with_data(
+    program: Program, keys: list[bytes], arguments: list[bytes], now_ms: int, ticks_max: int
+) -> Result:
+    """Run a script with real commands on empty databases, and stop it after so many ticks."""
+    evaluator = evaluator_above(Databases(), now_ms)
+    fiber = evaluator.overlay.fiber
+    calls = Calls(
+        ScriptRun(_FRONT_END.coordinator.environment, evaluator, fiber, b"").call, ticks_max
+    )
+    return run_in(fiber, lambda: run_script(program, keys, arguments, calls))
 
 
 class RuntimePair(Pair):
-    """A `Pair` whose well-formed EVAL, FCALL and FUNCTION commands go to the runtime."""
+    """A `Pair` that evaluates scripting commands as a leader does, and applies their effects."""
 
     def ours(self, command: Sequence[bytes]) -> Result:
-        databases = self.machine._databases
-        functions = Functions(databases.scripts)
-        try:
-            if command[0] == b"FUNCTION":
-                return functions.execute([canonical_name(command), *command[1:]])
-            program = functions.program(command[1]) if command[0] == b"FCALL" else None
-            if command[0] == b"EVAL":
-                program = load_script(command[1])
-        except CommandError as error:
-            return error.line
-        if program is None or not command[2].isdigit() or int(command[2]) > len(command) - 3:
+        if command[0] in MARKS or DATA_COMMANDS[canonical_name(command)].group != "scripting":
             return super().ours(command)
-        end = 3 + int(command[2])
-        calls = KeySpaceCalls(databases.first, self.now_ms)
-        return run_script(program, [*command[3:end]], [*command[end:]], calls)
+        evaluator = evaluator_above(self.machine.databases, self.now_ms)
+        batch = [[RUN, b"", canonical_name(command), *command[1:]]]
+        (effects,) = run_in(evaluator.overlay.fiber, lambda: evaluator.rewrite(batch, None))
+        evaluator.overlay.close()
+        result = finish(replay(self.machine.databases, effects, lambda _: None))
+        return result.whole() if isinstance(result, Portions) else result

@@ -8,6 +8,8 @@ from tests.kv.differential import Pair
 from tests.kv.scripting.runtime_kit import RuntimePair
 
 FILES = sorted(Path(__file__).with_name("scripts").iterdir())
+SINCE_7_2 = {b"return redis.call('blpop','zz',0)": None, b"return redis.call('wait',1,1)": 1}
+"""The results of scripts that Redis 7.0 and feature level 1 refuse."""
 
 
 @pytest.mark.parametrize("file", FILES, ids=[file.stem for file in FILES])
@@ -16,6 +18,9 @@ def test_scripts_answer_as_in_redis_and_leave_the_same(pair: Pair, file: Path) -
     pair.run([[b"RPUSH", b"a", b"b"]])
     different: list[str] = []
     for script in file.read_bytes().splitlines():
+        if script in SINCE_7_2 and isinstance(pair, RuntimePair):
+            assert pair.ours([b"EVAL", script, b"0"]) == SINCE_7_2[script]
+            continue
         try:
             pair.run([[b"EVAL", script, b"2", b"{k}1", b"{k}2", b"arg1", b"arg2", b"3"]])
         except AssertionError as error:

@@ -30,11 +30,10 @@ def test_a_script_that_was_loaded_runs_in_every_group(server: FakeServer) -> Non
         assert reply == b"-NOSCRIPT No matching script. Please use EVAL.\r\n"
 
 
-def test_a_script_exists_if_all_groups_have_it(server: FakeServer) -> None:
+def test_a_script_exists_if_any_group_has_it(server: FakeServer) -> None:
     with RawClient(server.port) as client:
-        assert client.command(b"EVAL", SCRIPT, b"1", b"a", b"v") == b"+OK\r\n"
         assert client.command(b"SCRIPT", b"EXISTS", NAME, b"x") == b"*2\r\n:0\r\n:0\r\n"
-        client.command(b"SCRIPT", b"LOAD", SCRIPT)
+        assert client.command(b"EVAL", SCRIPT, b"1", b"a", b"v") == b"+OK\r\n"
         assert client.command(b"SCRIPT", b"EXISTS", NAME, b"x") == b"*2\r\n:1\r\n:0\r\n"
 
 
@@ -56,7 +55,7 @@ def test_a_library_works_in_every_group(server: FakeServer) -> None:
         assert client.command(b"FCALL", b"f", b"1", b"a") == b"-ERR Function not found\r\n"
 
 
-def test_a_script_cannot_be_killed(server: FakeServer) -> None:
+def test_kill_says_so_if_no_script_is_running(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         for name in (b"SCRIPT", b"FUNCTION"):
             reply = client.command(name, b"KILL")

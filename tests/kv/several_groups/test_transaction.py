@@ -4,10 +4,8 @@ from typing import cast
 
 import pytest
 
-from rafter_core.slices import Slices
 from rafter_core.state_machine import Update
 from rafter_kv.front_end.reply_slot import Replies
-from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import (
@@ -22,13 +20,10 @@ from rafter_kv.machine.steps import (
     UNKNOWN,
 )
 from rafter_kv.results import CHANGED, OK, Result, is_error
-from rafter_kv.several_groups.joint_commands import BYTES_PER_SECOND, JointCommands
 from rafter_kv.several_groups.transaction import GroupPart, execute_across, execute_in_group
-from rafter_kv.slots import group_by_slot
-from rafter_kv.state.transactions import hold_seconds
-from rafterd.routing.reply_sender import NO_ROOM
-from tests.daemon.fakes import FakeConnection, reraise
+from tests.daemon.fakes import FakeConnection
 from tests.kv.fake_front_end import FakeFrontEnd
+from tests.kv.fake_lanes import FakeLanes
 
 
 class Places(Replies):
@@ -85,11 +80,11 @@ def test_what_the_header_is_refused_for_is_the_outcome_of_all() -> None:
     assert places.waiting == 2
 
 
-class Lanes(TransactionLanes):
+class Lanes(FakeLanes):
     """Keeps the steps of one transaction at a time, for the test to answer."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, front: FakeFrontEnd) -> None:
+        super().__init__(front)
         self.steps: list[tuple[int, list[list[bytes]], Replies]] = []
         self.free = 1
         self.numbers = 0
@@ -133,7 +128,7 @@ class Across:
 
     def __init__(self, *groups: int, command: bytes = b"GET") -> None:
         self.front = Groups()
-        self.lanes = self.front.lanes = Lanes()
+        self.lanes = self.front.lanes = Lanes(self.front)
         self.places = Places(FakeConnection(), len(groups))
         self.outcomes: list[Result] = []
         parts = {}
@@ -267,69 +262,8 @@ def test_the_client_need_not_wait_for_others_whose_results_are_foreseen(
 
 def test_too_many_transactions_are_refused_at_once() -> None:
     front, outcomes = Groups(), list[Result]()
-    lanes = front.lanes = Lanes()
+    lanes = front.lanes = Lanes(front)
     lanes.free = 0
     lanes.take = lambda: 0  # type: ignore[method-assign]
     execute_across(front, {1: GroupPart(), 2: GroupPart()}, FakeConnection(), outcomes.append)
     assert str(outcomes[0]).startswith("-BUSY")
-
-
-class Renaming:
-    """RENAME from group 1 to group 2."""
-
-    def __init__(self) -> None:
-        front = Groups()
-        front.slices = Slices(lambda _: None, reraise)
-        self.lanes = front.lanes = Lanes()
-        self.outcomes: list[Result] = []
-        joint = JointCommands(group_by_slot(2))
-        joint.add([b"RENAME", b"b", b"a"], Places(FakeConnection(), 1), 0)
-        for key in b"b", b"a":
-            joint.add_key((0, key))
-        parts = {1: GroupPart(), 2: GroupPart()}
-        execute_across(front, parts, FakeConnection(), self.outcomes.append, joint)
-
-    def bring(self, value: Result) -> list[bytes]:
-        """Answer the steps under way, DUMP with a value; return the last step that follows."""
-        steps, self.lanes.steps = self.lanes.steps, []
-        for group, _, slot in steps:
-            slot.replies = [OK, OK, value if group == 1 else 0, -1]
-            slot.complete()
-        return self.lanes.steps[-1][1][1]
-
-
-def test_a_transaction_with_large_values_begins_anew_with_more_time_for_its_keys() -> None:
-    renaming, value = Renaming(), bytes(6 * BYTES_PER_SECOND)
-    renaming.lanes.numbers += 1  # the next is odd
-    name, number, *_ = renaming.bring(value)
-    assert (name, hold_seconds(int(number))) == (HOLD, 8)
-    assert renaming.bring(value)[:2] == [DECIDE, number]
-    assert not renaming.lanes.executing_bytes
-
-
-def test_joint_commands_that_took_too_long_begin_anew_with_twice_the_time() -> None:
-    renaming, seconds = Renaming(), []
-    lanes = renaming.lanes
-    while not renaming.outcomes:
-        _, number, *_ = renaming.bring(b"value")
-        seconds.append(hold_seconds(int(number)))
-        lanes.numbers += 1  # the next is odd
-        lanes.answer(ABORTED)
-    assert seconds == [1, 2, 4, 8]
-
-
-@pytest.mark.parametrize("value", [NO_ROOM, bytes(101), bytes(99)], ids=["link", "here", "back"])
-def test_a_value_that_is_too_large_to_travel_is_refused_and_not_taken_for_none(
-    value: Result,
-) -> None:
-    renaming = Renaming()
-    renaming.lanes.bytes_max = 100
-    assert renaming.bring(value) == [FINISH, b"1", b"0"]
-    assert "too large to travel" in str(*renaming.outcomes)
-
-
-def test_a_shard_works_on_a_bounded_amount_of_values() -> None:
-    renaming = Renaming()
-    renaming.lanes.executing_bytes = 4 * renaming.lanes.bytes_max
-    assert renaming.bring(b"value") == [FINISH, b"1", b"0"]
-    assert str(*renaming.outcomes).startswith("-BUSY")

@@ -8,9 +8,9 @@ import pytest
 
 from rafter_kv.data_commands.table import OPERATIONS
 from rafter_kv.results import CommandError, Result
-from rafter_kv.several_groups.joint_moves import move_of
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.transactions.moves import move_of
 
 VALUES = ("DEL #", "SET # v PX 500", "RPUSH # x", "RPUSH # x y z", "SADD # x", "SADD # y z")
 MOVES = (

@@ -1,0 +1,54 @@
+"""Where jobs run, and which of them commit together."""
+
+import random
+from queue import SimpleQueue
+
+from rafter_kv.front_end.jobs import Job, Step
+from rafter_kv.machine.steps import DECIDE
+from rafter_kv.results import OK, Result
+from rafter_kv.transactions.coordinator import JOBS_MAX
+from rafter_kv.transactions.copied_values import TOO_LARGE
+from rafter_kv.transactions.participants import Answer
+from tests.kv.transactions.kit import Client, connected, script
+
+COUNT = script("redis.call('incr', 'b') return redis.call('incr', 'a')", "a b")
+
+
+def submit_at_once(client: Client, commands: list[list[bytes]]) -> list[Result]:
+    """Submit each command as the job of another client."""
+    answers: SimpleQueue[list[Result]] = SimpleQueue()
+    slot = Answer(len(commands), answers.put)
+
+    def submit() -> None:
+        for position, command in enumerate(commands):
+            job = Job(slot)
+            job.steps.append(Step(0, [*command], position))
+            client.front.coordinator.submit(job)
+
+    client.server.call(submit)
+    return answers.get(timeout=60)
+
+
+def test_a_script_that_stays_in_its_group_needs_no_transaction() -> None:
+    with connected() as client:
+        assert client.run(script("return redis.call('set', '{a}undeclared', 1)", "a")) == OK
+        assert client.lanes.traffic == []
+
+
+def test_a_script_that_leaves_its_group_takes_effect_once() -> None:
+    with connected() as client:
+        assert client.pipeline([*COUNT[:2], b"1", b"{b}"], "MGET a b") == [1, [b"1", b"1"]]
+
+
+def test_jobs_that_share_keys_commit_together_and_in_order() -> None:
+    with connected() as client:
+        assert submit_at_once(client, [COUNT] * (JOBS_MAX + 2)) == [*range(1, JOBS_MAX + 3)]
+        assert len(client.requests(DECIDE)) == 2
+
+
+def test_a_job_at_a_limit_does_not_fail_those_that_commit_with_it() -> None:
+    with connected() as client:
+        client.run([b"SET", b"c", random.Random(1).randbytes(2000)])
+        client.lanes.bytes_max = 1000
+        first, error, last = submit_at_once(client, [COUNT, [b"RENAME", b"c", b"a"], COUNT])
+        assert (first, error, last) == (1, TOO_LARGE, 2)
