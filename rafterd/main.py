@@ -148,6 +148,32 @@ def recover(
     sys.exit(run_recovery(loaded.config, is_dry=is_dry, is_agreed=is_agreed, is_forced=is_forced))
 
 
+@wal.command("skip")
+@_CONFIG_OPTION
+@_SET_OPTION
+@click.option("--group", type=click.IntRange(0), required=True, help="The group of the entry.")
+@click.option("--index", type=click.IntRange(1), required=True, help="Its index in the log.")
+@click.option("--dry-run", "is_dry", is_flag=True, help="Print what would be dropped, and stop.")
+@click.option("--yes", "is_agreed", is_flag=True, help="Do not ask; for scripts.")
+def wal_skip(
+    config_path: Path | None,
+    assignments: tuple[str, ...],
+    group: int,
+    index: int,
+    is_dry: bool,
+    is_agreed: bool,
+) -> None:
+    """Drop the commands of a log entry that stops every replica.
+
+    Stop all nodes with a replica of the group, and run this on each before starting any: otherwise
+    the replicas diverge. Exit codes: 0 done, 1 failed or declined, 2 wrong usage.
+    """
+    loaded = _load(config_path, _parse_assignments(assignments))
+    from rafterd.recovery.command import run_skip
+
+    sys.exit(run_skip(loaded.config, group, index, is_dry=is_dry, is_agreed=is_agreed))
+
+
 @main.command("restore", context_settings={"ignore_unknown_options": True})
 @click.argument("_file", metavar="FILE", nargs=-1)
 def restore(_file: tuple[str, ...]) -> None:

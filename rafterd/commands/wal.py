@@ -53,7 +53,7 @@ _KIND_NAMES = {int(kind): kind.name for kind in RecordKind}
 
 @click.group(cls=PrintingGroup)
 def wal() -> None:
-    """Print or verify the logs of a node that is not running. Nothing is ever written."""
+    """Print, verify or repair the logs of a node that is not running. Only skip writes."""
 
 
 @wal.command("dump")

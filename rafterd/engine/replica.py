@@ -1,5 +1,6 @@
 """One group's replica on this node: raft node, state machine, and the proposals under way."""
 
+import logging
 from collections import deque
 from collections.abc import Callable, Generator
 from typing import Any, Final, NamedTuple, Protocol
@@ -19,10 +20,13 @@ from rafter_core import (
 )
 from rafter_core.conf_change import decode
 from rafter_core.entries import new_tuple, payloads_bytes
+from rafter_core.log_event import LogEvent
 from rafter_core.slices import STEPS_PER_SLICE, Work
 from rafter_core.state_machine import Update
 from rafterd.placement import node_of, nodes_of, replica_on
 from rafterd.words import GroupState, GroupWord
+
+logger = logging.getLogger(f"rafter.{__name__}")
 
 
 class LeaderListener(Protocol):
@@ -120,6 +124,7 @@ class Replica:
         "_applied_term",
         "_backlog",
         "_is_begun",
+        "_is_incremental",
         "_leader_term",
         "_machine_index",
         "_membership_index",
@@ -165,6 +170,8 @@ class Replica:
         self.group = group
         self.node = node
         self.machine = machine
+        # The server's data groups. They get entries one by one, so that a failure has an index.
+        self._is_incremental = hasattr(machine, "update_in_slices")
         # A snapshot has committed entries only, though a crash may have lost the record of that.
         self.hard_state = hard_state._replace(commit=max(hard_state.commit, start.index))
         self.listener: ReplicaListener | None = None
@@ -345,7 +352,6 @@ class Replica:
         """
         updates: list[Update] = []
         proposals = self._proposals
-        machine = self.machine
         bytes_left = APPLIED_BYTES_MAX
         for position in range(first, len(committed)):
             entry = committed[position]
@@ -377,8 +383,8 @@ class Replica:
             proposal.before_apply()
             if self.slow_reads:
                 return position
-            results = machine.update(
-                [new_tuple(Update, (entry.index, entry.payload, proposal.context))]
+            results = self._update_one(
+                new_tuple(Update, (entry.index, entry.payload, proposal.context))
             )
             if not results:
                 self._is_begun = True
@@ -394,12 +400,31 @@ class Replica:
 
         Returns `end`, or the position of the entry within which the machine has stopped.
         """
-        if updates:
+        count = 0
+        if self._is_incremental:
+            while count < len(updates) and self._update_one(updates[count]):
+                count += 1
+        elif updates:
             count = len(self.machine.update(updates))
-            if count < len(updates):
-                self._is_begun = True
-                return updates[count].index - committed[0].index
+        if count < len(updates):
+            self._is_begun = True
+            return updates[count].index - committed[0].index
         return end
+
+    def _update_one(self, update: Update) -> list[object]:
+        try:
+            return self.machine.update([update])
+        except Exception:
+            self._log_failure(update.index)
+            raise
+
+    def _log_failure(self, index: int) -> None:
+        if self._is_incremental:
+            command = f"rafterd wal skip --group {self.group} --index {index}"
+            advice = f"if every replica fails here, stop them all and run on each: {command}"
+            logger.critical(
+                LogEvent("entry not applied", group=self.group, index=index, advice=advice)
+            )
 
     # Work in slices ---------------------------------------------------------------------------
 
@@ -485,7 +510,11 @@ class Replica:
             result = self.machine.update([update])[0]
         else:
             work = update_in_slices(update)
-            result = yield from (work if proposal is None else proposal.accompany(work))
+            try:
+                result = yield from (work if proposal is None else proposal.accompany(work))
+            except Exception:
+                self._log_failure(entry.index)
+                raise
         if proposal is not None:
             proposal.applied(result)
 

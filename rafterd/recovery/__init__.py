@@ -1,1 +1,1 @@
-"""Making the last node of a cluster its only member: the command `rafterd recover`."""
+"""Offline repairs that rewrite a node's logs: `rafterd recover` and `rafterd wal skip`."""

@@ -1,4 +1,4 @@
-"""The command `rafterd recover`: what it says, and what it asks before it changes anything."""
+"""`rafterd recover` and `rafterd wal skip`: what they print, and ask before any change."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from pathlib import Path
 
 import click
 
+from rafter_core.entries import Entry
 from rafter_core.errors import ConfChangeError, DecodeError
 from rafter_kv.command_line.printing import announce, complain, printable
 from rafter_kv.slots import slot_ranges
@@ -23,6 +24,8 @@ from rafterd.cluster_map.records import NodeRecord
 from rafterd.config.schema import Config
 from rafterd.placement import SYSTEM_GROUP
 from rafterd.recovery.recovery import FoundGroup, Recovery, open_recovery
+from rafterd.recovery.skipped_entry import CannotSkip
+from rafterd.recovery.skipping import skip_entry
 from rafterd.recovery.sole_member import CannotRecover
 from rafterd.supervisor.node_identity import describe_mismatch
 
@@ -72,6 +75,35 @@ def run_recovery(config: Config, *, is_dry: bool, is_agreed: bool, is_forced: bo
         reason = f"{error}; use the version of rafterd that wrote it"
     except (StorageError, CannotRecover, ConfChangeError, OSError) as error:
         reason = str(error)
+    return _fail(reason)
+
+
+def run_skip(config: Config, group: int, index: int, *, is_dry: bool, is_agreed: bool) -> int:
+    """Print what skipping a log entry drops, ask, and skip it. Returns the exit code."""
+    if not (is_dry or is_agreed or _is_terminal()):
+        complain("rafterd: wal skip asks before it changes anything: it needs a terminal, or --yes")
+        return EXIT_USAGE
+
+    def confirm(entry: Entry, dropped: list[str]) -> bool:
+        click.echo(f"Skipping entry {index} (term {entry.term}) of group {group} drops:")
+        for line in dropped or ["nothing: it has no commands, or was skipped before"]:
+            click.echo(f"  {line}")
+        if is_dry or not dropped:
+            return False
+        return is_agreed or click.confirm("Skip it?", abort=True)
+
+    try:
+        path = _path_as_owner(Path(os.path.realpath(config.node.data_dir)))
+        if skip_entry(config, path, group, index, confirm):
+            announce(f"Skipped. Do the same on every replica of group {group} before any starts.\n")
+    except OtherIdentityError as error:
+        return _fail(describe_mismatch(config, error))
+    except (CannotSkip, DecodeError, StorageError, OSError) as error:
+        return _fail(str(error))
+    return EXIT_OK
+
+
+def _fail(reason: str) -> int:
     for line in reason.split("\n"):
         complain(f"rafterd: {printable(line)}")
     return EXIT_FAILED

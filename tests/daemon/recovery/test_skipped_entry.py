@@ -1,0 +1,78 @@
+"""A skipped entry executes nothing, and the entries around it still apply."""
+
+import pytest
+
+from rafter_core.entries import Entry, EntryKind
+from rafter_core.state_machine import Update
+from rafter_kv.machine.batch import (
+    Batch,
+    pack_behind_pieces,
+    pack_commands,
+    pack_payload,
+    pack_piece,
+    unpack_payload,
+    with_expiry,
+)
+from rafter_kv.machine.effects import pack_effects
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_storage.salvage import EditedLog
+from rafterd.recovery.skipped_entry import CannotSkip, Replacement, replacement_for
+
+
+def payload(sequence: int, *lines: bytes) -> bytes:
+    return pack_payload(1, [Batch(1, 7, sequence, 1, [line.split() for line in lines])])
+
+
+def entries_of(*payloads: bytes) -> list[Entry]:
+    return [Entry(1, index, EntryKind.NORMAL, each) for index, each in enumerate(payloads, 1)]
+
+
+def skip_last(*payloads: bytes) -> Replacement:
+    return replacement_for(EditedLog(None, 1, 0, entries_of(*payloads)), len(payloads))
+
+
+def replay(*payloads: bytes) -> KeyValueMachine:
+    machine = KeyValueMachine()
+    machine.update([Update(index, each, None) for index, each in enumerate(payloads, 1)])
+    return machine
+
+
+def test_a_retry_is_not_executed_and_the_session_continues() -> None:
+    fatal = payload(1, b"SET a secret", b"FATAL")
+    skipped, dropped = skip_last(fatal)
+    assert dropped == ["SET a (database 0, 2 arguments)", "FATAL (database 0, 0 arguments)"]
+    machine = replay(skipped, fatal, payload(2, b"SET b 1"))
+    assert machine.lookup(([(b"MGET", b"a", b"b")], 1)) == [[None, b"1"]]
+    assert skip_last(skipped) == (skipped, [])
+
+
+def test_a_skipped_commit_unlocks_its_keys() -> None:
+    prepare = payload(1, b"RAFTER.TOGETHER", b"RAFTER.HOLD 9 2 0 0", b"SET a 1")
+    skipped, dropped = skip_last(payload(2, b"RAFTER.TOGETHER", b"RAFTER.FINISH 9 1"))
+    assert "transaction 9" in dropped[0]
+    assert replay(prepare).holds
+    machine = replay(prepare, skipped)
+    assert (machine.holds, machine.key_count) == ({}, 0)
+
+
+def test_a_large_batch_is_skipped_at_the_entry_after_its_chunks() -> None:
+    batch = Batch(1, 7, 1, 1, [(b"FATAL", b"k")])
+    blob = pack_commands(batch.commands)
+    chunks = pack_piece(1, 0, blob[:4]), pack_piece(1, 4, blob[4:])
+    with pytest.raises(CannotSkip, match="after its last chunk"):
+        skip_last(*chunks)
+    skipped, dropped = skip_last(*chunks, pack_behind_pieces(1, batch))
+    assert dropped[0].startswith("FATAL k")
+    assert replay(*chunks, skipped, payload(2, b"SET b 1")).key_count == 1
+
+
+def test_an_unreadable_batch_keeps_its_sequence_number() -> None:
+    skipped, _ = skip_last(pack_payload(1, [Batch(1, 7, 1, 1, [], blob=b"\xc1")]))
+    assert replay(skipped, payload(2, b"SET b 1")).key_count == 1
+
+
+def test_the_writes_of_a_script_are_listed_and_the_expiry_limit_stays() -> None:
+    effects = pack_effects(1, None, 1, [pack_commands([(b"DEL", b"k")])])
+    skipped, dropped = skip_last(with_expiry(pack_payload(9, [Batch(1, 7, 1, 1, [effects])]), 5))
+    assert dropped[0].startswith("the writes of a script: DEL k")
+    assert unpack_payload(skipped).expiry_ms == 5
