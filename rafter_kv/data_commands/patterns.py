@@ -14,10 +14,14 @@ from typing import Final, TypeAlias
 
 Matcher: TypeAlias = Callable[[bytes], bool]
 
-_STAR: Final[frozenset[int]] = frozenset()
-_ANY: Final = frozenset(range(256))
-_NOTHING: Final = frozenset({-1})
-_LITERALS: Final = tuple(frozenset({byte}) for byte in range(256))
+# A token is a table with a 1 for each byte that it matches. A set would take up to 8 KiB.
+_STAR: Final = b""
+_ANY: Final = b"\1" * 256
+_LITERALS: Final = tuple(bytes(byte) + b"\1" + bytes(255 - byte) for byte in range(256))
+_LITERAL_BYTES: Final = {token: byte for byte, token in enumerate(_LITERALS)}
+_NEGATED: Final = bytes.maketrans(b"\0\1", b"\1\0")
+_RETRIED_TOKENS_MAX: Final = 64
+"""After a longer partial match, `_find` takes over from trying each position in turn."""
 
 
 def compile_pattern(pattern: bytes) -> Matcher:
@@ -26,16 +30,51 @@ def compile_pattern(pattern: bytes) -> Matcher:
     stars = tokens.count(_STAR)
     if pattern == b"*":
         return lambda _: True
-    if all(len(token) == 1 and token is not _NOTHING for token in tokens if token):
-        literal = bytes(next(iter(token)) for token in tokens if token)
+    literal = _literal([token for token in tokens if token])
+    if literal is not None:
+        prefix = literal
         if not stars:
-            return literal.__eq__
-        if stars == 1 and literal and tokens[-1] is _STAR:
-            return lambda key: key.startswith(literal)
+            return prefix.__eq__
+        if stars == 1 and prefix and tokens[-1] is _STAR:
+            return lambda key: key.startswith(prefix)
     return lambda key: _matches(tokens, key)
 
 
-def _matches(tokens: list[frozenset[int]], key: bytes) -> bool:
+def _literal(tokens: list[bytes]) -> bytes | None:
+    """Return the only string that the tokens match, if there is exactly one."""
+    if all(token in _LITERAL_BYTES for token in tokens):
+        return bytes([_LITERAL_BYTES[token] for token in tokens])
+    return None
+
+
+def _find(tokens: list[bytes], first: int, key: bytes, start: int) -> int:
+    """Return where from `start` on the tokens from `first` up to the next star match, or -1."""
+    end = first
+    while end < len(tokens) and tokens[end] is not _STAR:
+        end += 1
+    run = tokens[first:end]
+    if end == len(tokens):  # without a further star, they have to match the end of the key
+        start = max(start, len(key) - len(run))
+        tail = key[start:]
+        fits = len(tail) == len(run) and all(run[at][byte] for at, byte in enumerate(tail))
+        return start if fits else -1
+    literal = _literal(run)
+    if literal is not None:
+        return key.find(literal, start)
+    # Shift-and: bit i of `state` is set if the first i + 1 tokens match up to this position.
+    masks: dict[int, int] = {}
+    state = 0
+    for position in range(start, len(key)):
+        byte = key[position]
+        if byte not in masks:
+            masks[byte] = int(bytes([ord("0") + token[byte] for token in reversed(run)]), 2)
+        state = (state << 1 | 1) & masks[byte]
+        if state.bit_length() == len(run):
+            return position + 1 - len(run)
+    return -1
+
+
+def _matches(tokens: list[bytes], key: bytes) -> bool:
     """Match by the last star: each earlier one keeps the first place that worked."""
     at, position, star, retry = 0, 0, -1, 0
     while position < len(key):
@@ -44,11 +83,15 @@ def _matches(tokens: list[frozenset[int]], key: bytes) -> bool:
                 return True
             star, retry = at, position
             at += 1
-        elif at < len(tokens) and key[position] in tokens[at]:
+        elif at < len(tokens) and tokens[at][key[position]]:
             at += 1
             position += 1
         elif star >= 0:
             retry += 1
+            if at - star > _RETRIED_TOKENS_MAX:
+                retry = _find(tokens, star + 1, key, retry)
+                if retry < 0:
+                    return False
             at, position = star + 1, retry
         else:
             return False
@@ -58,9 +101,9 @@ def _matches(tokens: list[frozenset[int]], key: bytes) -> bool:
     return at == len(tokens)
 
 
-def _tokens(pattern: bytes) -> list[frozenset[int]]:
-    """Split into one set of bytes per byte of the key; the empty set stands for a star."""
-    tokens: list[frozenset[int]] = []
+def _tokens(pattern: bytes) -> list[bytes]:
+    """Split into one token per byte of the key, and one per run of stars."""
+    tokens: list[bytes] = []
     at = 0
     while at < len(pattern):
         byte = pattern[at]
@@ -81,29 +124,29 @@ def _tokens(pattern: bytes) -> list[frozenset[int]]:
     return tokens
 
 
-def _class(pattern: bytes, at: int) -> tuple[frozenset[int], int]:
+def _class(pattern: bytes, at: int) -> tuple[bytes, int]:
     """Read a set from behind its `[`; return its members and where the pattern goes on."""
     negated = pattern[at : at + 1] == b"^"
     if negated:
         at += 1
-    members: set[int] = set()
+    members = bytearray(256)
     while at < len(pattern):
         byte = pattern[at]
         if byte == ord("\\") and at + 1 < len(pattern):
-            members.add(pattern[at + 1])
+            members[pattern[at + 1]] = 1
             at += 2
         elif byte == ord("]"):
             at += 1
             break
         elif pattern[at + 1 : at + 2] == b"-" and at + 2 < len(pattern):
             first, last = sorted((_signed(byte), _signed(pattern[at + 2])))
-            members.update(value & 0xFF for value in range(first, last + 1))
+            for value in range(first, last + 1):
+                members[value & 0xFF] = 1
             at += 3
         else:
-            members.add(byte)
+            members[byte] = 1
             at += 1
-    matched = _ANY - members if negated else frozenset(members)
-    return matched or _NOTHING, at
+    return bytes(members.translate(_NEGATED) if negated else members), at
 
 
 def _signed(byte: int) -> int:

@@ -7,6 +7,7 @@ from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.arguments import INTEGER_MAX
+from rafter_kv.data_commands.expansion import check_expansion
 from rafter_kv.data_commands.long_commands import slices_of
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.values import (
@@ -57,10 +58,14 @@ def keep_stream(parts: Iterator[StreamData]) -> Generator[int, None, Stream]:
     """Return a stream for the key space, in slices. Equal data become equal streams.
 
     The parts are such as `plain_parts_of_stream` yields. Raises RdbError if a name is there twice.
-    Counts are kept in the range that clients can set.
+    Counts are kept in the range that clients can set. Raises CommandError if the entries are too
+    large: a payload stores field names once for many entries, and a stream once for each.
     """
     stream, data = Stream(), StreamData([])
+    size_bytes = 0
     for data in parts:
+        size_bytes += sum(sum(map(len, entry.fields)) for entry in data.entries)
+        check_expansion(size_bytes)
         yield STEPS_PER_SLICE  # to read the part, which may have no entries
         for entries in slices_of(data.entries, steps=_STEPS_OF_ENTRY):
             for entry in entries:

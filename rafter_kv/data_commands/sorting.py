@@ -10,10 +10,12 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.doubles import parse_double
+from rafter_kv.data_commands.expansion import check_expansion
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, slices_of, taken
 from rafter_kv.data_commands.rows import GROW, MOVABLE, READ, Row
 from rafter_kv.data_commands.sorted_set_encoding import convert
 from rafter_kv.results import (
+    ITEM_BYTES,
     NOT_AN_INTEGER,
     SYNTAX_ERROR,
     WRONG_TYPE,
@@ -22,16 +24,19 @@ from rafter_kv.results import (
     LongCommand,
     Portions,
     Result,
+    kept_bytes,
 )
-from rafter_kv.state.keyspace import KeySpace, joined
+from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
 from rafter_kv.values.long_sort import sort_in_slices
+from rafter_kv.values.long_string import LongString
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 
 _NOT_DOUBLES: Final = "-ERR One or more scores can't be converted into double"
+_LOOKUPS_AT_ONCE_MAX: Final = 1 << 16
 _SPACES: Final = b" \t\n\v\f\r"
 _WORDS_BEHIND: Final = {b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1}
 
@@ -39,9 +44,10 @@ _WORDS_BEHIND: Final = {b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1}
 class _Pattern:
     """What BY or GET looks up for an element: `prefix*suffix`, or `prefix*suffix->field`."""
 
-    __slots__ = ("_field", "_has_star", "_is_element", "_prefix", "_suffix")
+    __slots__ = ("_field", "_has_star", "_is_element", "_joined", "_prefix", "_suffix")
 
-    def __init__(self, text: bytes) -> None:
+    def __init__(self, text: bytes, joined: dict[bytes, bytes]) -> None:
+        self._joined = joined
         self._is_element = text == b"#"
         self._prefix, star, suffix = text.partition(b"*")
         self._has_star = bool(star)
@@ -55,9 +61,13 @@ class _Pattern:
             return element
         if not self._has_star:
             return None
-        value = keyspace.read(self._prefix + element + self._suffix, now_ms)
+        key = self._prefix + element + self._suffix
+        value = keyspace.read(key, now_ms)
         if not self._field:
-            value = joined(value)
+            if isinstance(value, LongString):
+                if key not in self._joined:
+                    self._joined[key] = value.whole()
+                return self._joined[key]
             return value if isinstance(value, bytes) else None
         return value.get(self._field) if isinstance(value, HashValue) else None
 
@@ -66,6 +76,7 @@ class _Options:
     """What follows the key. Raises CommandError."""
 
     __slots__ = (
+        "_joined",
         "by",
         "count",
         "destination",
@@ -85,6 +96,8 @@ class _Options:
         self.first, self.count = 0, -1
         """The range of LIMIT; a negative count is no limit."""
         self.destination: bytes | None = None
+        # Long strings by key, copied once however many elements and patterns lead to them.
+        self._joined: dict[bytes, bytes] = {}
         at = 0
         while at < len(words):
             option = words[at].upper()
@@ -106,11 +119,11 @@ class _Options:
                     raise CommandError(NOT_AN_INTEGER)
                 self.first, self.count = max(first, 0), count
             case b"BY":
-                self.by = _Pattern(words[0])
+                self.by = _Pattern(words[0], self._joined)
                 if b"*" not in words[0]:
                     self.sorts = False
             case b"GET":
-                self.gets.append(_Pattern(words[0]))
+                self.gets.append(_Pattern(words[0], self._joined))
             case b"STORE" if name == b"SORT":
                 self.destination = words[0]
             case _:
@@ -146,7 +159,10 @@ def sort(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     end = len(value) if options.count < 0 else min(begin + options.count, len(value))
     # The members of a set before LIMIT are passed one by one.
     first = 0 if options.sorts or isinstance(value, SetValue) else begin
-    if (len(value) if options.sorts else end - first) > MEMBERS_AT_ONCE_MAX:
+    lookups = (end - begin) * len(options.gets)
+    check_expansion(lookups * ITEM_BYTES)
+    visited = len(value) if options.sorts else end - first
+    if visited > MEMBERS_AT_ONCE_MAX or lookups > _LOOKUPS_AT_ONCE_MAX:
         return LongCommand(_sort_in_slices(keyspace, value, options, (first, begin, end), now_ms))
     if options.sorts:
         elements = _in_order(value, 0, len(value), False)
@@ -162,6 +178,8 @@ def sort(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         ]
     if options.destination is None:
         return [*found]
+    if options.gets:
+        check_expansion(kept_bytes(found))
     if found:
         keyspace.put(options.destination, ListValue([element or b"" for element in found]))
     else:
@@ -220,18 +238,25 @@ def _sort_in_slices(
         parts = _parts_in_order(value, 0, len(value), False)
         parts = yield from _sorted_in_slices(keyspace, parts, options, now_ms)
     found: list[list[Any]] = []
-    passed = first
+    passed, stored_bytes = first, 0
     for part in parts:
         elements: list[Any] = part[max(begin - passed, 0) : max(end - passed, 0)]
         passed += len(part)
-        if options.gets:
-            elements = [
-                pattern.look_up(keyspace, element, now_ms)
-                for element in elements
-                for pattern in options.gets
-            ]
-        found.append(elements)
-        yield len(part) + len(elements)
+        if not options.gets:
+            found.append(elements)
+            yield len(part) + len(elements)
+            continue
+        yield len(part)
+        for values in slices_of(
+            pattern.look_up(keyspace, element, now_ms)
+            for element in elements
+            for pattern in options.gets
+        ):
+            found.append(values)
+            if options.destination is not None:
+                stored_bytes += kept_bytes(values)
+                check_expansion(stored_bytes)
+            yield len(values)
     if options.destination is None:
         return Portions("", taken(found), None)
     stored = ListValue()

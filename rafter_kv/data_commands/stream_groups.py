@@ -50,6 +50,7 @@ _KEY_NEEDED: Final = (
 _CLAIMED_DEFAULT: Final = 100
 _LOOKED_AT: Final = 10
 """Pending entries that XAUTOCLAIM looks at for each that it may claim."""
+_SHARED_BYTES_MIN: Final = 256
 _COUNT_MAX: Final = INTEGER_MAX // 16
 _COUNT_TOO_LOW: Final = "-ERR COUNT must be > 0"
 
@@ -330,6 +331,8 @@ def _claim(
     group.last_id = max(group.last_id, options.last_id)
     consumer = group.meet(name, now_ms)
     replies = Gathering()
+    # An ID may be repeated any number of times: its replies share one copy of the fields.
+    made: dict[int, Result] = {}
     for at, entry_id in enumerate(ids):
         if at % ENTRIES_PER_SLICE == ENTRIES_PER_SLICE - 1:
             yield STEPS_PER_SLICE
@@ -347,7 +350,12 @@ def _claim(
             deliveries = (1 if pending is None else pending[2]) + (not options.is_id_only)
         group.deliver(entry_id, name, options.delivered_ms, deliveries)
         consumer.active_ms = now_ms
-        replies.add(id_text(entry_id) if options.is_id_only else entry_reply(entry_id, fields))
+        reply = made.get(entry_id) or (
+            id_text(entry_id) if options.is_id_only else entry_reply(entry_id, fields)
+        )
+        if len(fields) > _SHARED_BYTES_MIN:
+            made[entry_id] = reply
+        replies.add(reply)
     stream.settle(group)
     keyspace.changed(key, stream)
     return replies.result(is_long=len(ids) > ENTRIES_AT_ONCE_MAX)

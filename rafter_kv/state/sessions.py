@@ -28,6 +28,11 @@ UNACKNOWLEDGED_MAX: Final = 1024
 RESULT_BYTES_MAX = 64 << 20
 """Bytes of results kept for one session; once over it, further batches are refused."""
 
+BATCH_RESULT_BYTES_MAX: Final = 1 << 30
+"""Bytes of results kept for one batch. A reply may refer to one value a million times, which is
+cheap until a snapshot has to write every copy."""
+NOT_KEPT: Final = "-ERR The command was executed, but its reply was too large to keep for a retry"
+
 FORGOTTEN_MAX = 1024
 """Forgotten sessions that a replica still knows by name."""
 
@@ -99,6 +104,12 @@ class Session:
 
     def _keep(self, sequence: int, results: list[Result], size_bytes: int) -> None:
         assert sequence == self.last_sequence + 1, "batches of a session are applied in order"
+        if size_bytes > BATCH_RESULT_BYTES_MAX:
+            share = BATCH_RESULT_BYTES_MAX // len(results)
+            results = [NOT_KEPT if kept_bytes([each]) > share else each for each in results]
+        if NOT_KEPT in results:
+            # The session is full, also on a replica that has these results from a snapshot.
+            size_bytes = BATCH_RESULT_BYTES_MAX
         self.last_sequence = sequence
         self.results[sequence] = results
         self.result_bytes += size_bytes

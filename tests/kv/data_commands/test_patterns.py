@@ -1,5 +1,7 @@
 """Glob patterns, against Redis's rules and against a real redis-server."""
 
+import fnmatch
+import random
 from collections.abc import Iterator
 
 import pytest
@@ -74,3 +76,20 @@ def test_any_pattern_matches_what_it_matches_in_redis(
     for pattern, found in zip(patterns, expected, strict=True):
         assert isinstance(found, list)
         assert set(filter(compile_pattern(pattern), texts)) == set(found), pattern
+
+
+@pytest.mark.parametrize("token", [b"a", b"?", b"[^b]"])
+@pytest.mark.parametrize("end", [b"b", b"b*"])
+def test_a_long_partial_match_is_not_retried_at_every_position(token: bytes, end: bytes) -> None:
+    matches = compile_pattern(b"*" + token * 30_000 + end)
+    assert not matches(b"a" * 90_000)
+    assert matches(b"a" * 90_000 + b"b")
+
+
+def test_long_runs_between_stars_match_as_in_fnmatch() -> None:
+    generator = random.Random(1)
+    words = [b"*" + b"a" * 66, b"*" + b"a?" * 33, b"[ab]", b"b", b"*"]
+    for _ in range(3000):
+        pattern = b"".join(generator.choices(words, k=generator.randint(1, 5)))
+        key = b"".join(generator.choices([b"a" * 65, b"a", b"b"], k=generator.randint(1, 9)))
+        assert compile_pattern(pattern)(key) == fnmatch.fnmatchcase(key, pattern), (pattern, key)

@@ -1,0 +1,90 @@
+"""Small commands that would cost every replica the product of two sizes, in memory or time."""
+
+import tracemalloc
+from typing import Any
+
+import pytest
+
+from rafter_core.state_machine import Update
+from rafter_kv.data_commands.plain_streams import kept_stream
+from rafter_kv.machine.batch import Batch, pack_payload
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.rdb.values import StreamData, StreamEntry
+from rafter_kv.results import OK, CommandError
+from rafter_kv.state.sessions import NOT_KEPT, BatchStatus
+
+MEBIBYTE = b"x" * (1 << 20)
+
+
+def entry(*lines: bytes, sequence: int = 1, acknowledged_below: int = 1) -> Update:
+    commands = [line.split() for line in (TOGETHER, *lines)]
+    return Update(1, pack_payload(1, [Batch(1, 1, sequence, acknowledged_below, commands)]), None)
+
+
+def apply(machine: KeyValueMachine, update: Update) -> Any:
+    (outcomes,) = machine.update([update])
+    assert isinstance(outcomes, list)
+    return outcomes[0]
+
+
+def results_of(*lines: bytes) -> Any:
+    return apply(KeyValueMachine(), entry(*lines)).results
+
+
+@pytest.mark.parametrize("prefix", [b"", b"0x"])
+def test_a_million_digits_before_a_letter_are_refused(prefix: bytes) -> None:
+    assert "not a valid float" in results_of(b"ZADD k " + prefix + b"1" * 10**6 + b"z a")[-1]
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        (b"SETRANGE w1 2000000 x", b"RPUSH k" + b" 1" * 50, b"SORT k BY w* GET w* ALPHA"),
+        (
+            b"XADD k 1 a " + MEBIBYTE,
+            b"XGROUP|CREATE CREATE k g 0",
+            b"XCLAIM k g c 0" + b" 1" * 100 + b" FORCE",
+        ),
+        (b"SADD k a", b"SSCAN k 0 MATCH " + b"[^a]" * 10_000),
+    ],
+    ids=["SORT", "XCLAIM", "SSCAN"],
+)
+def test_repetitions_take_little_memory(lines: tuple[bytes, ...]) -> None:
+    tracemalloc.start()
+    try:
+        assert not isinstance(results_of(*lines)[-1], str)
+        assert tracemalloc.get_traced_memory()[1] < 20 << 20
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize(("elements", "gets"), [(100, 50), (5000, 1), (30_000, 30_000)])
+def test_sort_refuses_to_store_more_than_the_limit(elements: int, gets: int) -> None:
+    sort = b"SORT k" + b" GET w*" * gets + b" STORE j"
+    results = results_of(b"SET w1 " + MEBIBYTE, b"RPUSH k" + b" 1" * elements, sort, b"EXISTS j")
+    assert "exceed 4 GiB" in results[-2]
+    assert results[-1] == 0
+
+
+def test_sort_yields_between_the_lookups_of_few_elements() -> None:
+    update = entry(b"RPUSH k" + b" 1" * 300, b"SORT k" + b" GET #" * 300 + b" STORE j")
+    assert len([*KeyValueMachine().update_in_slices(update)]) > 100
+
+
+def test_a_stream_whose_shared_field_names_exceed_the_limit_is_not_restored() -> None:
+    entries = [StreamEntry((1, number), [MEBIBYTE, b""]) for number in range(4100)]
+    with pytest.raises(CommandError, match="exceed 4 GiB"):
+        kept_stream(StreamData(entries))
+
+
+def test_a_huge_reply_is_returned_once_and_stays_out_of_snapshots() -> None:
+    machine, restored = KeyValueMachine(), KeyValueMachine()
+    update = entry(b"SADD k " + MEBIBYTE, b"SRANDMEMBER k -2000")
+    assert len(apply(machine, update).results[-1].whole()) == 2000
+    assert apply(machine, update).results == [OK, 1, NOT_KEPT]
+    restored.recover_from_snapshot(machine.save_snapshot(machine.prepare_snapshot()))
+    for replica in (machine, restored):
+        assert apply(replica, entry(sequence=2)).status is BatchStatus.REFUSED
+        assert apply(replica, entry(sequence=2, acknowledged_below=2)).status is BatchStatus.RUN
+    assert restored.hash() == machine.hash()
