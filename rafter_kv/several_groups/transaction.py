@@ -14,6 +14,7 @@ from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
 from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults
 from rafter_kv.machine.steps import (
     ABORTED,
+    BEHIND_SCRIPT,
     DECIDE,
     FINISH,
     HELD,
@@ -286,7 +287,9 @@ class _Across:
         """Free the keys, since nothing was executed; try again if another was in the way."""
         for group in self._holding:
             self._free(group)
-        if outcome == ABORTED and self._tries < _TRIES_MAX:
+        if outcome == BEHIND_SCRIPT:
+            self._tries = 0
+        if outcome in (ABORTED, BEHIND_SCRIPT) and self._tries < _TRIES_MAX:
             self.begin()
         elif is_unknown(outcome):  # of a HOLD: it may hold keys for a while, and no more
             self._leave(NO_ANSWER)

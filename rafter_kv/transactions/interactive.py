@@ -12,7 +12,7 @@ from rafter_kv.evaluation.script_run import ScriptEnvironment, ScriptRun, killed
 from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.reply_slot import deliver
 from rafter_kv.machine.batch import TRANSACTION_WITHOUT_MEMORY
-from rafter_kv.machine.steps import ABORTED, HELD, TOO_LATE
+from rafter_kv.machine.steps import ABORTED, BEHIND_SCRIPT, HELD, TOO_LATE
 from rafter_kv.resp.long_array import LongArray
 from rafter_kv.results import OK, OUT_OF_MEMORY, Portions, Result, in_parts
 from rafter_kv.script_requests import CROSS_GROUP, EFFECTS_LEVEL, LOCKED_KEYS_MAX, RUN
@@ -96,7 +96,8 @@ class InteractiveTransaction:
                 self._found[unknown.name] = self._look_for(unknown.name)
             except Restart as restart:
                 conflicts += 1
-                deadline_seconds = deadline_seconds or now_seconds() + RETRY_SECONDS
+                if not deadline_seconds or restart.reason == BEHIND_SCRIPT:
+                    deadline_seconds = now_seconds() + RETRY_SECONDS
                 self._adapt(participants, restart.reason, conflicts)
                 if now_seconds() > deadline_seconds + 2 * self._seconds:
                     raise Failure(TOO_LATE) from None

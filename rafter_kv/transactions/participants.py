@@ -9,7 +9,17 @@ from mypy_extensions import mypyc_attr
 
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.front_end.reply_slot import CommandSource, Replies
-from rafter_kv.machine.steps import ABORTED, DECIDE, FINISH, HELD, HOLD, TOGETHER, TOO_LATE, keys_of
+from rafter_kv.machine.steps import (
+    ABORTED,
+    BEHIND_SCRIPT,
+    DECIDE,
+    FINISH,
+    HELD,
+    HOLD,
+    TOGETHER,
+    TOO_LATE,
+    keys_of,
+)
 from rafter_kv.results import CHANGED, OK, Result
 from rafter_kv.script_requests import (
     CALL,
@@ -32,7 +42,7 @@ if TYPE_CHECKING:
 Commands: TypeAlias = list[list[bytes]]
 
 _NO_CLIENT: Final = CommandSource(False)
-_TRANSIENT: Final = frozenset((ABORTED, CROSS_GROUP, HELD, KILLED, LOST, TOO_LATE))
+_TRANSIENT: Final = frozenset((ABORTED, BEHIND_SCRIPT, CROSS_GROUP, HELD, KILLED, LOST, TOO_LATE))
 
 
 class Restart(Exception):

@@ -290,6 +290,7 @@ class GroupService(GroupAnswers):
 
     def keep_waiting_alive(self) -> None:
         """Send a keepalive for each request that waits, as it may behind a long script."""
+        self.held_keys.long_script_ms = self.now_ms()
         for request in [*self._queue, *self.held_keys.waiting()]:
             self.keep_alive(request)
 

@@ -3,7 +3,17 @@
 from collections.abc import Iterable
 
 from rafter_kv.machine.served_machine import ServedMachine
-from rafter_kv.machine.steps import DECIDE, FINISH, HELD, HOLD, TOGETHER, TOO_LATE, keys_of, step_of
+from rafter_kv.machine.steps import (
+    BEHIND_SCRIPT,
+    DECIDE,
+    FINISH,
+    HELD,
+    HOLD,
+    TOGETHER,
+    TOO_LATE,
+    keys_of,
+    step_of,
+)
 from rafterd.routing.key_locks import KeyLocks
 from rafterd.routing.requests import Request
 
@@ -15,7 +25,7 @@ more: then others would wait for nothing. So it is also at most half of a router
 class HeldKeys:
     """The keys that are held in one group, and who waits for them. On the shard's loop."""
 
-    __slots__ = ("_admitted", "_ending", "_locks", "_machine", "_wait_ms")
+    __slots__ = ("_admitted", "_ending", "_locks", "_machine", "_wait_ms", "long_script_ms")
 
     def __init__(self, machine: ServedMachine, request_timeout_seconds: float = 4.0) -> None:
         self._machine = machine
@@ -25,6 +35,8 @@ class HeldKeys:
         self._admitted: dict[int, int] = {}
         # Transactions that are executed, and free their keys in an entry that is under way.
         self._ending: set[int] = set()
+        self.long_script_ms = 0
+        """When a long-running script was last seen in this group."""
 
     @property
     def is_idle(self) -> bool:
@@ -92,7 +104,7 @@ class HeldKeys:
 
     def unlock(self, number: int, now_ms: int) -> list[Request]:
         """Release the locks of an OPEN, and return the requests whose wait has ended."""
-        return _without_late(self._locks.release(number, now_ms), now_ms)
+        return self._without_late(self._locks.release(number, now_ms), now_ms)
 
     def is_held(self, number: int) -> bool:
         """Tell whether a transaction has locks."""
@@ -138,11 +150,11 @@ class HeldKeys:
                 self._ending.discard(number)
             if number and number not in self._machine.holds and number not in self._admitted:
                 ready += self._locks.release(number, now_ms)
-        return _without_late(ready, now_ms)
+        return self._without_late(ready, now_ms)
 
     def end_waits(self, now_ms: int) -> list[Request]:
         """Refuse the steps that have waited for too long; return what may be proposed now."""
-        return _without_late(self._locks.end_waits(now_ms), now_ms)
+        return self._without_late(self._locks.end_waits(now_ms), now_ms)
 
     def begin(self) -> None:
         """Learn from the state machine what is held, before the first request is admitted."""
@@ -160,10 +172,10 @@ class HeldKeys:
         self._ending.clear()
         return self._locks.clear()
 
-
-def _without_late(ready: list[Request], now_ms: int) -> list[Request]:
-    """Return the requests with refusals in place of the steps that have waited for too long."""
-    for request in ready:
-        if 0 < request.waits_until_ms < now_ms:
-            request.refuse(TOO_LATE)
-    return ready
+    def _without_late(self, ready: list[Request], now_ms: int) -> list[Request]:
+        """Return the requests with refusals in place of the steps that have waited for too long."""
+        for request in ready:
+            if 0 < request.waits_until_ms < now_ms:
+                has_met_script = self.long_script_ms > request.waits_until_ms - self._wait_ms
+                request.refuse(BEHIND_SCRIPT if has_met_script else TOO_LATE)
+        return ready
