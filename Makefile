@@ -20,7 +20,7 @@ export PIP_ROOT_USER_ACTION := ignore
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv compile run cluster test test-library test-lowest tools programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues fuzz litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: help venv compile run cluster test test-library test-lowest tools programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 21
@@ -211,6 +211,10 @@ litmus: $(STAMP) ## Race the sleeps and wake-ups of the rings a million times, t
 
 fuzz: $(STAMP) ## Feed 200,000 inputs to each decoder of what comes from other processes or from disk
 	$(BIN)/python -m tests.fuzz $(ARGS)
+
+fuzz-lua: $(STAMP) ## Run generated scripts under a memory cap, in the runtime and in the level 1 engine
+	$(BIN)/python -m tests.fuzz.lua runtime $(ARGS)
+	$(BIN)/python -m tests.fuzz.lua level1 $(ARGS)
 
 mutate: $(STAMP) ## Count the changes of the core's main modules that its tests notice
 	$(BIN)/python -m tests.mutation $(ARGS)
