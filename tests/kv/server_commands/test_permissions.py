@@ -143,9 +143,12 @@ def test_what_was_refused_is_in_the_log(server: FakeServer) -> None:
         assert admin.command(b"ACL", b"LOG") == b"*0\r\n"
 
 
-def test_scripts_are_for_users_who_may_do_everything(server: FakeServer) -> None:
-    users = parse_users(b"user carl on nopass ~a +@all", COMMANDS)
+def test_a_restricted_user_may_run_scripts_on_permitted_keys(server: FakeServer) -> None:
+    users = parse_users(b"user carl on nopass ~a +@all -function", COMMANDS)
     server.call(lambda: server.front_end.clients.use_users(users))
     with RawClient(server.port) as client:
         client.command(b"AUTH", b"carl", b"")
-        assert client.command(b"FUNCTION", b"FLUSH").startswith(b"-NOPERM Scripts")
+        assert client.command(b"FUNCTION", b"FLUSH").startswith(b"-NOPERM")
+        script = b"return redis.call('incr', KEYS[1])"
+        assert client.command(b"EVAL", script, b"1", b"a") == b":1\r\n"
+        assert client.command(b"EVAL", script, b"1", b"b").startswith(b"-NOPERM")

@@ -7,7 +7,7 @@ from tests.kv.raw_client import RawClient
 class IdleFrontEnd(FakeFrontEnd):
     """Executes nothing."""
 
-    def submit(self, *_: object) -> None:
+    def _schedule(self) -> None:
         pass
 
 
