@@ -22,6 +22,8 @@ _LITERAL_BYTES: Final = {token: byte for byte, token in enumerate(_LITERALS)}
 _NEGATED: Final = bytes.maketrans(b"\0\1", b"\1\0")
 _RETRIED_TOKENS_MAX: Final = 64
 """After a longer partial match, `_find` takes over from trying each position in turn."""
+_RETRIED_BYTES_MAX: Final = 4096
+"""It also does if more than this is left of the key."""
 
 
 def compile_pattern(pattern: bytes) -> Matcher:
@@ -88,7 +90,7 @@ def _matches(tokens: list[bytes], key: bytes) -> bool:
             position += 1
         elif star >= 0:
             retry += 1
-            if at - star > _RETRIED_TOKENS_MAX:
+            if at - star > _RETRIED_TOKENS_MAX or len(key) - retry > _RETRIED_BYTES_MAX:
                 retry = _find(tokens, star + 1, key, retry)
                 if retry < 0:
                     return False

@@ -3,6 +3,7 @@
 import fnmatch
 import random
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -93,3 +94,16 @@ def test_long_runs_between_stars_match_as_in_fnmatch() -> None:
         pattern = b"".join(generator.choices(words, k=generator.randint(1, 5)))
         key = b"".join(generator.choices([b"a" * 65, b"a", b"b"], k=generator.randint(1, 9)))
         assert compile_pattern(pattern)(key) == fnmatch.fnmatchcase(key, pattern), (pattern, key)
+
+
+@pytest.mark.interpreted
+def test_a_short_partial_match_is_not_retried_all_over_a_long_key() -> None:
+    reads = []
+
+    class CountedKey(bytes):
+        def __getitem__(self, at: Any) -> Any:
+            reads.append(at)
+            return super().__getitem__(at)
+
+    assert compile_pattern(b"*" + b"a?" * 30 + b"b*")(CountedKey(b"a" * 10_000 + b"b"))
+    assert len(reads) < 20_000
