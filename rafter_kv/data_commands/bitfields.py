@@ -49,6 +49,15 @@ def _parse(arguments: Arguments) -> list[_Step]:
     return steps
 
 
+def written_length(arguments: Arguments) -> int:
+    """Return the length of string that the writes of a BITFIELD need; 0 if it is malformed."""
+    try:
+        ends = [step.offset + step.width for step in _parse(arguments) if step.name != b"GET"]
+    except CommandError:
+        return 0
+    return (max(ends, default=0) + 7) >> 3
+
+
 def _parse_type(text: bytes) -> tuple[bool, int]:
     """Return whether integers of a type such as i16 or u8 have a sign, and their width in bits."""
     is_signed = text[:1] == b"i"

@@ -15,6 +15,7 @@ from rafter_core.long_bytes import LongBytes
 from rafter_core.slices import slice_end
 from rafter_core.state_machine import Update
 from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
+from rafter_kv.machine.admission import admitted
 from rafter_kv.machine.batch import (
     REFUSED,
     Batch,
@@ -30,7 +31,16 @@ from rafter_kv.machine.batch import BatchOutcome as BatchOutcome  # noqa: PLC041
 from rafter_kv.machine.effects import EFFECTS, MESSAGES, replay
 from rafter_kv.machine.key_watch import KeyWatch
 from rafter_kv.machine.machine_state import MachineState
-from rafter_kv.machine.steps import TOGETHER, TRANSACTION, WATCH, begin_batch, fit_results
+from rafter_kv.machine.reply_budget import ReplyBudget
+from rafter_kv.machine.steps import (
+    HOLD,
+    TOGETHER,
+    TRANSACTION,
+    WATCH,
+    begin_batch,
+    fit_results,
+    step_of,
+)
 from rafter_kv.results import (
     OK,
     Arguments,
@@ -68,6 +78,7 @@ class KeyValueMachine(MachineState):
         """Whether an entry is half applied."""
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
+        self._replies = ReplyBudget()
         # A command that takes long, with the commands from it on that `_run` has left.
         self._long_command: Portions | None = None
         self._left: Sequence[Arguments] = ()
@@ -78,6 +89,10 @@ class KeyValueMachine(MachineState):
     def watch_with(self, watch: KeyWatch) -> None:
         """Have a watch hear of the changes that entries make."""
         self._watch = watch
+
+    def admit(self, batch: Batch, pending: Sequence[Batch]) -> Batch:
+        """See `ServedMachine`."""
+        return admitted(batch, pending, self._databases, self._stamp_ms)
 
     def open(self) -> int:
         """Start from nothing: the log and the snapshot under it are the only copy on disk."""
@@ -173,6 +188,7 @@ class KeyValueMachine(MachineState):
                 yield 1
                 continue
             results: list[Result] = []
+            self._replies.begin(_logged_positions(batch))
             if batch is not None:
                 yield from self._run_in_slices(batch.commands, results)
             elif isinstance(blob, bytes) and TOGETHER not in blob[:_HEAD_BYTES]:
@@ -247,6 +263,7 @@ class KeyValueMachine(MachineState):
             return BatchOutcome(status, self._answer_again(batch, positions, written))
         commands = _commands(blob) if batch is None else batch.commands
         is_together = len(commands) > 0 and commands[0][0] == TOGETHER
+        self._replies.begin(_logged_positions(batch))
         results = self._run_together(commands) if is_together else self._run(commands)
         if self._long_command is not None:
             count = len(commands) if is_together else 0
@@ -277,9 +294,16 @@ class KeyValueMachine(MachineState):
             results[:] = fit_results(results, together)
         yield from session.record_in_slices(sequence, _of_writes(results, positions))
 
+    def _begin_together(
+        self, commands: Sequence[Arguments]
+    ) -> tuple[list[Result], Sequence[Arguments]]:
+        if step_of(commands)[0] == HOLD:
+            self._replies.begin([])  # a coordinator would take a dropped value for a missing key
+        return begin_batch(self._transactions, commands, self._stamp_ms)
+
     def _run_together(self, commands: Sequence[Arguments]) -> list[Result]:
         """Run a transaction, or a step of one."""
-        results, waiting = begin_batch(self._transactions, commands, self._stamp_ms)
+        results, waiting = self._begin_together(commands)
         if waiting:
             self._databases.repeat_reads(True)
             results += self._run(waiting)
@@ -295,7 +319,7 @@ class KeyValueMachine(MachineState):
         is_together = len(commands) > 0 and commands[0][0] == TOGETHER
         waiting = commands
         if is_together:
-            known, waiting = begin_batch(self._transactions, commands, self._stamp_ms)
+            known, waiting = self._begin_together(commands)
             results += known
             self._databases.repeat_reads(True)
         begin = 0
@@ -315,7 +339,9 @@ class KeyValueMachine(MachineState):
         Returns fewer results if it has come to a `_long_command`: `_run_left` goes on there.
         """
         if self._databases.first.changes is None:
-            return self._execute(commands)
+            executed = self._execute(commands)
+            self._replies.position += len(executed)
+            return executed
         assert self._watch is not None, "changes are noted for it"
         results: list[Result] = []
         for command in commands:
@@ -323,6 +349,7 @@ class KeyValueMachine(MachineState):
             if self._long_command is not None:
                 self._left = commands[len(results) :]
                 break
+            self._replies.position += 1
             _, plain = without_mark(command)
             self._watch.command_ended(plain, self._databases)
         return results
@@ -336,13 +363,14 @@ class KeyValueMachine(MachineState):
             result: Result = long_command
             if isinstance(long_command, LongCommand):
                 result = yield from long_command.executed()
-            if isinstance(result, Portions):
+            if isinstance(result, Portions) and not self._replies.drops(command[0], result):
                 self.has_long_results = True
                 if self._is_to_keep(command, result):
                     made = result
                     result = yield from made.kept()
                     self.let_go_of_source(made)
-            results.append(result)
+            results.append(self._replies.take(command[0], result, 0))
+            self._replies.position += 1
             if self._databases.first.changes is not None:
                 assert self._watch is not None, "changes are noted for it"
                 self._watch.command_ended(command, self._databases)
@@ -390,7 +418,7 @@ class KeyValueMachine(MachineState):
                 self._long_command = LongCommand(_after_a_turn(result))
                 self._left = commands[len(results) :]
                 return results
-            results.append(result)
+            results.append(self._replies.take(command[0], result, len(results)))
         return results
 
     def _replay(self, effects: Arguments) -> Result:
@@ -469,6 +497,13 @@ def _after_a_turn(result: Result) -> Generator[int, None, Result]:
     """Return the result of a command behind which the time was over; that ends the turn."""
     yield 1
     return result
+
+
+def _logged_positions(batch: Batch | None) -> list[int] | None:
+    """Return which commands all replicas execute; None for all, with those that a HOLD kept."""
+    if batch is None or batch.write_positions is None:
+        return None
+    return batch.write_positions if len(batch.write_positions) < len(batch.commands) else None
 
 
 def _of_writes(results: list[Result], positions: list[int] | None) -> list[Result]:

@@ -5,6 +5,7 @@ from typing import Any
 
 from mypy_extensions import mypyc_attr
 
+from rafter_kv.machine.batch import Batch
 from rafter_kv.results import Arguments, Portions
 from rafter_kv.state.transactions import Hold, Outcome
 
@@ -56,6 +57,10 @@ class ServedMachine:
     def look_up_some(self, commands: Sequence[Arguments], now_ms: int) -> list[Any]:
         """Do as `lookup` for the first commands: one at least, and all if there is time."""
         return self.lookup((commands, now_ms))
+
+    def admit(self, batch: Batch, pending: Sequence[Batch]) -> Batch:  # noqa: ARG002 - overridden
+        """Return the batch to propose behind `pending`: see `rafter_kv.machine.admission`."""
+        return batch
 
     def is_late(self) -> bool:
         """Tell whether further commands should wait for the next turn of the event loop."""

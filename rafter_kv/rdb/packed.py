@@ -28,7 +28,14 @@ def _check(kind: str, data: bytes, header_bytes: int, size_bytes: int) -> None:
         raise RdbError(f"a {kind} of {len(data)} bytes does not end where it should")
 
 
+def _count_max(data: bytes, at: int) -> int:
+    """Return after how many elements the count at this offset is certainly wrong."""
+    return len(data) if data[at : at + 2] == b"\xff\xff" else _COUNT_UNKNOWN
+
+
 def _check_count(kind: str, told: int, found: int, at: int, end: int) -> None:
+    if at < end:
+        raise RdbError(f"a {kind} has more than {found} elements and says {told}")
     if at != end:
         raise RdbError(f"the last element of a {kind} goes beyond its end")
     if told not in (found, _COUNT_UNKNOWN):
@@ -41,7 +48,8 @@ def unpack_listpack(data: bytes) -> list[bytes]:
     found: list[bytes] = []
     at = 6
     end = len(data) - 1
-    while at < end:
+    count_max = _count_max(data, 4)
+    while at < end and len(found) < count_max:
         head = data[at]
         if head < 0x80:
             found.append(_SMALL_NUMBERS[head])
@@ -87,7 +95,8 @@ def unpack_ziplist(data: bytes) -> list[bytes]:
     found: list[bytes] = []
     at = 10
     end = len(data) - 1
-    while at < end:
+    count_max = _count_max(data, 8)
+    while at < end and len(found) < count_max:
         at += 5 if data[at] == 0xFE else 1  # The length of the element before.
         if at >= end:
             raise RdbError("the last element of a ziplist has no head")

@@ -30,6 +30,7 @@ from typing import Any, Final, NamedTuple
 from mypy_extensions import mypyc_attr
 
 from rafter_core import ReadDropped
+from rafter_kv.machine.admission import needs_check
 from rafter_kv.machine.batch import (
     Batch,
     pack_behind_pieces,
@@ -247,6 +248,9 @@ class GroupService(GroupAnswers):
             return
         if not (self.may_grow or request.is_read):
             request.batch = without_growth(request.batch)
+        if not request.is_read and needs_check(request.batch):
+            pending = [earlier.batch for earlier in self.pending_writes()]
+            request.replace(self._machine.admit(request.batch, pending))
         if request.attempt > 1 and self._join_earlier_attempt(request):
             return
         if not (request.is_read or self._accept_write(request)):

@@ -1,0 +1,98 @@
+"""The leader's check for short commands that would cost every replica too much.
+
+Refusals replace them in the log, so replicas of all versions agree and old logs replay unchanged.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.machine.batch import REFUSED, Batch, refuse_all
+from rafter_kv.machine.growth import COPYING, EXPANDING, Growth
+from rafter_kv.machine.steps import FINISH, TOGETHER, TRANSACTION, step_of
+from rafter_kv.results import Arguments, CommandError
+from rafter_kv.state.databases import MARKS, Databases, without_mark
+
+STREAM_REPEATS_MAX: Final = 16
+PATTERN_BYTES_MAX: Final = 4096
+
+_STREAM_READS: Final = frozenset((b"XREAD", b"XREADGROUP"))
+_FIRST_PATTERN: Final = {b"KEYS": 1, b"SCAN": 3, b"HSCAN": 4, b"SSCAN": 4, b"ZSCAN": 4}
+_GROWING: Final = COPYING | EXPANDING
+_CHECKED: Final = _GROWING | _STREAM_READS | frozenset(_FIRST_PATTERN)
+_CHECKED_OR_MARK: Final = _CHECKED | frozenset(MARKS[1:])
+
+
+def needs_check(batch: Batch) -> bool:
+    """Tell whether `admitted` could refuse anything. Every batch with a write comes here."""
+    for command in batch.commands:
+        name = command[0]
+        if name not in _CHECKED_OR_MARK:
+            continue
+        if name in _CHECKED or (len(command) > 1 and command[1] in _CHECKED):
+            return step_of(batch.commands)[0] != FINISH
+    return False
+
+
+def admitted(batch: Batch, pending: Sequence[Batch], databases: Databases, now_ms: int) -> Batch:
+    """Return a batch that `needs_check` with refusals in place of what costs too much.
+
+    `pending` will be applied before it, and may create the values that it copies.
+    """
+    names = [without_mark(command)[1][0] for command in batch.writes()]
+    growth = None if _GROWING.isdisjoint(names) else Growth(databases, now_ms)
+    if growth is not None and sum([name in COPYING for name in names]) > 1:
+        for earlier in pending:
+            for marked in earlier.writes():
+                database, command = without_mark(marked)
+                with suppress(CommandError):
+                    growth.add(database, command)
+            growth.begin_batch()
+    errors: dict[int, str] = {}
+    for position in batch.write_positions or [*range(len(batch.commands))]:
+        database, command = without_mark(batch.commands[position])
+        try:
+            _check_arguments(command)
+            if growth is not None:
+                growth.add(database, command)
+        except CommandError as error:
+            if batch.commands[0][0] == TOGETHER:
+                return refuse_all(batch, _discarded(error.line))
+            errors[position] = error.line
+    return _with_refusals(batch, errors) if errors else batch
+
+
+def _check_arguments(command: Arguments) -> None:
+    name = command[0]
+    if name in _STREAM_READS and len(command) > 2 * STREAM_REPEATS_MAX:
+        if max(Counter(DATA_COMMANDS[name].keys(command)).values(), default=0) > STREAM_REPEATS_MAX:
+            raise CommandError(
+                f"-ERR a stream is named more than {STREAM_REPEATS_MAX} times; name each one once"
+            )
+    elif name in _FIRST_PATTERN:
+        for word in command[_FIRST_PATTERN[name] :]:
+            if len(word) > PATTERN_BYTES_MAX and b"*" in word and (b"?" in word or b"[" in word):
+                raise CommandError(
+                    f"-ERR the pattern is longer than {PATTERN_BYTES_MAX} bytes; "
+                    "shorten it, or use it outside the transaction"
+                )
+
+
+def _with_refusals(batch: Batch, errors: dict[int, str]) -> Batch:
+    """Replace commands by position. A small transaction is refused as a whole."""
+    commands = [*batch.commands]
+    begin = end = 0
+    for position, command in enumerate(batch.commands):
+        if command[0] == TRANSACTION:
+            begin, end = position, min(position + 1 + int(command[1]), len(commands))
+        elif position in errors and position < end:
+            commands[begin:end] = [(REFUSED, _discarded(errors[position]).encode())] * (end - begin)
+        elif position in errors:
+            commands[position] = (REFUSED, errors[position].encode())
+    return batch.with_commands(commands)
+
+
+def _discarded(error: str) -> str:
+    return f"-EXECABORT Transaction discarded because of: {error[1:]}"

@@ -1,0 +1,135 @@
+"""Estimates the memory that the short commands of a batch add, before the leader proposes it.
+
+It is no part of the state machine, so it may change without affecting how logs replay.
+"""
+
+from typing import Final
+
+from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.bitfields import written_length
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.rdb.inflation import inflated_bytes
+from rafter_kv.results import Arguments, CommandError
+from rafter_kv.state.databases import Databases
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX
+
+GROWTH_BYTES_MAX: Final = 1 << 30
+"""Once a batch has added this much, its further commands may add only _SMALL_BYTES each."""
+_SMALL_BYTES: Final = 4 << 10
+_MEMBER_BYTES: Final = 64
+_SELECTED_MEMBER_BYTES: Final = 1024
+
+_TOO_MUCH: Final = (
+    "-ERR commands sent together would add more than 1 GiB of data; send fewer at a time"
+)
+
+_UNIONS: Final = (b"SUNIONSTORE", b"ZUNIONSTORE")
+_INTERSECTIONS: Final = (b"SINTERSTORE", b"ZINTERSTORE")
+_SOURCE_FIRST: Final = (b"COPY", b"SORT", b"GEORADIUS", b"GEORADIUSBYMEMBER")
+_SELECTIONS: Final = (b"SDIFFSTORE", b"ZDIFFSTORE", b"ZRANGESTORE", b"GEOSEARCHSTORE")
+COPYING: Final = frozenset((b"BITOP", *_UNIONS, *_INTERSECTIONS, *_SOURCE_FIRST, *_SELECTIONS))
+EXPANDING: Final = frozenset((b"SETRANGE", b"SETBIT", b"BITFIELD", b"RESTORE", b"RESTORE-ASKING"))
+_MOVING: Final = frozenset(
+    [b"RENAME", b"RENAMENX", b"MOVE", b"GETDEL", b"GETSET", b"SET"]
+    + [name for name in DATA_COMMANDS if b"POP" in name]
+)
+"""These may empty a key while its value lives on, in another key or in a reply."""
+
+
+def expanded_bytes(command: Arguments) -> int:
+    """Return the size to which one of EXPANDING may bring its key. Raises CommandError."""
+    name = command[0]
+    if name == b"SETBIT":
+        length = (parse_integer(command[2]) or 0) // 8 + 1
+    elif name == b"SETRANGE":
+        length = (parse_integer(command[2]) or 0) + len(command[3])
+    elif name == b"BITFIELD":
+        length = written_length(command)
+    else:
+        return inflated_bytes(command[3])
+    return length if 0 < length <= VALUE_BYTES_MAX else 0
+
+
+class Growth:
+    """Follows the sizes of keys through commands, without executing them."""
+
+    def __init__(self, databases: Databases, now_ms: int) -> None:
+        self._databases = databases
+        self._now_ms = now_ms
+        self._total_bytes = 0
+        # How large a key of this name may be, in any database.
+        self._sizes: dict[bytes, int] = {}
+        # By database and key: the size that is accounted for, and the part of it in the total.
+        self._counted: dict[tuple[int, bytes], tuple[int, int]] = {}
+
+    def begin_batch(self) -> None:
+        """Count from zero, and remember how large the commands so far make their keys."""
+        self._total_bytes = 0
+        self._counted.clear()
+
+    def add(self, database: int, command: Arguments) -> None:
+        """Account for the next command. Raises CommandError if it has to be refused."""
+        name = command[0]
+        if name in EXPANDING:
+            self._grow(database, command[1], expanded_bytes(command))
+            return
+        spec = DATA_COMMANDS.get(name)
+        keys = spec.keys(command) if spec is not None and spec.is_write else []
+        if name in COPYING:
+            if len(keys) > 1:
+                target = keys.pop(-1 if name in _SOURCE_FIRST else 0)
+                self._grow(database, target, self._copied_bytes(command, keys))
+                if name == b"COPY" and len(command) > 4:  # to another database
+                    self._counted[database, target] = (0, 0)
+        elif name in (b"DEL", b"UNLINK"):
+            for key in keys:
+                self._total_bytes -= self._counted.pop((database, key), (0, 0))[1]
+        elif keys:
+            share = sum([len(word) + _MEMBER_BYTES for word in command[2:]]) // len(keys)
+            for key in keys:
+                self._sizes[key] = self._size(key) + share
+                if name in _MOVING:
+                    self._counted[database, key] = (0, 0)
+            if name in (b"RENAME", b"RENAMENX"):
+                self._sizes[keys[1]] = max(self._size(keys[0]), self._size(keys[1]))
+
+    def _size(self, key: bytes) -> int:
+        if key in self._sizes:
+            return self._sizes[key]
+        return max([each.bytes_of(key, self._now_ms) or 0 for each in self._databases.used()])
+
+    def _grow(self, database: int, key: bytes, size_bytes: int) -> None:
+        stored_bytes = self._databases.find(database).bytes_of(key, self._now_ms) or 0
+        counted_bytes, in_total = self._counted.get((database, key), (stored_bytes, 0))
+        added = size_bytes - counted_bytes
+        if added <= 0:
+            return
+        if added > _SMALL_BYTES and self._total_bytes >= GROWTH_BYTES_MAX:
+            raise CommandError(_TOO_MUCH)
+        self._total_bytes += added
+        self._counted[database, key] = (size_bytes, in_total + added)
+        self._sizes[key] = max(size_bytes, self._size(key))
+
+    def _copied_bytes(self, command: Arguments, sources: list[bytes]) -> int:
+        name, sizes = command[0], [self._size(key) for key in dict.fromkeys(sources)]
+        if name in _UNIONS:
+            return sum(sizes)
+        if name in (b"BITOP", b"COPY"):
+            return max(sizes)
+        # The others often store a small part of a large value, so they do not count all of it.
+        size_bytes = min(min(sizes) if name in _INTERSECTIONS else sizes[0], VALUE_BYTES_MAX)
+        count = _selected_count(command)
+        return min(size_bytes, count * _SELECTED_MEMBER_BYTES) if count > 0 else size_bytes
+
+
+def _selected_count(command: Arguments) -> int:
+    """Return how many members a command stores at most; 0 or less if it does not say."""
+    words = [word.upper() for word in command[2:]]
+    for option, distance in ((b"LIMIT", 2), (b"COUNT", 1)):
+        if option in words[:-distance]:
+            return parse_integer(words[words.index(option) + distance]) or 0
+    if command[0] == b"ZRANGESTORE" and b"BYSCORE" not in words:
+        first, last = parse_integer(command[3]), parse_integer(command[4])
+        if first is not None and last is not None and (first < 0) == (last < 0):
+            return last - first + 1
+    return 0
