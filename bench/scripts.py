@@ -1,6 +1,6 @@
-"""`python -m bench.scripts`: the CPU time that scripts take where their log entry is applied.
+"""`python -m bench.scripts`: the CPU time that scripts take at the leader of their group.
 
-One state machine applies entries of 50 commands, each on a key of its own, as a leader does.
+Batches of 50 commands, each on a key of its own, are evaluated, packed into an entry and applied.
 Between two entries the keys are set again, which is not measured. The figure is that of the
 quickest tenth of the entries, since other programs on the machine slow down the rest.
 
@@ -14,12 +14,22 @@ from __future__ import annotations
 import argparse
 import time
 from collections.abc import Callable
+from typing import cast
 
 from bench.figures import Figure, show
+from rafter_core.slices import Slices
 from rafter_core.state_machine import Update
 from rafter_kv.compilation import describe
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.evaluation.evaluator import Evaluator
+from rafter_kv.evaluation.fiber import Fiber
+from rafter_kv.evaluation.overlay import AppliedState, Overlay
+from rafter_kv.evaluation.script_run import ScriptEnvironment
+from rafter_kv.front_end.front_end import FrontEnd
 from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.results import Arguments
+from rafter_kv.script_requests import RUN
 from rafter_kv.state.scripts import script_name
 
 ENTRIES = 1000
@@ -39,13 +49,31 @@ class Leader:
     def __init__(self) -> None:
         self._machine = KeyValueMachine()
         self._index = 0
+        # Only INFO, WAIT and restricted users need a front end.
+        self._environment = ScriptEnvironment(cast(FrontEnd, None), 5.0, time.monotonic, print)
+
+    def evaluate(self, commands: list[tuple[bytes, ...]], now_ms: int) -> list[Arguments]:
+        """Run scripts in an overlay, and return their effects."""
+        fiber = Fiber(Slices(lambda _callback: None, print))
+        overlay = Overlay(AppliedState(self._machine.databases), now_ms, self._index, fiber)
+        evaluator = Evaluator(self._environment, overlay)
+        runs = [(RUN, b"", *command) for command in commands]
+        effects: list[Arguments] = []
+        fiber.begin(lambda: effects.extend(evaluator.rewrite(runs, None)))
+        for _ in fiber.rest():
+            pass
+        overlay.close()
+        return effects
 
     def apply(self, commands: list[tuple[bytes, ...]]) -> float:
         """Apply an entry; return the seconds of CPU time. Every command must return 1 or OK."""
         self._index += 1
         batch = Batch(1, 1, self._index, self._index, commands)
-        update = Update(self._index, pack_payload(1_000_000 + self._index, [batch]), [batch])
+        now_ms = 1_000_000 + self._index
         begin = time.process_time()
+        if DATA_COMMANDS[commands[0][0]].group == "scripting":
+            batch = batch.with_commands(self.evaluate(commands, now_ms))
+        update = Update(self._index, pack_payload(now_ms, [batch]), [batch])
         (outcomes,) = self._machine.update([update])
         seconds = time.process_time() - begin
         assert isinstance(outcomes, list)

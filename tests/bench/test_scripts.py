@@ -1,4 +1,5 @@
-from bench.scripts import RELEASE, measure
+from bench.scripts import RELEASE, Leader, measure
+from rafter_kv.machine.effects import EFFECTS
 from rafter_kv.state.scripts import script_name
 
 
@@ -11,3 +12,8 @@ def test_locks_are_released_by_scripts_and_by_commands() -> None:
     )
     for command in commands:
         assert measure(command, entries=2) > 0
+
+
+def test_the_measured_entries_hold_effects_instead_of_scripts() -> None:
+    (command,) = Leader().evaluate([(b"EVAL", RELEASE, b"1", b"lock", b"token")], 1)
+    assert command[0] == EFFECTS
