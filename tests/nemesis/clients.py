@@ -15,7 +15,7 @@ import hiredis
 from tests.linear.history import History, Operation, Outcome
 from tests.nemesis.replies import StrangeReplyError
 from tests.nemesis.workload import (
-    OF_SEVERAL_GROUPS,
+    CROSS_GROUP,
     Object,
     Step,
     Team,
@@ -220,7 +220,7 @@ class Client:
                 except LostError as error:
                     reply = lost = error
             # By some nanoseconds one after the other: in a group the order of a connection counts.
-            moment = invoked if target.sort in OF_SEVERAL_GROUPS else invoked + place
+            moment = invoked if target.sort in CROSS_GROUP else invoked + place
             outcome = self._recorder.add(self.number, number, target, step, moment, lost or reply)
             outcomes.append(None if lost else outcome)
         return outcomes

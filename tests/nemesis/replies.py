@@ -125,3 +125,13 @@ def last_integer(reply: Any) -> int:
 
 def last_counter_value(reply: Any) -> int | None:
     return counter_value(_several(reply)[-1])
+
+
+def total(reply: Any) -> int | None:
+    """Return the sum of the counters; None if none of them exists."""
+    counters = [each for each in map(counter_value, _several(reply)) if each is not None]
+    return sum(counters) if counters else None
+
+
+def last_total(reply: Any) -> int | None:
+    return total(_several(reply)[-1])

@@ -12,6 +12,7 @@ from tests.nemesis.workload import (
     OBJECTS_AT_A_TIME,
     OPERATIONS_MAX,
     SORTS,
+    SUMS,
     UNKNOWN_WRITES_MAX,
     Step,
     Team,
@@ -75,6 +76,8 @@ def test_an_error_that_says_that_nothing_was_executed_is_a_failure_and_any_other
         ("mirror", "append", [2, 2, 2], 2),
         ("ledger", "add", [-3, 3, 7], 7),
         ("tally", "add", [b"OK", b"OK", b"OK", b"7"], 7),
+        ("sum", "read", [b"1007", None, b"-1000"], 7),
+        ("tagged_sum", "read", [None, None, None], None),
     ],
 )
 def test_replies_become_results(sort: str, kind: str, reply: object, result: object) -> None:
@@ -168,6 +171,13 @@ def test_the_keys_of_a_batch_share_a_hash_tag() -> None:
     assert keys_of("register", "t") == [b"t"]
 
 
+@pytest.mark.parametrize("sort", SUMS)
+def test_scripts_declare_none_some_or_all_of_their_keys(sort: str) -> None:
+    generator = random.Random(1)
+    commands = [SORTS[sort](generator, b"k", b"v").words for _ in range(100)]
+    assert {words[2] for words in commands if words[0] == b"EVAL"} == {b"0", b"1", b"2", b"3"}
+
+
 def test_objects_of_several_groups_have_two_to_five_keys() -> None:
     teams = [Team(number, random.Random(number), ["mirror"]) for number in range(10)]
     objects = [each for team in teams for each in team.objects]
@@ -176,7 +186,7 @@ def test_objects_of_several_groups_have_two_to_five_keys() -> None:
 
 def test_objects_are_let_go_before_a_checker_has_too_much_of_them() -> None:
     team = Team(0, random.Random(3))
-    for _ in range(OBJECTS_AT_A_TIME * OPERATIONS_MAX * 4):
+    for _ in range(OBJECTS_AT_A_TIME * OPERATIONS_MAX * 5):
         team.next_step()
     assert max(each.operations for each in team.objects) == OPERATIONS_MAX
     assert {each.sort for each in team.objects} == set(SORTS)

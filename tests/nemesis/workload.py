@@ -11,6 +11,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, NamedTuple
 
 from tests.linear.history import Outcome
@@ -36,6 +37,18 @@ REPLY_LOST = "TIMEOUT"
 EXEC = (b"EXEC",)
 READ_ALL = b"return redis.call('MGET', unpack(KEYS))"
 SET_ALL = b"for _, key in ipairs(KEYS) do redis.call('SET', key, ARGV[1]) end return {1}"
+ADD_TO_SUM = b"""
+local function add(key, delta) redis.call('SET', key, (redis.call('GET', key) or 0) + delta) end
+add(ARGV[3], ARGV[1] + ARGV[2])
+if ARGV[2] ~= '0' then add(ARGV[4], -ARGV[2]) end
+return redis.call('MGET', unpack(ARGV, 3))
+"""
+"""Takes an increment for the first key, an amount to move there from the second, and all keys."""
+READ_SUM = b"""
+local values = {}
+for at, key in ipairs(ARGV) do values[at] = redis.call('GET', key) end
+return values
+"""
 POOL_PART = b"all"
 FIELD = b"count"
 WAITS_SECONDS = (0.05, 0.05, 0.05, 0.5, 0.5, 0.5, 0.5, 0.0)
@@ -262,6 +275,30 @@ def _tally(generator: random.Random, name: bytes, value: bytes) -> Step:
     return Step("add", (1,), look, replies.last_counter_value, ((b"WATCH", *keys),), set_next)
 
 
+def _sum(sort: str, generator: random.Random, name: bytes, value: bytes) -> Step:
+    """Count in the sum of all keys, mostly by scripts that declare only some of them.
+
+    A script writes one or two keys and only reads the others. It returns a wrong sum if it saw a
+    stale value, or if a group that it only read lost its locks.
+    """
+    keys = keys_of(sort, name.decode())
+    generator.shuffle(keys)
+    count = generator.randint(0, len(keys))
+    declared = (b"%d" % count, *keys[:count])
+    delta, choice = generator.randint(1, 9), generator.random()
+    if choice < 0.2:
+        command = generator.choice((b"EVAL", b"EVAL_RO"))
+        return Step("read", (), (command, READ_SUM, *declared, *keys), replies.total)
+    if choice < 0.35:
+        commands = [(b"INCRBY", keys[0], b"%d" % delta), (b"MGET", *keys)]
+        return _together("add", (delta,), commands, replies.last_total)
+    moved = generator.choice((b"0", b"1000"))
+    script = (b"EVAL", ADD_TO_SUM, *declared, b"%d" % delta, moved, *keys)
+    if choice < 0.5:
+        return _together("add", (delta + 1,), [(b"INCR", keys[0]), script], replies.last_total)
+    return Step("add", (delta,), script, replies.total)
+
+
 def _read_together(sort: str, name: str) -> Step:
     """Return the transaction that reads a whole object."""
     commands = [(b"GET", key) for key in keys_of(sort, name)]
@@ -271,6 +308,8 @@ def _read_together(sort: str, name: str) -> Step:
     result_of = {
         "mirror": replies.same(replies.value),
         "ledger": replies.balanced,
+        "sum": replies.total,
+        "tagged_sum": replies.total,
         "tally": replies.same(replies.counter_value),
     }[sort]
     return _together("read", (), commands, result_of)
@@ -290,8 +329,13 @@ SORTS: dict[str, Callable[[random.Random, bytes, bytes], Step]] = {
     "mirror": _mirror,
     "ledger": _ledger,
     "tally": _tally,
+    "sum": partial(_sum, "sum"),
+    "tagged_sum": partial(_sum, "tagged_sum"),
 }
+SUMS = ("sum", "tagged_sum")
+"""Objects for scripts: with keys in any groups, and with keys under one hash tag."""
 OF_SEVERAL_GROUPS = ("spread", "mirror", "ledger", "tally")
+CROSS_GROUP = (*OF_SEVERAL_GROUPS, "sum")
 
 
 def _parts_of(name: str) -> tuple[str, ...]:
@@ -302,16 +346,18 @@ def _parts_of(name: str) -> tuple[str, ...]:
 def keys_of(sort: str, name: str) -> list[bytes]:
     """Return the keys that an object consists of."""
     encoded = name.encode()
-    if sort in OF_SEVERAL_GROUPS:
+    if sort in CROSS_GROUP:
         parts = (*_parts_of(name), COUNT) if sort == "ledger" else _parts_of(name)
         return [b"%s.%s" % (encoded, part.encode()) for part in parts]
-    return [_part_key(encoded, part) for part in PARTS] if sort == "batch" else [encoded]
+    if sort in ("batch", "tagged_sum"):
+        return [_part_key(encoded, part) for part in PARTS]
+    return [encoded]
 
 
 def reading(sort: str, name: str) -> Step:
     """Return the operation that reads a whole object."""
     keys = keys_of(sort, name)
-    if sort in OF_SEVERAL_GROUPS:
+    if sort in (*OF_SEVERAL_GROUPS, *SUMS):
         return _read_together(sort, name)
     if sort == "batch":
         return Step("read_many", (PARTS,), (b"MGET", *keys), replies.so_many_values(len(keys)))
