@@ -17,6 +17,9 @@ ANSWER_SECONDS = 20.0
 REST_SECONDS = 0.005
 RETRY_SECONDS = 0.1
 
+Increment = Callable[[redis.Redis, str], object]
+"""Adds one to a key, and returns the new value."""
+
 
 class Counting:
     """Each client increments a key of its own. After an error it takes a new key, at another node.
@@ -24,19 +27,32 @@ class Counting:
     So each reply has to be exactly the next number, and only the last INCR of a key is in doubt.
     """
 
-    def __init__(self, nodes: Callable[[], Sequence[Node]]) -> None:
-        """`nodes` returns those that may be asked at present."""
+    def __init__(
+        self,
+        nodes: Callable[[], Sequence[Node]],
+        increments: Sequence[Increment] = (redis.Redis.incr,) * CLIENTS,
+        prefix: str = "count",
+        enough: int = 10,
+    ) -> None:
+        """`nodes` returns those that may be asked at present. Each increment gets a client."""
+        self._increments = increments
+        self._prefix = prefix
+        self._enough = enough
+        self.increment_by_key: dict[str, Increment] = {}
         self.errors: list[str] = []
         self._nodes = nodes
         self._counts: dict[str, int] = {}
-        self._lately = [0] * CLIENTS
+        self._lately = [0] * len(self._increments)
         self._doubts: set[str] = set()
         self._wrong: list[str] = []
         self._is_over = threading.Event()
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        threads = [threading.Thread(target=self._work, args=(each,)) for each in range(CLIENTS)]
+        threads = [
+            threading.Thread(target=self._work, args=(each,))
+            for each in range(len(self._increments))
+        ]
         self._is_over.clear()
         for thread in threads:
             thread.start()
@@ -50,19 +66,20 @@ class Counting:
                 thread.join()
 
     def wait_for_more(self) -> None:
-        """Wait until each client has more than ten further increments acknowledged."""
-        self._lately = [0] * CLIENTS
-        wait_for(lambda: min(self._lately) > 10, "all clients count")
+        """Wait until each client has more than `enough` further increments acknowledged."""
+        self._lately = [0] * len(self._increments)
+        wait_for(lambda: min(self._lately) > self._enough, "all clients count")
 
     def _work(self, number: int) -> None:
         for turn in count(number):
             nodes = self._nodes()
-            key = f"count {number} {len(self._counts)}"
+            key = f"{self._prefix} {number} {len(self._counts)}"
             self._counts[key] = 0
+            self.increment_by_key[key] = self._increments[number]
             try:
                 self._count(number, nodes[turn % len(nodes)], key)
             except redis.RedisError as error:
-                self.errors.append(repr(error))
+                self.errors.append(f"{type(error).__name__}: {error}")
                 if "nothing was executed" not in str(error):
                     self._doubts.add(key)
             if self._is_over.wait(RETRY_SECONDS):
@@ -71,7 +88,7 @@ class Counting:
     def _count(self, number: int, node: Node, key: str) -> None:
         with closing(connect(node.client_port, seconds=ANSWER_SECONDS)) as client:
             while not self._is_over.wait(REST_SECONDS):
-                value = client.incr(key)
+                value = self._increments[number](client, key)
                 self._counts[key] += 1
                 self._lately[number] += 1
                 if value != self._counts[key]:
@@ -80,7 +97,8 @@ class Counting:
     def miscounts(self, node: Node) -> list[str]:
         """Return the wrong replies, and the counters that a node has wrong. When all have ended."""
         with closing(connect(node.client_port, seconds=ANSWER_SECONDS)) as client:
-            found = {key: int(client.get(key) or 0) for key in self._counts}
+            values = client.mget(self._counts)
+        found = {key: int(value or 0) for key, value in zip(self._counts, values, strict=True)}
         return self._wrong + [
             f"{key} is {found[key]}, and {acknowledged} were acknowledged"
             for key, acknowledged in self._counts.items()

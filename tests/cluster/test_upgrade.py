@@ -31,13 +31,16 @@ OLD_PACKAGES = ("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv"
 
 @pytest.fixture(scope="module")
 def old_version(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a directory with the packages of the old version, from the history of git."""
-    command = ["git", "archive", "--format=tar", OLD_COMMIT, *OLD_PACKAGES]
+    return packages_of(OLD_COMMIT, tmp_path_factory.mktemp("old-version"))
+
+
+def packages_of(commit: str, directory: Path) -> Path:
+    """Extract the packages of a commit from the history of git, and return their directory."""
+    command = ["git", "archive", "--format=tar", commit, *OLD_PACKAGES]
     try:
         archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError):
         pytest.skip("needs the history of git: in a shallow clone, run `git fetch --unshallow`")
-    directory = tmp_path_factory.mktemp("old-version")
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
         files.extractall(directory, filter="data")
     return directory
