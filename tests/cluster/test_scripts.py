@@ -79,12 +79,12 @@ def test_a_script_that_has_written_is_killed_from_another_node_and_changes_nothi
 ) -> None:
     library = f"#!lua name=spin\nredis.register_function('spin', function(KEYS) {SPIN} end)"
     clients[0].function_load(library, replace=True)
-    command = ("EVAL", SPIN) if kind == "SCRIPT" else ("FCALL", "spin")
+    name, program = ("EVAL", SPIN) if kind == "SCRIPT" else ("FCALL", "spin")
     leader = nodes.leader_of(group_by_slot(GROUPS)[slot_of(b"a")])
     caller, killer = clients[leader % 3], clients[(leader + 1) % 3]
     before = spins(nodes)
     with ThreadPoolExecutor() as pool:
-        script = pool.submit(caller.execute_command, *command, 2, *keys)
+        script = pool.submit(caller.execute_command, name, program, 2, *keys)
         wait_for(lambda: spins(nodes) > before, SPINNING)
         wait_for(lambda: kill(killer, kind), "it is killed")
         assert f"Script killed by user with {kind} KILL" in str(script.exception())
