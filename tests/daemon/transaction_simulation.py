@@ -49,6 +49,7 @@ from tests.daemon.routing_simulation import (
     Operation,
 )
 from tests.linear.cycles import shortest_cycle, strong_components
+from tests.sim.scripts import cancel_fibers
 
 SHARDS = {1: 2, 2: 1, 3: 2, 4: 1}
 MEMBERS: dict[int, tuple[int, ...]] = {1: (1, 2, 3), 2: (2, 3, 4), 3: (1, 3, 4)}
@@ -388,6 +389,8 @@ def violation_of(seed: int) -> tuple[int, str]:
         run(seed)
     except Exception as error:  # noqa: BLE001 - whatever it is, it is a finding
         return seed, f"{type(error).__name__}: {error}"
+    finally:
+        cancel_fibers()
     return seed, ""
 
 

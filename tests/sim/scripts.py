@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 import random
 
+from rafter_kv.evaluation.fiber import Fiber
 from tests.sim.intents import Intent
 
 SCRIPTS_EXECUTED = "scripts executed"
@@ -40,3 +42,12 @@ def as_script(draw: random.Random, intent: Intent, other_tag: bytes) -> Intent:
         arguments.append(other)
     declared = [key for key in keys if draw.random() < 0.75]
     return intent._replace(command=(b"EVAL", source, b"%d" % len(declared), *declared, *arguments))
+
+
+def cancel_fibers() -> None:
+    """Unwind the fibers that killed processes have left suspended, at the end of a run.
+
+    The garbage collector never frees a suspended fiber, which refers to its whole cluster.
+    """
+    for fiber in [each for each in gc.get_objects() if type(each) is Fiber]:
+        fiber.cancel()

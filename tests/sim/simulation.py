@@ -34,6 +34,7 @@ from tests.sim.mover import Mover
 from tests.sim.nodes import SimNode
 from tests.sim.operator import Operator
 from tests.sim.plans import LEAD_SECONDS, Invitation, Plan, make_plan
+from tests.sim.scripts import cancel_fibers
 from tests.sim.takers import Takers
 from tests.sim.transactors import Transactors
 from tests.sim.workload import KINDS as KEY_KINDS
@@ -102,7 +103,9 @@ class Simulation:
         with determined_by(self.world):
             # All of it is gone when the world's reign ends, tasks of processes that live included.
             plan = self._change(make_plan(self.world.draw, self._kinds))
-            return Cluster(self.world, plan).run()
+            result = Cluster(self.world, plan).run()
+            cancel_fibers()
+            return result
 
 
 class Cluster:
