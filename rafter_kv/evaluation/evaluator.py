@@ -26,7 +26,7 @@ from rafter_kv.machine.effects import (
     SET_LIBRARY,
     pack_effects,
 )
-from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.machine.steps import ONLY_KEY, TOGETHER
 from rafter_kv.machine.wall_times import in_group_time, with_times_of_day
 from rafter_kv.results import OK, OUT_OF_MEMORY, Arguments, CommandError, Result, kept_bytes
 from rafter_kv.script_requests import CROSS_GROUP, RUN
@@ -197,10 +197,15 @@ class Evaluator(ScriptData):
     def _check_keys(
         self, spec: CommandSpec, command: Arguments, owns_slot: Callable[[int], bool]
     ) -> None:
-        slots = slots_of(spec, command)
+        position = ONLY_KEY.get(command[0])
+        slots = [slot_of(command[position])] if position else slots_of(spec, command)
         if slots is None or not all(owns_slot(slot) for slot in slots):
             raise _NeedsCoordinator
-        keys = None if spec.patterns(command) else spec.keys(command)
+        keys: list[bytes] | None
+        if position:
+            keys = [command[position]]
+        else:
+            keys = None if spec.patterns(command) else spec.keys(command)
         if self._claim is not None and not self._claim(keys):
             raise _NeedsCoordinator
 

@@ -29,6 +29,7 @@ from rafter_kv.machine.effects import (
     change_store,
     unseeded,
 )
+from rafter_kv.machine.steps import ONLY_KEY
 from rafter_kv.results import OK, Arguments, LongCommand, Portions, Result, finish
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.databases import DATABASES, MARKS, Databases, without_mark
@@ -137,12 +138,13 @@ class Overlay:
                 command = [SEEDED, b"%d" % self.random.below(1 << 62), *command]
             return self.write(database, command)
         self.fiber.spend(COMMAND_COST + len(command))
-        if spec.is_keyless:
+        keys = _named_keys(command)
+        if keys is None:
             return self._read_all_keys(database, command)
         layer = self._layers.get(database)
         if layer is None:
             return self._finished(self.base.read(database, command, self.now_ms))
-        keys, below = spec.keys(command), layer.below
+        below = layer.below
         is_shadowed = spec.find_patterns is not None or any(key in layer.shadowed for key in keys)
         if below is None or is_shadowed:
             return self._run(layer, keys, command)
@@ -169,10 +171,10 @@ class Overlay:
             return OK
         layer = self._layer(database)
         command = unseeded(layer.keyspace, command)
-        spec = DATA_COMMANDS[command[0]]
-        if spec.is_keyless:
+        keys = _named_keys(command)
+        if keys is None:
             return self._write_all_keys(layer, command)
-        result = self._run(layer, spec.keys(command), command)
+        result = self._run(layer, keys, command)
         layer.keyspace.seed = None
         return result
 
@@ -369,6 +371,15 @@ class Overlay:
                 key: bytes = picked[1]
                 return key
         return next((page[0] for page in self._pages(layer, b"*") if page), None)
+
+
+def _named_keys(command: Arguments) -> list[bytes] | None:
+    """Return the keys that a data command names; None if it is about all keys."""
+    position = ONLY_KEY.get(command[0])
+    if position:
+        return [command[position]]
+    spec = DATA_COMMANDS[command[0]]
+    return None if spec.is_keyless else spec.keys(command)
 
 
 def size_of(command: Arguments) -> int:

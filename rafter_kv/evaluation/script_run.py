@@ -339,7 +339,7 @@ def _find_spec(command: list[bytes]) -> CommandSpec | str:
     spec = _SPECS.get(command[0]) or _SPECS.get(command[0].upper())
     if spec is None:
         return _NOT_ALLOWED if command[0].upper() in _ONLY_IN_REDIS else _UNKNOWN
-    if not spec.accepts(len(command)):
+    if len(command) != spec.arity and not len(command) >= -spec.arity > 0:
         return _WRONG_COUNT
     if not spec.subcommands:
         return spec

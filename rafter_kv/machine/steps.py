@@ -26,6 +26,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.scripts import LOW_MEMORY, WITHOUT_KEYS
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.effects import EFFECTS, locked_keys
@@ -77,6 +78,13 @@ TOO_LATE: Final = "-BUSY Other transactions held the keys for too long; nothing 
 UNKNOWN: Final = "-RAFTER.UNKNOWN"
 """Instead of the results of a FINISH: the group holds nothing for the transaction any more."""
 NO_ROOM: Final = "-BUSY Too many transactions were aborted lately"
+
+ONLY_KEY: Final[dict[bytes, int]] = {
+    name: spec.first_key
+    for name, spec in DATA_COMMANDS.items()
+    if spec.routing is Routing.KEY and spec.group != "scripting"
+}
+"""The position of the key in single-key commands: faster to look up than their declarations."""
 
 
 def begin_batch(
@@ -176,6 +184,10 @@ def keys_of(commands: Sequence[Arguments]) -> dict[bytes, None] | None:
     keys: dict[bytes, None] = {}
     for marked in commands:
         _, command = without_mark(marked)
+        position = ONLY_KEY.get(command[0])
+        if position:
+            keys[command[position]] = None
+            continue
         name = LOW_MEMORY.get(command[0], command[0])
         spec = DATA_COMMANDS.get(name)
         if spec is None:

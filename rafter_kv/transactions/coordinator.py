@@ -122,7 +122,7 @@ class Coordinator:
         first = job.steps[0].command
         positions = DATA_COMMANDS[first[0]].key_positions(first)
         keys = [first[at] for at in positions[:_COMPARED_KEYS_MAX]]
-        queue = self._queue_for(keys)
+        queue = self._queue_for(keys, job)
         last = queue.transactions[-1] if queue.transactions else None
         if last is None or not _may_join(last, job):
             last = InteractiveTransaction(self.environment, expects_conflict=last is not None)
@@ -135,10 +135,15 @@ class Coordinator:
         for key in keys:
             self._by_key[key] = queue, last
 
-    def _queue_for(self, keys: list[bytes]) -> _Queue:
+    def _queue_for(self, keys: list[bytes], job: Job) -> _Queue:
         for key in keys:
             if key in self._by_key:
                 return self._by_key[key][0]
+        if self._queues and _is_pipeline(job):
+            # Pipelines spread over many groups, so those of one loop iteration share the entries.
+            newest = self._queues[-1].transactions[0]
+            if not newest.is_started and _is_pipeline(newest.jobs[0]) and _may_join(newest, job):
+                return self._queues[-1]
         # At the limit the newest queue grows: the old ones may wait for a group without a leader.
         if len(self._queues) < QUEUES_MAX:
             self._queues.append(_Queue())
@@ -156,6 +161,10 @@ class Coordinator:
             queue.transactions[0].fiber.start_soon(partial(self._run, queue))
         else:
             self._queues.remove(queue)
+
+
+def _is_pipeline(job: Job) -> bool:
+    return len(job.steps) > 1 and not job.is_multi
 
 
 def _may_join(transaction: InteractiveTransaction, job: Job) -> bool:

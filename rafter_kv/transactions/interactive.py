@@ -8,7 +8,7 @@ from typing import Final
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.evaluation.script_run import ScriptEnvironment, ScriptRun, killed
+from rafter_kv.evaluation.script_run import ELAPSED_FACTOR, ScriptEnvironment, ScriptRun, killed
 from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.reply_slot import deliver
 from rafter_kv.machine.batch import TRANSACTION_WITHOUT_MEMORY
@@ -39,6 +39,10 @@ class InteractiveTransaction:
         self.fiber = Fiber(self._front_end.slices)
         self.jobs: list[Job] = []
         self.is_open = True
+        self.is_started = False
+        # Time for one script of another client and one of its own, each up to its limit.
+        longest_seconds = ELAPSED_FACTOR * environment.cpu_seconds_max + HOLD_SECONDS_MAX
+        self._latest_start_seconds = environment.now_seconds() + 2 * longest_seconds
         self._locks = LockSet()
         self._expects_conflict = expects_conflict
         self._seconds = 1
@@ -54,6 +58,7 @@ class InteractiveTransaction:
 
     def run(self) -> None:
         """Execute the jobs, and end each. Called in `fiber`."""
+        self.is_started = True
         try:
             results = self._run_attempts()
         except Failure as failure:
@@ -85,6 +90,8 @@ class InteractiveTransaction:
         seed = front_end.lanes.new_number()
         conflicts, deadline_seconds = 0, 0.0
         while True:
+            if now_seconds() > self._latest_start_seconds:
+                raise Failure(TOO_LATE)
             home = self._declare_keys()
             kind = Participants if front_end.feature_level >= EFFECTS_LEVEL else Level1Participants
             participants = kind(front_end, self.fiber, self._locks, home, self._seconds)
