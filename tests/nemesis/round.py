@@ -22,7 +22,7 @@ from tests.nemesis.judge import Check
 from tests.nemesis.plan import GROWTH_FAULTS, Plan
 from tests.nemesis.restoring import Backup
 from tests.nemesis.status import LeaderWatch, Led
-from tests.nemesis.workload import TEAM_CLIENTS, Team
+from tests.nemesis.workload import SUMS, TEAM_CLIENTS, Team
 
 TEAMS = 3
 THINK_SECONDS = 0.03
@@ -125,6 +125,7 @@ async def _run_clients(
     recorder = Recorder()
     generator = random.Random(f"{plan.seed}/{plan.number}/clients")
     teams = [Team(number, random.Random(generator.random())) for number in range(TEAMS)]
+    teams.append(Team(TEAMS, random.Random(generator.random()), SUMS))  # scripts meet every fault
     watch = LeaderWatch(ground.addresses, random.Random(generator.random()))
     workers = [
         *(client.run for client in _clients(teams, ground.addresses, recorder, generator)),
