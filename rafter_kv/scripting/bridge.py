@@ -41,7 +41,7 @@ class Bridge:
         self.failure: BaseException | None = None
         self._lua = lua
         # The sandbox keeps this one instance. As garbage its finalizer could fail inside lupa.
-        self._unwind = Unwind()
+        self.unwind = Unwind()
         self._meter = meter
         self._tables = tables
         self._codecs = Codecs(lua, meter, tables)
@@ -77,7 +77,7 @@ class Bridge:
         return {
             **{name: partial(self._protected, function) for name, function in functions.items()},
             b"call": self.call,
-            b"unwind": self._unwind,
+            b"unwind": self.unwind,
             b"null": self._codecs.null,
             b"constants": self._lua.table_from(redis_api.CONSTANTS),
             b"STATUS": STATUS,
@@ -94,7 +94,7 @@ class Bridge:
                 return self._execute(arguments)
             except BaseException as error:  # noqa: BLE001 - the interpreter raises it
                 self._stop(error)
-        raise self._unwind.with_traceback(None)
+        raise self.unwind.with_traceback(None)
 
     def _protected(self, function: Callable[..., LuaValue], *arguments: LuaValue) -> LuaValue:
         if self.failure is None:
@@ -104,7 +104,7 @@ class Bridge:
                 return refusal.line[1:].encode(), ERROR
             except BaseException as error:  # noqa: BLE001 - the interpreter raises it
                 self._stop(error)
-        raise self._unwind.with_traceback(None)
+        raise self.unwind.with_traceback(None)
 
     def _stop(self, error: BaseException) -> None:
         if self.failure is None:

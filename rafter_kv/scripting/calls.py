@@ -32,7 +32,7 @@ class ScriptCalls:
         """Enforce limits, or let others run. Called after each 0.1 to 1 ms of work.
 
         Work is counted, not timed. Only a script that has used several milliseconds of CPU time
-        since its last tick, not counting `call`, gets an additional one.
+        since its last tick, not counting `call`, gets additional ones.
         """
 
     def log(self, level: int, text: bytes) -> None:

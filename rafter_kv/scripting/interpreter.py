@@ -120,6 +120,7 @@ class Interpreter:
         if failure is None:
             return result
         self._lua.set_max_memory(ALLOCATOR_BYTES_MAX)
+        bridge.unwind.__traceback__ = None  # its frames refer to the overlay of the script
         try:
             raise failure
         finally:

@@ -30,6 +30,8 @@ NO_MEMORY: Final = (
 _NO_SHARED_MEMORY: Final = (
     "-ERR The script was stopped: running scripts together needed more than {} MB of memory"
 )
+_TICKS_WHEN_LATE: Final = 4
+"""The server takes a tick for a millisecond at most, and runs its event loop after so many."""
 _COMMAND_COST: Final = 8
 _UNCHECKED_BYTES_MAX: Final = 256 << 10
 
@@ -110,7 +112,8 @@ class Meter:
             if not self._timed_since:
                 self._timed_since = thread_seconds()
             elif thread_seconds() - self._timed_since > LATE_SECONDS:
-                self.tick()
+                for _ in range(_TICKS_WHEN_LATE):
+                    self.tick()
                 self._timed_since = thread_seconds()
 
     def tick(self) -> None:
