@@ -26,9 +26,9 @@ from rafter_kv.results import (
     printable,
 )
 from rafter_kv.scripting.functions import Functions, LibraryLoader, is_flush_mode
-from rafter_kv.scripting.level1.interpreter import Interpreter, Program
 from rafter_kv.scripting.level1.long_run import LongRun
 from rafter_kv.scripting.level1.redis_library import RedisLibrary, ScriptContext
+from rafter_kv.scripting.level1.sandbox import Interpreter, Program
 from rafter_kv.scripting.level1.script_reach import learn
 from rafter_kv.scripting.program import SOURCE_BYTES_MAX, CompileError, Function
 from rafter_kv.scripting.sources import Script, read_script

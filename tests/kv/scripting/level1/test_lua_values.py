@@ -3,8 +3,8 @@
 import pytest
 
 from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, PAIRS, SET, Portions, Result
-from rafter_kv.scripting.level1.interpreter import Interpreter
 from rafter_kv.scripting.level1.lua_values import Tables, composed
+from rafter_kv.scripting.level1.sandbox import Interpreter
 
 
 @pytest.fixture(scope="module")

@@ -2,9 +2,9 @@
 
 import pytest
 
-from rafter_kv.scripting.level1 import interpreter
-from rafter_kv.scripting.level1.interpreter import Interpreter, Program
+from rafter_kv.scripting.level1 import sandbox
 from rafter_kv.scripting.level1.redis_library import ScriptContext
+from rafter_kv.scripting.level1.sandbox import Interpreter, Program
 from rafter_kv.state.databases import Databases
 from tests.kv.scripting.kit import Group
 
@@ -96,7 +96,7 @@ def test_garbage_is_collected_and_a_full_interpreter_replaced(
     script = "local t = {} for i = 1, 100 do t[i] = string.rep('x', 100000 + i) end return #t"
     for _ in range(30):
         assert group.eval(script) == 100
-    monkeypatch.setattr(interpreter, "FUNCTIONS_MAX", 2)
+    monkeypatch.setattr(sandbox, "FUNCTIONS_MAX", 2)
     assert [group.eval(f"return {number}") for number in range(5)] == [0, 1, 2, 3, 4]
     assert group.eval("return 0") == 0
 
