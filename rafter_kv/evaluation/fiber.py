@@ -29,7 +29,13 @@ class Fiber:
     """Runs one function. What that raises goes to whoever resumed it."""
 
     __slots__ = (
-        "_body", "_cost", "_greenlet", "_is_cancelled", "_is_waiting", "_slices", "cpu_seconds",
+        "_body",
+        "_greenlet",
+        "_is_cancelled",
+        "_is_waiting",
+        "_slices",
+        "cost",
+        "cpu_seconds",
         "is_done",
     )  # fmt: skip
 
@@ -37,7 +43,8 @@ class Fiber:
         self._slices = slices
         self._body: Callable[[], None] | None = None
         self._greenlet: Any = None
-        self._cost = 0
+        self.cost = 0
+        """The work since the last suspension."""
         self._is_waiting = False
         self._is_cancelled = False
         self.is_done = False
@@ -92,7 +99,7 @@ class Fiber:
 
     def pause(self) -> None:
         """Suspend for one loop iteration."""
-        self._cost = 0
+        self.cost = 0
         if not self._is_cancelled:
             self._greenlet.parent.switch()
         if self._is_cancelled:
@@ -100,8 +107,8 @@ class Fiber:
 
     def spend(self, cost: int) -> None:
         """Account for work, in the steps of `rafter_core.slices`, and pause when it adds up."""
-        self._cost += cost
-        if self._cost >= PAUSE_COST:
+        self.cost += cost
+        if self.cost >= PAUSE_COST:
             self.pause()
 
     def tick(self) -> None:

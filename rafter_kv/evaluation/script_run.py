@@ -86,6 +86,18 @@ def killed(kind: int) -> ScriptStopped:
     return ScriptStopped(f"-ERR Script killed by user with {name} KILL... It has changed nothing")
 
 
+class LocalWorkspaces:
+    """The workspaces of a group with a replica in this shard: a shortcut past the router."""
+
+    def call_here(self, number: int, token: int, marked: Arguments, caller: Fiber) -> list[Result]:
+        """Do as CALL for one data command, and keep the token; wait in `caller` if need be.
+
+        Returns the written bytes of the workspace or why the call failed, and the whole result. An
+        empty list means that nothing was done, and the caller has to send a CALL.
+        """
+        raise NotImplementedError
+
+
 class ScriptEnvironment:
     """What the scripts of one shard share. `log` takes the level and the text of `redis.log`."""
 
@@ -100,6 +112,8 @@ class ScriptEnvironment:
         self.cpu_seconds_max = cpu_seconds_max
         self.now_seconds = now_seconds
         self.log = log
+        self.workspaces: dict[int, LocalWorkspaces] = {}
+        """By group, for those that this shard leads."""
         self.running: list[ScriptRun] = []
 
     def kill(self, kind: int) -> int:

@@ -15,6 +15,7 @@ from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.evaluation.evaluator import slots_of
 from rafter_kv.evaluation.overlay import Overlay, size_of
 from rafter_kv.front_end.reply_slot import Combine, combine_arrays, combine_sum
+from rafter_kv.machine.steps import ONLY_KEY
 from rafter_kv.results import (
     BY_KEY,
     INVALID_CURSOR,
@@ -37,6 +38,7 @@ from rafter_kv.transactions.participants import Commands, Participants
 
 COPIED_KEYS_MAX = 400_000
 _TOO_MANY_KEYS: Final = "-ERR The command needs too many keys of other groups; nothing was executed"
+_SHORT_BYTES: Final = 8 << 10
 _ROUND_BYTES: Final = 256 << 10
 """Queued commands are sent when they add up to this."""
 _POPS: Final = frozenset(b"BLMPOP BLPOP BRPOP BZMPOP BZPOPMAX BZPOPMIN LMPOP ZMPOP".split())
@@ -65,6 +67,11 @@ class Dispatcher:
 
     def execute(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
         """Execute a command that is no script, and return its whole result."""
+        is_one_key = len(command) == 2 and spec.routing is Routing.SPLIT_SUM
+        position = 1 if is_one_key else ONLY_KEY.get(command[0], 0)
+        if position and not self._queued and size_of(command) < _SHORT_BYTES:
+            key, marked = command[position], with_mark(database, command)
+            return self._participants.run_one(self.group_of(key), key, marked)
         results: list[Result] = []
         self.submit(database, spec, command, results.append)
         self.flush()

@@ -140,7 +140,7 @@ class InteractiveTransaction:
         return next(iter(locks.by_group))
 
     def _attempt(self, participants: Participants, seed: int) -> list[list[Result]]:
-        self._participants = participants
+        self._participants, participants.local = participants, self._environment.workspaces
         try:
             participants.lock(in_order=self._expects_conflict)
             self.is_open = False

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from mypy_extensions import mypyc_attr
 
 from rafter_kv.evaluation.fiber import Fiber
+from rafter_kv.evaluation.script_run import LocalWorkspaces
 from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.machine.steps import (
     ABORTED,
@@ -139,6 +140,8 @@ class Participants:
         self._locked_ms = self._lanes.now_ms()
         self.now_ms = self._locked_ms
         """The timestamp of the transaction, in wall-clock time; fixed by `lock`."""
+        self.local: dict[int, LocalWorkspaces] = {}
+        """See `ScriptEnvironment.workspaces`."""
         self.long_kind = 0
         """The kind of the script that is running, once it may be killed."""
         self.is_killed = False
@@ -209,6 +212,18 @@ class Participants:
             participant.token, participant.has_writes = state[0], bool(state[1])
             results[group] = answer.replies[1:]
         return results
+
+    def run_one(self, group: int, key: bytes, marked: list[bytes]) -> Result:
+        """Do as `run` for one single-key command, directly if this shard leads its group."""
+        participant, workspaces = self._open.get(group), self.local.get(group)
+        if participant is not None and workspaces is not None:
+            self._locks.add(group, [key])
+            results = workspaces.call_here(self._number, participant.token, marked, self.fiber)
+            if results:
+                _check_outcome(results[0])
+                participant.has_writes = bool(results[0])
+                return results[1]
+        return self.run({group: [marked]})[group][0]
 
     def write(self, commands: Mapping[int, Commands]) -> None:
         """Do as `run` for single-key writes whose results are known or of no interest."""
@@ -310,10 +325,13 @@ class Participants:
     def _check(self, answers: list[Answer]) -> None:
         """Raise unless all requests have succeeded. None of them can have committed anything."""
         for answer in answers:
-            outcome = answer.replies[0]
-            if isinstance(outcome, str) and outcome != OK:
-                if outcome in _TRANSIENT:
-                    raise Restart(outcome)
-                if outcome.startswith("-ERR"):  # a limit of the workspace
-                    raise ScriptStopped(outcome)
-                raise Failure(NO_ANSWER if is_unknown(outcome) else outcome)
+            _check_outcome(answer.replies[0])
+
+
+def _check_outcome(outcome: Result) -> None:
+    if isinstance(outcome, str) and outcome != OK:
+        if outcome in _TRANSIENT:
+            raise Restart(outcome)
+        if outcome.startswith("-ERR"):  # a limit of the workspace
+            raise ScriptStopped(outcome)
+        raise Failure(NO_ANSWER if is_unknown(outcome) else outcome)

@@ -155,6 +155,7 @@ class ScriptService(ScriptHooks):
     def lock_wait_ended(self, request: Request) -> None:
         """See `ScriptHooks`."""
         self._keep_ticking()
+        self._environment.workspaces[self._replica.group] = self._workspaces
         self._workspaces.lock_wait_ended(request)
 
     def prepare(self, request: Request) -> None:
@@ -174,6 +175,7 @@ class ScriptService(ScriptHooks):
         if self._fiber is not None:
             self._fiber.cancel()
         self._workspaces.clear()
+        self._environment.workspaces.pop(self._replica.group, None)
 
     def _keep_ticking(self) -> None:
         if not self._is_ticking:

@@ -14,6 +14,7 @@ from typing import Any, Final
 from rafter_core.slices import Slices
 from rafter_kv.evaluation.evaluator import Claim, Evaluator
 from rafter_kv.evaluation.fiber import Fiber
+from rafter_kv.evaluation.script_run import LocalWorkspaces
 from rafter_kv.machine.effects import EFFECTS, pack_effects, time_of
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import HELD, TOGETHER, keys_of, step_of
@@ -55,13 +56,19 @@ class _Workspace:
         self.blockers: list[Request] = []
         """Writes to these keys that were admitted before the locks, and may still be pending."""
         self.evaluator: Evaluator | None = None
-        self.call: tuple[Request, Fiber] | None = None
+        self.call: tuple[Request | None, Fiber] | None = None
+        """The call in progress; one from this shard may have no request."""
         self.is_blocked = False
         self.long_kind = 0
         self.is_killed = False
 
+    @property
+    def request(self) -> Request | None:
+        """The CALL in progress."""
+        return None if self.call is None else self.call[0]
 
-class Workspaces:
+
+class Workspaces(LocalWorkspaces):
     """The workspaces of one group. On the shard's loop."""
 
     def __init__(
@@ -104,8 +111,8 @@ class Workspaces:
         elif name != CALL:
             workspace.heard_ms, workspace.long_kind = self._service.now_ms(), int(header[2])
             self._answer(request, OK)
-        elif workspace.call is not None and workspace.call[0].ticket == request.ticket:
-            workspace.call[0].attempt = request.attempt
+        elif (earlier := workspace.request) is not None and earlier.ticket == request.ticket:
+            earlier.attempt = request.attempt
         elif workspace.call is not None or int(header[2]) != workspace.token:
             self._answer(request, LOST)
         else:
@@ -207,6 +214,34 @@ class Workspaces:
             service.answer(request, ReplyStatus.DONE, results)
         workspace.call, workspace.heard_ms = None, service.now_ms()
 
+    def call_here(self, number: int, token: int, marked: Arguments, caller: Fiber) -> list[Result]:
+        """See `LocalWorkspaces`. It gets its own fiber, which a lost leadership can cancel."""
+        workspace = self._open.get(number)
+        evaluator = None if workspace is None else workspace.evaluator
+        if workspace is None or evaluator is None or workspace.token != token:
+            return []
+        if workspace.is_killed or workspace.blockers or evaluator.ahead_ms:
+            return []
+        fiber = evaluator.overlay.fiber = Fiber(self._slices)
+        workspace.call = None, fiber
+        results: list[Result] = [LOST, None]
+
+        def run() -> None:
+            try:
+                results[1] = evaluator.overlay.whole(self._execute(workspace, evaluator, marked))
+                results[0] = evaluator.overlay.written_bytes
+            except (CommandError, ScriptStopped) as error:
+                results[0] = error.line
+            finally:
+                workspace.call = None
+                caller.wake()
+
+        fiber.start(run)
+        while not fiber.is_done:
+            caller.wait()
+        caller.spend(32 + fiber.cost)
+        return results
+
     def _group_time(self, wall_ms: int, age_ms: int) -> int:
         """Return a transaction's timestamp in group time, as far as this leader's clock agrees."""
         now_ms = self._service.now_ms()
@@ -269,7 +304,8 @@ class Workspaces:
         call, workspace.call = workspace.call, None
         if call is not None:
             call[1].cancel()
-            self._answer(call[0], LOST)
+            if call[0] is not None:
+                self._answer(call[0], LOST)
         if workspace.evaluator is not None:
             workspace.evaluator.overlay.close()
             workspace.evaluator = None
@@ -300,8 +336,8 @@ class Workspaces:
             if workspace.call is None:
                 if workspace.heard_ms + LEASE_MILLISECONDS < now_ms:
                     self._unlock(workspace)
-            elif is_evaluating or not workspace.is_blocked:
-                self._service.keep_alive(workspace.call[0])
+            elif workspace.request is not None and (is_evaluating or not workspace.is_blocked):
+                self._service.keep_alive(workspace.request)
 
     def kill(self, kind: int) -> int:
         """Refuse all further work for long-running scripts of a kind; return how many there are."""
