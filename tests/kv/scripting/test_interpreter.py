@@ -6,7 +6,7 @@ import pytest
 
 from rafter_kv.scripting.interpreter import Interpreter
 from rafter_kv.scripting.runtime import ScriptStopped, load_script
-from tests.kv.scripting.level1.test_interpreter import ABSENT
+from tests.kv.scripting.level1.test_sandbox import ABSENT
 from tests.kv.scripting.runtime_kit import Calls, run
 
 
