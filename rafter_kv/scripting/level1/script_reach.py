@@ -3,8 +3,8 @@
 Scripts that were written for a single server often make names of keys from others. If these lie in
 other groups, the group would have to refuse them in the middle of the script. So a script runs in
 the group only if its text shows that it touches nothing but KEYS, or if its keys have a {tag}, as
-those for a cluster have, and its text does not ask for all keys. All others run beside the groups,
-see `JointCommands`: that takes longer.
+those for a cluster have, and its text does not ask for all keys. All others run at a coordinator,
+see `rafter_kv.transactions.level1`: that takes longer.
 """
 
 from __future__ import annotations
