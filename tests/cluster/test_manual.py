@@ -9,6 +9,7 @@ import shutil
 import ssl
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 import redis
@@ -298,3 +299,17 @@ def test_a_lost_node_is_replaced_and_the_last_one_goes_on_alone(tmp_path: Path) 
         cluster[2].wait_ready()
         with redis.Redis(port=cluster[2].client_port) as client:
             assert client.get("key") == b"value"
+
+
+def test_an_entry_is_listed_before_it_is_skipped(tmp_path: Path) -> None:
+    recipe = block(OPERATIONS, "Skipping a log entry that stops every replica", "rafterd wal skip")
+    with running_cluster(tmp_path, 1, groups=3) as cluster:
+        node = cluster[1]
+        client: Any = redis.Redis(port=node.client_port)
+        with client:
+            *_, index = client.execute_command("RAFTER.MARK", "fatal")
+        node.terminate()
+        recipe = recipe.replace("1207", str(index))
+        recipe = recipe.replace("/etc/rafterd/rafterd.toml", str(node.config_path))
+        recipe = recipe.replace("/var/lib/rafterd/data", str(node.data_directory))
+        assert "RAFTER.MARK fatal" in run_shell(recipe, tmp_path)
