@@ -152,7 +152,12 @@ class RunningServices:
 
     async def lead(self) -> None:
         """As the only member of all groups: lead them."""
-        replicas = self.services.engine.replicas.values()
+        engine = self.services.engine
+        replicas = engine.replicas.values()
+        while not all(replica.is_leader for replica in replicas):
+            if not engine.is_writing:  # a slow sync of the vote must not time the election out
+                self.services.tick()
+            await asyncio.sleep(0.001)
         await self.tick_until(lambda: all(r.is_leader and r.node.applied for r in replicas))
 
 
