@@ -39,9 +39,9 @@ class TransactionLanes:
 
     def __init__(self, bytes_max: int = 32 << 20) -> None:
         self.bytes_max = bytes_max
-        """Of the values that one transaction brings from its groups, and of those it sends back."""
+        """Of the values that one command copies from its groups, and of those it sends back."""
         self.executing_bytes = 0
-        """Of the values that were brought and are being worked on."""
+        """Of the values that were copied and are being worked on."""
         self.sought_ms: dict[int, int] = {}
         """By group, when it last refused to hold keys at once."""
 

@@ -47,7 +47,7 @@ def scatter(
         divide_members(front_end, spec, spec.division, command, slot, position)
         return 0
     routing = spec.routing
-    if not spec.first_key and spec.find_keys is None:
+    if spec.is_keyless:
         return ask_groups(front_end, spec, command, slot, position)
     if routing is Routing.WAIT:
         return block(front_end, spec, command, slot, position)

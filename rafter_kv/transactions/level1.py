@@ -51,7 +51,7 @@ class _RemoteGroup(CopiedValues):
         self._ask = ask
 
     def read(self, database: int, command: Arguments, now_ms: int) -> Result:  # noqa: ARG002
-        """See `Base`."""
+        """See `Base`. The group reads at its own time, not at `now_ms`."""
         if command[0] == b"MEMORY|USAGE":  # it differs between replicas, and would be in the log
             return "-ERR MEMORY USAGE beside cross-group commands needs feature level 2"
         return self._ask([with_mark(database, [*command])])[0]
@@ -103,7 +103,7 @@ class Level1Participants(Participants):
         for group, keys in watched.items():
             self._ask(group, [], keys)
 
-    def is_full(self, group: int) -> bool:  # noqa: ARG002
+    def is_full(self, group: int) -> bool:  # noqa: ARG002 - the same for all
         """Return False: the coordinator group refuses the commit instead."""
         return False
 

@@ -21,6 +21,8 @@ become the next, larger entry. If raft drops a proposal while an entry is in fli
 bytes are uncommitted, its requests keep their place in the queue: if a large batch were refused,
 smaller batches would take its room again and again. A batch that is longer than an entry stays at
 the head of the queue while its pieces are proposed, one in each round.
+
+A batch with scripts waits until no entry is in flight, and is evaluated first: see `ScriptHooks`.
 """
 
 from collections import deque
@@ -312,7 +314,7 @@ class GroupService(GroupAnswers):
         self.enqueue(lingering)
 
     def enqueue(self, requests: list[Request]) -> None:
-        """Put requests that need not wait for keys into the queue."""
+        """Put requests that need not wait for keys into the queue; answer an OPEN instead."""
         for request in requests:
             if not request.opens:
                 self._queue.append(request)

@@ -87,7 +87,7 @@ class Request:
         self._keys_batch: Batch | None = None
 
     def replace(self, batch: Batch) -> None:
-        """Have another batch, without scripts, proposed in its place."""
+        """Have another batch proposed in its place, and clear `has_scripts`."""
         self.batch = batch
         self.size_bytes = len(batch.blob)
         self.has_scripts = False

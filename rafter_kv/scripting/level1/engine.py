@@ -99,8 +99,8 @@ _LOADER: Final = LibraryLoader(_register)
 class ScriptEngine(ScriptHost):
     """Runs the scripts of a state machine. What they are is in its state (`ScriptStore`)."""
 
-    def __init__(self, steps_max: int = STEPS_MAX) -> None:
-        self.steps_max = steps_max
+    def __init__(self) -> None:
+        self.steps_max = STEPS_MAX
         self.owns_slot: Callable[[int], bool] | None = None
         """Tells the slots of the group; None if it has all. The same at all replicas."""
         self.changed: Callable[[Arguments], None] | None = None
