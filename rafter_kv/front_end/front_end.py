@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.transaction_lanes import TransactionLanes
     from rafter_kv.password import Password
     from rafter_kv.results import Result
+    from rafter_kv.slot_table import SlotTable
 
 ALL_COMMANDS: Final = 1 << 30
 """More commands than one read holds."""
@@ -310,12 +311,19 @@ class Groups(Protocol):
     """The groups of the cluster, as commands on keys know them: one database of all."""
 
     @property
+    def table(self) -> SlotTable:
+        """The slot table. It is replaced between callbacks of the event loop, never within one.
+
+        The group given to `submit` must have been chosen by the current table.
+        """
+
+    @property
     def group_by_slot(self) -> Sequence[int]:
         """The group that serves each of the 16384 slots."""
 
     @property
     def groups(self) -> Sequence[int]:
-        """The data groups in ascending order."""
+        """The groups that own slots, in ascending order."""
 
     @property
     def scan_walks(self) -> ScanWalks:

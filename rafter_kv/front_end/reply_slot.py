@@ -86,6 +86,13 @@ class Replies:
         """Tell whether a long array has to be a list here, and not a `LongReply`."""
         return False
 
+    def replans(self) -> bool:
+        """Tell whether it takes MOVED as a result, and then submits again by the new slot table.
+
+        Otherwise its commands are rerouted for it, which is possible only if they name their keys.
+        """
+        return False
+
     def complete(self) -> None:
         """Go on, since every result is there."""
         raise NotImplementedError

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.scan_walks import ScanWalks
     from rafter_kv.front_end.topology import ClusterView
     from rafter_kv.front_end.transaction_lanes import TransactionLanes
+    from rafter_kv.slot_table import SlotTable
 
 
 class RelayedGroups:
@@ -22,12 +23,25 @@ class RelayedGroups:
         self._groups = groups
         self.database = database
         self.key_waits: KeyWaits = groups.key_waits
-        self.group_by_slot: Sequence[int] = groups.group_by_slot
-        self.groups: Sequence[int] = groups.groups
         self.scan_walks: ScanWalks = groups.scan_walks
         self.slices: Slices = groups.slices
         self.lanes: TransactionLanes = groups.lanes
         self.coordinator: JobRunner = groups.coordinator
+
+    @property
+    def table(self) -> SlotTable:
+        """See `Groups`."""
+        return self._groups.table
+
+    @property
+    def group_by_slot(self) -> Sequence[int]:
+        """See `Groups`."""
+        return self._groups.group_by_slot
+
+    @property
+    def groups(self) -> Sequence[int]:
+        """See `Groups`."""
+        return self._groups.groups
 
     def cluster_view(self) -> ClusterView:
         """See `Groups`."""

@@ -31,7 +31,7 @@ from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.server_commands.client_questions import client_answers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list
-from rafter_kv.slots import group_by_slot, slot_ranges
+from rafter_kv.slot_table import founding_table
 from rafter_kv.transactions.coordinator import Coordinator
 from rafter_transport.peer_log import PeerLog
 from rafter_transport.registry import Registry
@@ -117,9 +117,10 @@ class ClientFront:
         log_script: Callable[[int, bytes], None] = lambda _level, _text: None,
     ) -> None:
         """`is_up(node, shard)` returns whether the link to a shard of another node is up."""
-        self.group_by_slot: Sequence[int] = group_by_slot(config.cluster.groups)
+        self.table = founding_table(config.cluster.groups)
+        self.group_by_slot: Sequence[int] = self.table.group_by_slot
         self.database = 0
-        self.groups: Sequence[int] = list(range(1, config.cluster.groups + 1))
+        self.groups: Sequence[int] = self.table.groups
         self.scan_walks = ScanWalks(config.cluster.groups)
         self.limits = client_limits(config)
         self.clients = ClientRegistry(self.limits.connections_max)
@@ -155,7 +156,6 @@ class ClientFront:
         self.watch = self._make_watch(links, call_later)
         self._client_number = 0
         self._places = places
-        self._group_slots = list(slot_ranges(config.cluster.groups))
 
     def _make_watch(self, links: ShardLinks, call_later: Callable[..., Any]) -> NodeWatch:
         watch = self.clients.watch = NodeWatch(
@@ -281,7 +281,7 @@ class ClientFront:
                 )
             )  # fmt: skip
         groups = []
-        for group, first, last in self._group_slots:
+        for group, first, last in self.table.ranges:
             members = tuple(sorted(self._places.members(group)))
             leader, term = self._shared.newest_route(group)
             groups.append(GroupView(group, first, last, leader, term, members))

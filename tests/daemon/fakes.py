@@ -20,6 +20,7 @@ from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.pubsub.local_hub import LocalHub
+from rafter_kv.slot_table import founding_table
 from rafter_kv.slots import group_by_slot
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.payload import Channel, pack_item, unpack
@@ -112,6 +113,7 @@ def script_environment(
         slices=slices,
         feature_level=FEATURE_LEVEL,
         groups=range(1, groups + 1),
+        table=founding_table(groups),
         group_by_slot=group_by_slot(groups),
     )
     if router is not None:

@@ -44,6 +44,7 @@ from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.server_commands.client_questions import client_answers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list
+from rafter_kv.slot_table import founding_table
 from rafter_kv.slots import group_by_slot, owned_slots, slot_of, slot_ranges
 from rafter_kv.state.databases import Databases, without_mark
 from rafter_kv.state.key_changes import FLUSHED, KeyChange
@@ -124,6 +125,7 @@ class FakeFrontEnd:
         self.older_nodes: list[int] = []
         self.failed_logins = 0
         self.clients = ClientRegistry(self.limits.connections_max)
+        self.table = founding_table(groups)
         self.group_by_slot = group_by_slot(groups)
         self.groups = range(1, groups + 1)
         self.scan_walks = ScanWalks(groups)
