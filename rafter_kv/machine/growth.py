@@ -1,6 +1,7 @@
 """Estimates the memory that the short commands of a batch add, before the leader proposes it.
 
-It is no part of the state machine, so it may change without affecting how logs replay.
+The estimate is no part of the state machine, so it may change without affecting how logs replay.
+Where it is too low, `rafter_kv.machine.store_budget` applies.
 """
 
 from typing import Final
@@ -50,6 +51,11 @@ def expanded_bytes(command: Arguments) -> int:
     return length if 0 < length <= VALUE_BYTES_MAX else 0
 
 
+def take_destination(name: bytes, keys: list[bytes]) -> bytes:
+    """Remove the destination from the two or more keys of one of COPYING, and return it."""
+    return keys.pop(-1 if name in _SOURCE_FIRST else 0)
+
+
 class Growth:
     """Follows the sizes of keys through commands, without executing them."""
 
@@ -77,7 +83,7 @@ class Growth:
         keys = spec.keys(command) if spec is not None and spec.is_write else []
         if name in COPYING:
             if len(keys) > 1:
-                target = keys.pop(-1 if name in _SOURCE_FIRST else 0)
+                target = take_destination(name, keys)
                 self._grow(database, target, self._copied_bytes(command, keys))
                 if name == b"COPY" and len(command) > 4:  # to another database
                     self._counted[database, target] = (0, 0)

@@ -41,6 +41,7 @@ from rafter_kv.machine.steps import (
     fit_results,
     step_of,
 )
+from rafter_kv.machine.store_budget import StoreBudget
 from rafter_kv.results import (
     OK,
     Arguments,
@@ -79,6 +80,7 @@ class KeyValueMachine(MachineState):
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
         self._replies = ReplyBudget()
+        self._stores = StoreBudget()
         # A command that takes long, with the commands from it on that `_run` has left.
         self._long_command: Portions | None = None
         self._left: Sequence[Arguments] = ()
@@ -188,7 +190,7 @@ class KeyValueMachine(MachineState):
                 yield 1
                 continue
             results: list[Result] = []
-            self._replies.begin(_logged_positions(batch))
+            self._begin_budgets(batch)
             if batch is not None:
                 yield from self._run_in_slices(batch.commands, results)
             elif isinstance(blob, bytes) and TOGETHER not in blob[:_HEAD_BYTES]:
@@ -263,7 +265,7 @@ class KeyValueMachine(MachineState):
             return BatchOutcome(status, self._answer_again(batch, positions, written))
         commands = _commands(blob) if batch is None else batch.commands
         is_together = len(commands) > 0 and commands[0][0] == TOGETHER
-        self._replies.begin(_logged_positions(batch))
+        self._begin_budgets(batch)
         results = self._run_together(commands) if is_together else self._run(commands)
         if self._long_command is not None:
             count = len(commands) if is_together else 0
@@ -271,6 +273,10 @@ class KeyValueMachine(MachineState):
         else:
             session.record(sequence, _of_writes(results, positions))
         return new_tuple(BatchOutcome, (status, results))
+
+    def _begin_budgets(self, batch: Batch | None) -> None:
+        self._replies.begin(_logged_positions(batch))
+        self._stores.begin()
 
     def _written(self, results: list[Result]) -> list[Result]:
         """Return the results that a session has kept, to be sent once more."""
@@ -399,7 +405,7 @@ class KeyValueMachine(MachineState):
                 keyspace, operation = databases.open(database), OPERATIONS.get(command[0])
             try:
                 if operation is not None:
-                    result = operation(keyspace, command, now_ms)
+                    result = self._stores.execute(operation, keyspace, command, now_ms)
                 elif name == EFFECTS:
                     result = self._replay(command)
                 elif command[0] in (WATCH, RUN):  # a read of the leader, between writes

@@ -53,7 +53,10 @@ class Collection:
 
     @property
     def size_bytes(self) -> int:
-        """The memory that the members take, nearly. Takes the same time however many they are."""
+        """The memory that the members take, nearly. Takes the same time however many they are.
+
+        Unless packed, it must be equal on all replicas: `rafter_kv.machine.store_budget` uses it.
+        """
         raise NotImplementedError
 
     def has_news(self, seen: bytes) -> bool:
