@@ -39,6 +39,7 @@ from rafter_kv.results import (
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Value
 from rafter_kv.values.hash_value import HashValue
+from rafter_kv.values.table import Table
 
 _REPEATED_MAX: Final = 1 << 20
 """Fields that one HRANDFIELD with a negative count returns."""
@@ -224,12 +225,14 @@ def hscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSCAN key cursor [MATCH pattern] [COUNT count]."""
     position = parse_cursor(arguments[2])
     fields = _read(keyspace, arguments[1], now_ms)
-    cursor, found = scan_members(None if fields is None else fields.table, position, arguments[3:])
+    return scan_members(None if fields is None else fields.table, position, arguments[3:], _scanned)
+
+
+def _scanned(table: Table, fields: list[bytes]) -> list[Result]:
     result: list[Result] = []
-    if fields is not None:
-        for field in found:
-            result += (field, fields.get(field))
-    return [cursor, result]
+    for field in fields:
+        result += (field, table.get(field))
+    return result
 
 
 _PER_FIELD: Final = "O(N) where N is the number of fields given."

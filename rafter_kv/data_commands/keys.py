@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import begin, slices_of
-from rafter_kv.data_commands.patterns import compile_pattern
+from rafter_kv.data_commands.patterns import parse_pattern
 from rafter_kv.results import (
     INVALID_CURSOR,
     NOT_AN_INTEGER,
@@ -17,7 +17,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.slots import POSITION_BITS
 from rafter_kv.state.key_walk import keys_of, pick_key, scan_keys
-from rafter_kv.state.keyspace import KeySpace, type_name
+from rafter_kv.state.keyspace import BUCKET_COUNT, KeySpace, type_name
 
 SCAN_COUNT_DEFAULT = 10
 SCAN_COUNT_MAX = 10_000
@@ -44,9 +44,19 @@ def type_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def keys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """KEYS pattern: all matching keys of the group, at once."""
-    matches = compile_pattern(arguments[1])
-    return [key for key in keys_of(keyspace, now_ms) if matches(key)]
+    """KEYS pattern: all matching keys of the group."""
+    return begin(_keys(keyspace, arguments[1], now_ms))
+
+
+def _keys(keyspace: KeySpace, text: bytes, now_ms: int) -> Generator[int, None, Result]:
+    pattern = yield from parse_pattern(text)
+    found: list[Result] = []
+    for number in range(BUCKET_COUNT):
+        if keyspace.buckets[number]:
+            matching = yield from pattern.select([*keys_of(keyspace, now_ms, number, number + 1)])
+            found += matching
+            yield len(keyspace.buckets[number])
+    return found
 
 
 class ScanOptions(NamedTuple):
@@ -100,10 +110,11 @@ def _scan(
     keyspace: KeySpace, position: int, options: ScanOptions, now_ms: int
 ) -> Generator[int, None, Result]:
     page = yield from scan_keys(keyspace, position, options.keys_count, now_ms)
-    matches, kind = compile_pattern(options.pattern), options.type_name
+    pattern = yield from parse_pattern(options.pattern)
+    matching, kind = (yield from pattern.select(page.keys)), options.type_name
     found: list[Result] = []
-    for part in slices_of(page.keys):
-        found += [key for key in part if matches(key) and (not kind or keyspace.is_of(key, kind))]
+    for part in slices_of(matching):
+        found += [key for key in part if not kind or keyspace.is_of(key, kind)]
         yield len(part) // 2
     return [b"%d" % page.position, found]
 

@@ -1,11 +1,22 @@
 """HSCAN, SSCAN and ZSCAN: a step through the members of one value."""
 
-from typing import Final
+from collections.abc import Callable, Generator
+from typing import Final, TypeAlias
 
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.patterns import compile_pattern
-from rafter_kv.results import INVALID_CURSOR, NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, CommandError
+from rafter_kv.data_commands.long_commands import begin
+from rafter_kv.data_commands.patterns import parse_pattern
+from rafter_kv.results import (
+    INVALID_CURSOR,
+    NOT_AN_INTEGER,
+    SYNTAX_ERROR,
+    Arguments,
+    CommandError,
+    Result,
+)
 from rafter_kv.values.table import Table
+
+Show: TypeAlias = Callable[[Table, list[bytes]], list[Result]]
 
 COUNT_DEFAULT: Final = 10
 COUNT_MAX: Final = 500
@@ -19,14 +30,14 @@ def parse_cursor(text: bytes) -> int:
     return int(text)
 
 
-def scan_members(table: Table | None, position: int, words: Arguments) -> tuple[bytes, list[bytes]]:
-    """Return the next cursor, and the members of the step at `position` that match.
+def scan_members(table: Table | None, position: int, words: Arguments, show: Show) -> Result:
+    """Return the next cursor, and what `show` makes of the matching members of one step.
 
     `words` are the options of the command. A cursor that no scan has returned is the end. Raises
     CommandError.
     """
     if table is None:
-        return b"0", []
+        return [b"0", []]
     count, pattern = COUNT_DEFAULT, b"*"
     options = iter(words)
     for option in options:
@@ -43,9 +54,16 @@ def scan_members(table: Table | None, position: int, words: Arguments) -> tuple[
             raise CommandError(SYNTAX_ERROR)
         count = min(number, COUNT_MAX)
     if position >= 1 << 32:
-        return b"0", []
+        return [b"0", []]
     position, members = table.scan(position, count)
-    if pattern != b"*":
-        matches = compile_pattern(pattern)
-        members = [member for member in members if matches(member)]
-    return b"%d" % position, members
+    if pattern == b"*":
+        return [b"%d" % position, show(table, members)]
+    return begin(_matching(table, position, members, pattern, show))
+
+
+def _matching(
+    table: Table, position: int, members: list[bytes], text: bytes, show: Show
+) -> Generator[int, None, Result]:
+    pattern = yield from parse_pattern(text)
+    found = yield from pattern.select(members)
+    return [b"%d" % position, show(table, found)]

@@ -4,13 +4,18 @@ r"""Glob patterns of KEYS and SCAN MATCH, exactly as Redis matches them (util.c,
 byte itself. Redis's corner cases are kept: an unclosed set ends with the pattern, the borders of
 a range are signed and may stand in either order, an empty set matches nothing.
 
-A pattern is compiled once per command. Matching uses no recursion: on a mismatch only the last
-`*` gives way, which is what Redis's `skipLongerMatches` achieves, so the time is bounded by
-the length of the pattern times the length of the key.
+A pattern is compiled once per command. Short keys are matched by backtracking to the last `*`, long
+ones by searching for each run of tokens between two stars in turn. Either way the time is bounded
+by the length of the pattern times the length of the key.
 """
 
-from collections.abc import Callable
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
 from typing import Final, TypeAlias
+
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.results import finish
 
 Matcher: TypeAlias = Callable[[bytes], bool]
 
@@ -20,63 +25,165 @@ _ANY: Final = b"\1" * 256
 _LITERALS: Final = tuple(bytes(byte) + b"\1" + bytes(255 - byte) for byte in range(256))
 _LITERAL_BYTES: Final = {token: byte for byte, token in enumerate(_LITERALS)}
 _NEGATED: Final = bytes.maketrans(b"\0\1", b"\1\0")
-_RETRIED_TOKENS_MAX: Final = 64
-"""After a longer partial match, `_find` takes over from trying each position in turn."""
-_RETRIED_BYTES_MAX: Final = 4096
-"""It also does if more than this is left of the key."""
+_IS_LITERAL: Final = 0
+_IS_SET: Final = 1
+_IS_STAR: Final = 2
+
+_COMPARISONS_PER_STEP: Final = 256
+_BACKTRACKED_MAX: Final = 16_384
+"""The comparisons that backtracking may need at worst. It usually needs far fewer."""
+_BYTES_PER_SLICE: Final = 1024
 
 
 def compile_pattern(pattern: bytes) -> Matcher:
     """Return the function that tells whether a whole key matches `pattern`. Never fails."""
-    tokens = _tokens(pattern)
-    stars = tokens.count(_STAR)
     if pattern == b"*":
         return lambda _: True
-    literal = _literal([token for token in tokens if token])
-    if literal is not None:
-        prefix = literal
-        if not stars:
-            return prefix.__eq__
-        if stars == 1 and prefix and tokens[-1] is _STAR:
-            return lambda key: key.startswith(prefix)
-    return lambda key: _matches(tokens, key)
+    return finish(parse_pattern(pattern)).matches
 
 
-def _literal(tokens: list[bytes]) -> bytes | None:
-    """Return the only string that the tokens match, if there is exactly one."""
-    if all(token in _LITERAL_BYTES for token in tokens):
-        return bytes([_LITERAL_BYTES[token] for token in tokens])
-    return None
+def parse_pattern(pattern: bytes) -> Generator[int, None, Pattern]:
+    """Compile a pattern in slices: one token per byte of the key, and one per run of stars."""
+    tokens: list[bytes] = []
+    kinds, text = bytearray(), bytearray()
+    sets: dict[bytes, bytes] = {}
+    at = yielded = 0
+    while at < len(pattern):
+        if at - yielded > _BYTES_PER_SLICE:
+            yielded = at
+            yield STEPS_PER_SLICE
+        byte = pattern[at]
+        at += 1
+        if byte == ord("*"):
+            if tokens and not tokens[-1]:
+                continue
+            token = _STAR
+        elif byte == ord("?"):
+            token = _ANY
+        elif byte == ord("["):
+            token, at = yield from _parse_set(pattern, at)
+            token = sets.setdefault(token, token)
+        elif byte == ord("\\") and at < len(pattern):
+            token = _LITERALS[pattern[at]]
+            at += 1
+        else:
+            token = _LITERALS[byte]
+        tokens.append(token)
+        kinds.append(_IS_LITERAL if token in _LITERAL_BYTES else _IS_SET if token else _IS_STAR)
+        text.append(_LITERAL_BYTES.get(token, 0))
+    return Pattern(tokens, bytes(kinds), bytes(text), pattern == b"*")
 
 
-def _find(tokens: list[bytes], first: int, key: bytes, start: int) -> int:
-    """Return where from `start` on the tokens from `first` up to the next star match, or -1."""
-    end = first
-    while end < len(tokens) and tokens[end] is not _STAR:
-        end += 1
-    run = tokens[first:end]
-    if end == len(tokens):  # without a further star, they have to match the end of the key
-        start = max(start, len(key) - len(run))
-        tail = key[start:]
-        fits = len(tail) == len(run) and all(run[at][byte] for at, byte in enumerate(tail))
-        return start if fits else -1
-    literal = _literal(run)
-    if literal is not None:
-        return key.find(literal, start)
-    # Shift-and: bit i of `state` is set if the first i + 1 tokens match up to this position.
-    masks: dict[int, int] = {}
-    state = 0
-    for position in range(start, len(key)):
-        byte = key[position]
-        if byte not in masks:
-            masks[byte] = int(bytes([ord("0") + token[byte] for token in reversed(run)]), 2)
-        state = (state << 1 | 1) & masks[byte]
-        if state.bit_length() == len(run):
-            return position + 1 - len(run)
-    return -1
+class Pattern:
+    """A compiled pattern. `kinds` and `text` have a byte per token: its kind, and its literal."""
+
+    __slots__ = ("_kinds", "_prefix", "_text", "_tokens", "_whole")
+
+    def __init__(self, tokens: list[bytes], kinds: bytes, text: bytes, matches_all: bool) -> None:
+        self._tokens = tokens
+        self._kinds = kinds
+        self._text = text
+        rest = kinds.lstrip(bytes([_IS_LITERAL]))
+        self._whole = None if rest else text
+        is_prefix = rest == bytes([_IS_STAR]) and (matches_all or len(kinds) > 1)
+        self._prefix = text[:-1] if is_prefix else None
+
+    def matches(self, key: bytes) -> bool:
+        """Tell whether a whole key matches, however long that takes."""
+        if self._prefix is not None:
+            return key.startswith(self._prefix)
+        if self._whole is not None:
+            return key == self._whole
+        if len(key) * len(self._tokens) <= _BACKTRACKED_MAX:
+            return _backtrack(self._tokens, key)
+        return finish(self._search(key))
+
+    def select(self, keys: list[bytes]) -> Generator[int, None, list[bytes]]:
+        """Return the keys that match, in slices whatever their number and length."""
+        if self._prefix == b"":
+            return keys
+        found: list[bytes] = []
+        is_literal, steps = self._prefix is not None or self._whole is not None, 0
+        for key in keys:
+            comparisons = len(self._tokens) * (1 if is_literal else len(key))
+            if is_literal or comparisons <= _BACKTRACKED_MAX:
+                is_match = self.matches(key)
+                steps += 1 + comparisons // _COMPARISONS_PER_STEP
+            else:
+                is_match = yield from self._search(key)
+                steps += 1
+            if is_match:
+                found.append(key)
+            if steps >= STEPS_PER_SLICE:
+                yield steps
+                steps = 0
+        yield steps
+        return found
+
+    def _search(self, key: bytes) -> Generator[int, None, bool]:
+        """Match a key that is not empty: each run keeps the first place where it fits."""
+        count, star = len(self._tokens), self._kinds.find(_IS_STAR)
+        yield 1 + (count + len(key)) // _COMPARISONS_PER_STEP
+        if star < 0:
+            return count == len(key) and (yield from self._fits(0, count, key, 0))
+        if not (yield from self._fits(0, star, key, 0)):
+            return False
+        position = star
+        while True:
+            first, star = star + 1, self._kinds.find(_IS_STAR, star + 1)
+            if star < 0:
+                start = len(key) - (count - first)
+                return start >= position and (yield from self._fits(first, count, key, start))
+            if self._kinds.find(_IS_SET, first, star) < 0:
+                start = key.find(self._text[first:star], position)
+            else:
+                start = yield from self._find(first, star, key, position)
+            if start < 0:
+                return False
+            position = start + star - first
+            yield 1
+
+    def _fits(self, first: int, end: int, key: bytes, start: int) -> Generator[int, None, bool]:
+        """Tell whether the tokens from `first` to before `end` match at `start`."""
+        if start + end - first > len(key):
+            return False
+        for at in range(first, end):
+            if not self._tokens[at][key[start + at - first]]:
+                return False
+            if not (at + 1) % _BYTES_PER_SLICE:
+                yield STEPS_PER_SLICE
+        return True
+
+    def _find(self, first: int, end: int, key: bytes, start: int) -> Generator[int, None, int]:
+        """Return where from `start` on the tokens from `first` to before `end` match, or -1."""
+        # Shift-and: bit i of `state` is set if the first i + 1 tokens match up to this position.
+        masks: dict[int, int] = {}
+        state, length = 0, end - first
+        per_slice = 1 + _BYTES_PER_SLICE // (1 + length // _BYTES_PER_SLICE)
+        for position in range(start, len(key)):
+            byte = key[position]
+            if byte not in masks:
+                mask = yield from self._mask(first, end, byte)
+                masks[byte] = mask
+            state = (state << 1 | 1) & masks[byte]
+            if state.bit_length() == length:
+                return position + 1 - length
+            if not (position + 1) % per_slice:
+                yield STEPS_PER_SLICE
+        return -1
+
+    def _mask(self, first: int, end: int, byte: int) -> Generator[int, None, int]:
+        """Return a number with bit i set if token `first` + i matches a byte."""
+        mask = 0
+        for begin in range(first, end, _BYTES_PER_SLICE):
+            run = self._tokens[begin : min(begin + _BYTES_PER_SLICE, end)]
+            digits = bytes([ord("0") + token[byte] for token in reversed(run)])
+            mask |= int(digits, 2) << begin - first
+            yield 1 + len(run) * STEPS_PER_SLICE // _BYTES_PER_SLICE
+        return mask
 
 
-def _matches(tokens: list[bytes], key: bytes) -> bool:
+def _backtrack(tokens: list[bytes], key: bytes) -> bool:
     """Match by the last star: each earlier one keeps the first place that worked."""
     at, position, star, retry = 0, 0, -1, 0
     while position < len(key):
@@ -90,10 +197,6 @@ def _matches(tokens: list[bytes], key: bytes) -> bool:
             position += 1
         elif star >= 0:
             retry += 1
-            if at - star > _RETRIED_TOKENS_MAX or len(key) - retry > _RETRIED_BYTES_MAX:
-                retry = _find(tokens, star + 1, key, retry)
-                if retry < 0:
-                    return False
             at, position = star + 1, retry
         else:
             return False
@@ -103,30 +206,7 @@ def _matches(tokens: list[bytes], key: bytes) -> bool:
     return at == len(tokens)
 
 
-def _tokens(pattern: bytes) -> list[bytes]:
-    """Split into one token per byte of the key, and one per run of stars."""
-    tokens: list[bytes] = []
-    at = 0
-    while at < len(pattern):
-        byte = pattern[at]
-        if byte == ord("*"):
-            if not tokens or tokens[-1] is not _STAR:
-                tokens.append(_STAR)
-        elif byte == ord("?"):
-            tokens.append(_ANY)
-        elif byte == ord("["):
-            members, at = _class(pattern, at + 1)
-            tokens.append(members)
-            continue
-        else:
-            if byte == ord("\\") and at + 1 < len(pattern):
-                at += 1
-            tokens.append(_LITERALS[pattern[at]])
-        at += 1
-    return tokens
-
-
-def _class(pattern: bytes, at: int) -> tuple[bytes, int]:
+def _parse_set(pattern: bytes, at: int) -> Generator[int, None, tuple[bytes, int]]:
     """Read a set from behind its `[`; return its members and where the pattern goes on."""
     negated = pattern[at : at + 1] == b"^"
     if negated:
@@ -148,6 +228,7 @@ def _class(pattern: bytes, at: int) -> tuple[bytes, int]:
         else:
             members[byte] = 1
             at += 1
+        yield 1
     return bytes(members.translate(_NEGATED) if negated else members), at
 
 

@@ -195,8 +195,7 @@ def sscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     position = parse_cursor(arguments[2])
     members = _read(keyspace, arguments[1], now_ms)
     table = None if members is None else members.table
-    cursor, found = scan_members(table, position, arguments[3:])
-    return [cursor, [*found]]
+    return scan_members(table, position, arguments[3:], lambda _, found: [*found])
 
 
 def smove(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:

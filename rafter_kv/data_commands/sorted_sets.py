@@ -61,7 +61,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.sorted_set import Entry, SortedSet
-from rafter_kv.values.table import WHOLE_MAX
+from rafter_kv.values.table import WHOLE_MAX, Table
 
 _REPEATED_MAX: Final = 1 << 20
 """Members that one ZRANDMEMBER with a negative count returns."""
@@ -436,16 +436,17 @@ def zscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZSCAN key cursor [MATCH pattern] [COUNT count]. The scores are bulk strings."""
     position, words = parse_cursor(arguments[2]), arguments[3:]
     members = read_sorted_set(keyspace, arguments[1], now_ms)
-    cursor, found = scan_members(None if members is None else members.table, position, words)
-    if members is None:
-        return [cursor, []]
-    entries: list[Entry] = [(members.table.get(member), member) for member in found]
-    if len(members) <= WHOLE_MAX:
+    return scan_members(None if members is None else members.table, position, words, _scanned)
+
+
+def _scanned(table: Table, members: list[bytes]) -> list[Result]:
+    entries: list[Entry] = [(table.get(member), member) for member in members]
+    if len(table) <= WHOLE_MAX:
         entries.sort()  # few members come at once, in the order that Redis keeps them in
     result: list[Result] = []
     for score, member in entries:
         result += (member, double_text(score))
-    return [cursor, result]
+    return result
 
 
 _LOG: Final = "O(log(N)) where N is the size of the sorted set."

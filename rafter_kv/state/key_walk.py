@@ -33,9 +33,11 @@ class ScanPage:
         self.position = position
 
 
-def keys_of(keyspace: KeySpace, now_ms: int) -> Iterator[bytes]:
-    """Iterate over the keys that are there at `now_ms`. The key space must not change."""
-    for number in range(BUCKET_COUNT):
+def keys_of(
+    keyspace: KeySpace, now_ms: int, first: int = 0, end: int = BUCKET_COUNT
+) -> Iterator[bytes]:
+    """Iterate over the keys at `now_ms` in a range of buckets. The key space must not change."""
+    for number in range(first, end):
         bucket, deadlines = keyspace.buckets[number], keyspace.deadlines.by_bucket[number]
         if deadlines:
             for key in _in_order(keyspace, bucket):

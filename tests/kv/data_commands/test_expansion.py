@@ -88,3 +88,25 @@ def test_a_huge_reply_is_returned_once_and_stays_out_of_snapshots() -> None:
         assert apply(replica, entry(sequence=2)).status is BatchStatus.REFUSED
         assert apply(replica, entry(sequence=2, acknowledged_below=2)).status is BatchStatus.RUN
     assert restored.hash() == machine.hash()
+
+
+LONG = b"a" * 60_000 + b"b"
+
+
+@pytest.mark.parametrize(
+    ("write", "read", "expected"),
+    [
+        (b"MSET" + b"".join(b" %d v" % n for n in range(999)), b"KEYS *199", [b"199"]),
+        (b"SET %b v" % LONG, b"KEYS *a?b*", [LONG]),
+        (b"SET %b v" % LONG, b"SCAN 0 MATCH *a?b*", [b"0", [LONG]]),
+        (b"SADD k %b" % LONG, b"SSCAN k 0 MATCH *a?b*", [b"0", [LONG]]),
+        (b"HSET k %b v" % LONG, b"HSCAN k 0 MATCH *a?b*", [b"0", [LONG, b"v"]]),
+        (b"ZADD k 1 %b" % LONG, b"ZSCAN k 0 MATCH *a?b*", [b"0", [LONG, b"1"]]),
+        (b"SADD k a", b"SSCAN k 0 MATCH [" + b"a-z" * 1000, [b"0", [b"a"]]),
+        (b"SADD k a", b"SSCAN k 0 MATCH " + LONG, [b"0", []]),
+    ],
+    ids=["many keys", "KEYS", "SCAN", "SSCAN", "HSCAN", "ZSCAN", "long set", "long pattern"],
+)
+def test_a_slow_read_in_a_transaction_yields(write: bytes, read: bytes, expected: Any) -> None:
+    assert len([*KeyValueMachine().update_in_slices(entry(write, read))]) > 40
+    assert results_of(write, read)[-1] == expected

@@ -1,3 +1,5 @@
+from typing import Any
+
 import pytest
 
 from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
@@ -12,13 +14,17 @@ def table_of(count: int) -> Table:
     return table
 
 
+def scan(table: Table, position: int, words: list[bytes]) -> Any:
+    return scan_members(table, position, words, lambda _, members: [*members])
+
+
 def test_the_steps_of_a_scan_find_all_that_match() -> None:
     table = table_of(3000)
     found: list[bytes] = []
     cursor = b"0"
     while True:
         position = parse_cursor(cursor)
-        cursor, members = scan_members(table, position, [b"MATCH", b"*7", b"count", b"100"])
+        cursor, members = scan(table, position, [b"MATCH", b"*7", b"count", b"100"])
         assert len(members) <= 100
         found += members
         if cursor == b"0":
@@ -33,7 +39,7 @@ def test_what_is_no_cursor_is_refused(text: bytes) -> None:
 
 
 def test_a_cursor_that_nobody_has_returned_is_the_end() -> None:
-    assert scan_members(table_of(3), (1 << 64) - 1, []) == (b"0", [])
+    assert scan(table_of(3), (1 << 64) - 1, []) == [b"0", []]
 
 
 @pytest.mark.parametrize(
@@ -47,4 +53,4 @@ def test_a_cursor_that_nobody_has_returned_is_the_end() -> None:
 )
 def test_wrong_options_are_refused(words: list[bytes], error: str) -> None:
     with pytest.raises(CommandError, match=error):
-        scan_members(table_of(3), 0, words)
+        scan(table_of(3), 0, words)

@@ -107,3 +107,13 @@ def test_a_short_partial_match_is_not_retried_all_over_a_long_key() -> None:
 
     assert compile_pattern(b"*" + b"a?" * 30 + b"b*")(CountedKey(b"a" * 10_000 + b"b"))
     assert len(reads) < 20_000
+
+
+def test_the_search_for_long_keys_agrees_with_fnmatch_at_both_ends() -> None:
+    generator = random.Random(2)
+    middle = b"c" * 130
+    for _ in range(1500):
+        left, right = (generator.choices([b"a", b"b", b"?", b"*", b""], k=3) for _ in range(2))
+        pattern = b"".join([*left, middle, *right])
+        key = middle.join(bytes(generator.choices(b"ab", k=generator.randrange(4))) for _ in "lr")
+        assert compile_pattern(pattern)(key) == fnmatch.fnmatchcase(key, pattern), (pattern, key)
