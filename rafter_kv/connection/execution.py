@@ -5,7 +5,8 @@ groups in the usual way, and in the end it is known what each group has to do. T
 together or not at all. Then the connection answers the commands that are about itself.
 
 If a command may use the values of several groups, all data commands become a job of the coordinator
-instead.
+instead. So do scripts beside PUBLISH: their messages come back here, since only those that one
+shard sends stay in order.
 """
 
 from __future__ import annotations
@@ -18,11 +19,13 @@ from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.connection.small_transactions import submit_small
 from rafter_kv.connection.tracked_commands import track
 from rafter_kv.data_commands.relocation import parse_database
-from rafter_kv.data_commands.scripts import SOURCE
+from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.jobs import Job, Step
+from rafter_kv.front_end.message_hub import CHANNEL, SHARD_CHANNEL
 from rafter_kv.front_end.reply_slot import PENDING, CommandSource, ReplySlot, deliver
 from rafter_kv.machine.batch import COMMANDS_MAX
+from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.resp.nested_replies import nested_reply
 from rafter_kv.results import CHANGED, CROSS_SLOT, NO_ARRAY, OK, CommandError, Result, is_error
 from rafter_kv.script_requests import EFFECTS_LEVEL
@@ -35,6 +38,7 @@ from rafter_kv.several_groups.transaction import execute_across, execute_in_grou
 from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
+    from rafter_core.slices import Work
     from rafter_kv.command_spec import CommandSpec
     from rafter_kv.connection.flow_control import FlowControl
     from rafter_kv.front_end.front_end import Groups
@@ -48,8 +52,6 @@ _OF_ONE_REPLICA: Final = frozenset((b"MEMORY|USAGE",))
 them behind the others."""
 _MOVES: Final = frozenset((b"BLMOVE", b"BRPOPLPUSH"))
 """Commands that wait, and return one value: without any that is the null of a value."""
-_WITHOUT_CLIENT: Final = frozenset((b"PUBLISH", b"SPUBLISH"))
-"""Commands of the connection that are executed although the client has gone meanwhile."""
 
 
 def execute_queued(connection: FlowControl) -> Result:
@@ -141,9 +143,11 @@ class Execution(CommandSource):
         front_end = connection.front_end
         self._has_effects = front_end.feature_level >= EFFECTS_LEVEL
         self._job: Job | None = None
-        if any(map(front_end.coordinator.is_needed, commands)):
+        is_mixed = self._has_effects and _publishes_beside_scripts(commands)
+        if is_mixed or any(map(front_end.coordinator.is_needed, commands)):
             self._job = Job(self._replies, connection.user, self._end)
             self._job.is_multi = not is_alone
+            self._job.messages = {} if is_mixed else None
         self._own: list[int] = []  # the commands that the connection answers
         self._moves: list[int] = []
         self._planned = 0
@@ -276,11 +280,31 @@ class Execution(CommandSource):
 
     def _end(self, outcome: Result) -> None:
         """Answer EXEC; see `rafter_kv.several_groups.transaction.End`."""
+        job = self._job
+        if outcome == OK and job is not None and job.messages:
+            self._connection.front_end.slices.begin(self._end_with_messages(job.messages))
+            return
         self._is_over = True
         if outcome == OK:
-            self._answer_own()
+            for position in self._own:
+                self._answer_own(position)
+            self._complete()
         else:
             self._deliver([NO_ARRAY] if outcome == CHANGED else outcome)
+        self._release_connection()
+
+    def _end_with_messages(self, messages: dict[int, list[list[bytes]]]) -> Work:
+        """Do as `_end`, and send the messages of each script between the commands around it."""
+        hub = self._connection.front_end.messages
+        for position in sorted([*self._own, *messages]):
+            if position not in messages:
+                self._answer_own(position)
+                continue
+            for name, channel, message in messages.pop(position):
+                hub.tell(channel, message, CHANNEL if name == b"PUBLISH" else SHARD_CHANNEL)
+                yield 1
+        self._is_over = True
+        self._complete()
         self._release_connection()
 
     def _release_connection(self) -> None:
@@ -288,29 +312,31 @@ class Execution(CommandSource):
             self._holds_connection = False
             self._connection.release()
 
-    def _answer_own(self) -> None:
-        """Run the commands that are about the connection, in their order."""
+    def _answer_own(self, position: int) -> None:
+        """Run a command that is about the connection. Only messages outlive a lost client."""
         connection, replies = self._connection, self._replies
-        answered = 1
-        for position in self._own:
-            command, spec = self._commands[position], self._specs[position]
-            if connection.is_lost and spec.name not in _WITHOUT_CLIENT:
-                answered += 1
-                continue
-            result: Result = _MONITOR
-            if spec.name != b"MONITOR":
-                protocol = connection.protocol
-                result = run_handler(connection, COMMANDS[command[0]], command, replies, position)
-                if connection.protocol != protocol:
-                    self._change_protocol(position, protocol)
-            if result is not PENDING:
-                replies.replies[position] = result
-                answered += 1
+        command, spec = self._commands[position], self._specs[position]
+        if connection.is_lost and spec.name not in MESSAGES:
+            replies.waiting -= 1
+            return
+        result: Result = _MONITOR
+        if spec.name != b"MONITOR":
+            protocol = connection.protocol
+            result = run_handler(connection, COMMANDS[command[0]], command, replies, position)
+            if connection.protocol != protocol:
+                self._change_protocol(position, protocol)
+        if result is not PENDING:
+            replies.replies[position] = result
+            replies.waiting -= 1
+
+    def _complete(self) -> None:
+        """Answer EXEC once all replies are there. The connection has run its own commands."""
+        connection, replies = self._connection, self._replies
         if self._own and not self._holds_connection:
             # What follows goes by what these commands have set.
             connection.current_slot, connection.current_position = self._slot, self._position
             connection.pause_commands()
-        replies.waiting -= answered
+        replies.waiting -= 1
         if not replies.waiting:
             replies.complete()
 
@@ -354,6 +380,11 @@ class _Nobody(CommandSource):
 
     def slot_completed(self, slot: ReplySlot) -> None:
         """Drop them."""
+
+
+def _publishes_beside_scripts(commands: list[list[bytes]]) -> bool:
+    names = {command[0] for command in commands}
+    return not (names.isdisjoint(MESSAGES) or names.isdisjoint(RUNNING_SCRIPTS))
 
 
 def _size(part: GroupPart) -> int:

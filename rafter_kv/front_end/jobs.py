@@ -38,6 +38,9 @@ class Job:
         """Whether it is a MULTI, which is refused as a whole when memory is full."""
         self.watched: dict[int, list[bytes]] = {}
         """By group: database, key and token of each watched key."""
+        self.messages: dict[int, list[list[bytes]]] | None = None
+        """If not None, scripts leave their PUBLISH and SPUBLISH commands here, by the position of
+        their step, for `end` to send. All scripts of the job then run at the coordinator."""
 
 
 class JobRunner(Protocol):

@@ -7,7 +7,8 @@ from contextlib import suppress
 
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.scripts import SOURCE
-from rafter_kv.evaluation.script_run import ScriptData
+from rafter_kv.evaluation.overlay import size_of
+from rafter_kv.evaluation.script_run import WRITTEN_BYTES_MAX, ScriptData, stopped
 from rafter_kv.results import CommandError, Result
 from rafter_kv.script_requests import RUN
 from rafter_kv.scripting.functions import Functions
@@ -41,6 +42,9 @@ class ClusterData(ScriptData):
         self._cached: dict[bytes, Program] = {}
         self._forwarded: set[tuple[int, bytes]] = set()
         self._functions: Functions | None = None
+        self.messages: list[list[bytes]] | None = None
+        """Takes the messages of the running script; with None they are among its effects."""
+        self._message_bytes = 0
 
     def manage(self, spec: CommandSpec, command: list[bytes]) -> Result:
         """Execute a subcommand of SCRIPT or FUNCTION."""
@@ -79,7 +83,15 @@ class ClusterData(ScriptData):
 
     def publish(self, command: list[bytes]) -> None:
         """See `ScriptData`."""
-        self.dispatcher.queue(self._participants.home, 0, command, _ignore)
+        if self.messages is None:
+            self.dispatcher.queue(self._participants.home, 0, command, _ignore)
+            return
+        self._message_bytes += size_of(command)
+        if self._message_bytes > WRITTEN_BYTES_MAX:
+            raise stopped(
+                f"its transaction publishes more than {WRITTEN_BYTES_MAX >> 20} MiB; split the work"
+            )
+        self.messages.append(command)
 
     def find_script(self, name: bytes) -> Program | None:
         """See `ScriptData`."""

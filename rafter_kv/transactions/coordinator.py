@@ -98,7 +98,7 @@ class Coordinator:
     def _only_group(self, job: Job) -> int:
         """Return the one group that may be able to execute a job as it is; 0 if there is none."""
         front_end, found = self._front_end, {*job.watched}
-        if front_end.feature_level < EFFECTS_LEVEL:
+        if front_end.feature_level < EFFECTS_LEVEL or job.messages is not None:
             return 0
         for step in job.steps:
             spec = DATA_COMMANDS[step.command[0]]

@@ -158,6 +158,8 @@ class InteractiveTransaction:
     def _run_job(self, participants: Participants, data: ClusterData, job: Job) -> list[Result]:
         if job in self._refused:
             return []
+        if job.messages:
+            job.messages.clear()  # of an earlier attempt
         if job.watched:
             participants.check_watched(job.watched)
         if job.is_multi and any(_lacks_memory(data, step) for step in job.steps):
@@ -188,7 +190,7 @@ class InteractiveTransaction:
         elif spec.name not in RUNNING_SCRIPTS:
             take(data.manage(spec, command))
         else:
-            is_forwarded = self._forwards_scripts and len(job.steps) > 1
+            is_forwarded = self._forwards_scripts and len(job.steps) > 1 and job.messages is None
             is_forwarded = is_forwarded and not isinstance(self._participants, Level1Participants)
             groups = groups_of(self._front_end.group_by_slot, spec, command) if is_forwarded else ()
             if groups and len(groups) == 1:
@@ -200,6 +202,9 @@ class InteractiveTransaction:
         data.dispatcher.flush()
         run = ScriptRun(self._environment, data, self.fiber, job.user)
         self._running = run, job, at
+        data.messages = None
+        if job.messages is not None:
+            data.messages = job.messages.setdefault(job.steps[at].position, [])
         try:
             return run.execute(job.steps[at].database, job.steps[at].command)
         except ScriptStopped as stop:

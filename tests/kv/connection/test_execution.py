@@ -193,3 +193,13 @@ def test_keys_of_several_groups_are_refused_while_a_node_does_not_know_transacti
     with serving(front_end) as server, RawClient(server.port) as client:
         assert client.command(b"MSET", *pairs).startswith(b"-CROSSSLOT ")
         assert client.command(b"DBSIZE") == b":0\r\n"
+
+
+def test_messages_of_scripts_and_of_publish_keep_their_order(server: FakeServer) -> None:
+    script = b"EVAL redis.call(ARGV[1],ARGV[2],ARGV[3]) 1 key%d PUBLISH c %d"
+    commands = b"PUBLISH c 0", script % (1, 1), b"PUBLISH c 2", script % (3, 3), b"PUBLISH c 4"
+    with RawClient(server.port) as client, RawClient(server.port) as listener:
+        listener.command(b"SUBSCRIBE", b"c")
+        assert execute(client, *commands) == b"*5\r\n:1\r\n$-1\r\n:1\r\n$-1\r\n:1\r\n"
+        client.command(b"PUBLISH", b"c", b"5")
+        assert b"".join(listener.reply().split()[-1] for _ in range(6)) == b"012345"
