@@ -121,13 +121,13 @@ def _scan(
 
 def dbsize(keyspace: KeySpace, _arguments: Arguments, _now_ms: int) -> Result:
     """DBSIZE. Keys past their deadline count until they are removed, as in Redis."""
-    return keyspace.key_count
+    return keyspace.key_count - keyspace.hidden_count
 
 
 def randomkey(keyspace: KeySpace, _arguments: Arguments, now_ms: int) -> Result:
     """RANDOMKEY, within this group: [number of keys, key], or an empty list."""
     key = pick_key(keyspace, now_ms)
-    return [] if key is None else [keyspace.key_count, key]
+    return [] if key is None else [keyspace.key_count - keyspace.hidden_count, key]
 
 
 def flush(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:

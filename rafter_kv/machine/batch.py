@@ -37,6 +37,7 @@ from rafter_kv.machine.steps import (
     is_step,
     step_of,
 )
+from rafter_kv.migration.commands import COPY, MIGRATION_COMMANDS, is_well_formed
 from rafter_kv.results import OUT_OF_MEMORY, Result
 from rafter_kv.script_requests import CALL, DIRECT_REQUESTS, PREPARED, RUN, is_direct_request
 from rafter_kv.state.databases import DATABASE_NUMBERS, MARKS, without_mark
@@ -56,7 +57,9 @@ _CHECKED_AT_ONCE: Final = 16
 _PREFIXES: Final = frozenset(MARKS[1:])
 _HEADS: Final = (TOGETHER, TRANSACTION, CALL)
 _COUNTS: Final = frozenset(b"%d" % count for count in range(1, TRANSACTION_COMMANDS_MAX + 1))
-_GROWING: Final = frozenset(name for name, spec in DATA_COMMANDS.items() if "denyoom" in spec.flags)
+_GROWING: Final = frozenset(
+    name for name, spec in DATA_COMMANDS.items() if "denyoom" in spec.flags
+) | {COPY}
 _SCRIPTING: Final = {
     name: spec for name, spec in DATA_COMMANDS.items() if spec.group == "scripting"
 }
@@ -462,6 +465,8 @@ def _is_internal(command: Sequence[bytes], size: int, is_write: bool, head: byte
     """Tell whether a command, of so many words without its mark, is one that routers add."""
     if command[0] == TRANSACTION:
         return is_write and size == 2 and command[1] in _COUNTS
+    if command[0] in MIGRATION_COMMANDS:
+        return is_write and head == TOGETHER and is_well_formed(command)
     if command[0] == TOGETHER:
         return size % 3 == 1 and all(number in DATABASE_NUMBERS for number in command[1::3])
     return command[-size] == WATCH and size > 1 and not is_write and head != CALL

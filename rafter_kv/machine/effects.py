@@ -79,6 +79,7 @@ def replay(
             else:
                 keyspace = databases.open(database)
                 command = unseeded(keyspace, command)
+                keyspace.begin_command(command, now_ms)
                 result = begin_command(keyspace, command, now_ms)
                 if isinstance(result, Portions):
                     yield from _discard(result)

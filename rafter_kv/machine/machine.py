@@ -42,6 +42,7 @@ from rafter_kv.machine.steps import (
     step_of,
 )
 from rafter_kv.machine.store_budget import StoreBudget
+from rafter_kv.migration.commands import COPY, MIGRATION_COMMANDS, execute_migration
 from rafter_kv.results import (
     OK,
     Arguments,
@@ -405,13 +406,10 @@ class KeyValueMachine(MachineState):
                 keyspace, operation = databases.open(database), OPERATIONS.get(command[0])
             try:
                 if operation is not None:
+                    keyspace.begin_command(command, now_ms)
                     result = self._stores.execute(operation, keyspace, command, now_ms)
-                elif name == EFFECTS:
-                    result = self._replay(command)
-                elif command[0] in (WATCH, RUN):  # a read of the leader, between writes
-                    result = self._read_for_router(marked, now_ms)
                 else:
-                    raise PayloadError(f"an entry holds {name!r}, unknown to this version")
+                    result = self._execute_internal(marked, command)
             except CommandError as error:
                 result = error.line
             if isinstance(result, Portions):
@@ -426,6 +424,19 @@ class KeyValueMachine(MachineState):
                 return results
             results.append(self._replies.take(command[0], result, len(results)))
         return results
+
+    def _execute_internal(self, marked: Arguments, command: Arguments) -> Result:
+        """Execute a command that no client can send."""
+        name = marked[0]
+        if name == EFFECTS:
+            return self._replay(command)
+        if command[0] in (WATCH, RUN):  # a read of the leader, between writes
+            return self._read_for_router(marked, self._stamp_ms)
+        if name not in MIGRATION_COMMANDS:
+            raise PayloadError(f"an entry holds {name!r}, unknown to this version")
+        if name == COPY:
+            self._stamp_ms = max(self._stamp_ms, int(command[4]))
+        return execute_migration(self._databases, self.holds, command, self._stamp_ms)
 
     def _replay(self, effects: Arguments) -> Result:
         """Apply the effects of a script; return its reply, or the rest of long work."""

@@ -13,6 +13,7 @@ from xxhash import xxh3_64_intdigest
 from rafter_core.slices import Slices
 from rafter_kv.data_commands.long_strings import whole_text
 from rafter_kv.data_commands.table import READ_OPERATIONS
+from rafter_kv.machine.batch import REFUSED
 from rafter_kv.machine.served_machine import ServedMachine
 from rafter_kv.machine.steps import TOGETHER, WATCH
 from rafter_kv.results import (
@@ -26,11 +27,13 @@ from rafter_kv.results import (
 )
 from rafter_kv.script_requests import RUN
 from rafter_kv.scripting.level1.engine import ScriptEngine
+from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import Databases, without_mark
 from rafter_kv.state.image_frames import body_of, checksum
 from rafter_kv.state.keyspace import KeySpace, type_name
 from rafter_kv.state.removed import free
 from rafter_kv.state.sessions import Sessions
+from rafter_kv.state.slot_state import SlotState
 from rafter_kv.state.snapshots import (
     ImageReader,
     PreparedSnapshot,
@@ -82,6 +85,26 @@ class MachineState(ServedMachine):
         return self._databases
 
     @property
+    def migration(self) -> SlotState:
+        """The group's slots and their migration, for reading."""
+        return self._databases.migration
+
+    @property
+    def epoch(self) -> int:
+        """See `ServedMachine`."""
+        return self._databases.migration.epoch
+
+    def packed_table(self) -> bytes:
+        """See `ServedMachine`."""
+        table = self._databases.migration.table
+        return b"" if table is None else table.pack()
+
+    def owns(self, key: bytes) -> bool:
+        """See `ServedMachine`."""
+        state = self._databases.migration
+        return state.table is None or state.table.group_by_slot[slot_of(key)] == state.group
+
+    @property
     def sessions(self) -> Sessions:
         """The sessions, for reading."""
         return self._sessions
@@ -102,8 +125,7 @@ class MachineState(ServedMachine):
         databases = self._databases
         if self._counted is not databases:
             self._counts = {
-                number: (keyspace.key_count, keyspace.expires_count)
-                for number, keyspace in databases.numbered()
+                number: _counts_of(keyspace) for number, keyspace in databases.numbered()
             }
             self._counted = databases
         return self._counts
@@ -263,6 +285,8 @@ class MachineState(ServedMachine):
             return [*self._watched_keys.watch(self._databases.open(database), rest)]
         if name == RUN and self.run_read_only is not None:
             return self.run_read_only(database, command, now_ms)
+        if name == REFUSED:
+            return rest[0].decode()
         raise ValueError(f"{name!r} is not a read")
 
     @property
@@ -316,7 +340,7 @@ class MachineState(ServedMachine):
 
     def prepare_image(self) -> PreparedSnapshot:
         """Do as `prepare_snapshot` for keys and scripts alone, without what clients are owed."""
-        return PreparedSnapshot(self._databases, Sessions(), self._stamp_ms)
+        return PreparedSnapshot(self._databases, Sessions(), self._stamp_ms, is_backup=True)
 
     def save_snapshot(self, prepared: object) -> Generator[bytes, None, None]:
         """Yield the image in chunks. May run on another thread than the updates.
@@ -378,11 +402,18 @@ class MachineState(ServedMachine):
         digest = xxh3_64_intdigest(b"%d" % self._stamp_ms)
         for database, keyspace in self._databases.numbered():
             digest += _digest(keyspace, database)
-        for frame in owed_frames(self._sessions, self._transactions, self._pieces):
+        frames = owed_frames(self._sessions, self._transactions, self._pieces)
+        for frame in frames + self.migration.records():
             digest += checksum(body_of(frame), 0)
         for kind, sources in script_frames(self._databases.scripts):
             digest += xxh3_64_intdigest(b"\0".join(sources), seed=kind)
         return digest & _HASH_MASK
+
+
+def _counts_of(keyspace: KeySpace) -> tuple[int, int]:
+    """Count the keys without the hidden ones; the deadlines of these are estimated."""
+    stored, hidden, expires = keyspace.key_count, keyspace.hidden_count, keyspace.expires_count
+    return stored - hidden, expires - expires * hidden // max(1, stored)
 
 
 def _never() -> bool:

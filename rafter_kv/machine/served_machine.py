@@ -50,6 +50,19 @@ class ServedMachine:
         """The transactions that this group has decided, and others have yet to finish."""
         return {}
 
+    @property
+    def epoch(self) -> int:
+        """Requests that an older slot table has routed here must be refused."""
+        return 0
+
+    def packed_table(self) -> bytes:
+        """Return the slot table of `epoch`, if that is not 0."""
+        return b""
+
+    def owns(self, key: bytes) -> bool:  # noqa: ARG002 - overridden
+        """Tell whether a key that some table has routed here still belongs here."""
+        return True
+
     def lookup(self, query: object) -> list[Any]:
         """Evaluate reads: `query` is (commands, now_ms), the result one value for each command."""
         raise NotImplementedError

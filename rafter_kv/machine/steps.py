@@ -20,6 +20,8 @@ RESOLVE number group, at home
     not, it never will be.
 FORGET number…, at home
     forgets transactions that all others have finished.
+MIGRATE number
+    executes commands of `rafter_kv.migration.commands`, whatever is locked.
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.scripts import LOW_MEMORY, WITHOUT_KEYS
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.effects import EFFECTS, locked_keys
+from rafter_kv.migration.commands import HANDOVER
 from rafter_kv.results import OK, Result
 from rafter_kv.script_requests import PREPARED, RUN
 from rafter_kv.scripting.level1.script_reach import touches_only_keys
@@ -62,8 +65,9 @@ OTHER: Final = b"RAFTER.OTHER"
 RESULT: Final = b"RAFTER.RESULT"
 RESOLVE: Final = b"RAFTER.RESOLVE"
 FORGET: Final = b"RAFTER.FORGET"
+MIGRATE: Final = b"RAFTER.MIGRATE"
 
-LEAST_ARGUMENTS: Final = {HOLD: 5, DECIDE: 2, FINISH: 3, RESOLVE: 3, FORGET: 2}
+LEAST_ARGUMENTS: Final = {HOLD: 5, DECIDE: 2, FINISH: 3, RESOLVE: 3, FORGET: 2, MIGRATE: 2}
 """Of each step how many there are at least, with the name; all but the name are numbers."""
 _PARTS: Final = {OTHER: 2, RESULT: 1, PREPARED: 2}
 
@@ -131,6 +135,8 @@ def begin_batch(
             results[1] = [0]
     elif name == FORGET:
         transactions.forget([number, *others])
+    else:
+        waiting = following
     return results, waiting
 
 
@@ -191,6 +197,8 @@ def keys_of(commands: Sequence[Arguments]) -> dict[bytes, None] | None:
         name = LOW_MEMORY.get(command[0], command[0])
         spec = DATA_COMMANDS.get(name)
         if spec is None:
+            if name == HANDOVER:
+                return None
             if name in (TOGETHER, WATCH):
                 keys.update(dict.fromkeys(command[2::3] if name == TOGETHER else command[1:]))
             elif name in (RUN, EFFECTS):

@@ -13,6 +13,7 @@ from rafter_kv.results import Arguments
 from rafter_kv.state.key_changes import FLUSHED
 from rafter_kv.state.keyspace import KeySpace, Siblings, bucket_of
 from rafter_kv.state.scripts import ScriptStore
+from rafter_kv.state.slot_state import MovingSlots, SlotState
 
 DATABASES: Final = 16
 """Their numbers are 0 to 15, as in Redis by default."""
@@ -51,6 +52,7 @@ class Databases(Siblings):
         "keep_image",
         "let_go",
         "mark",
+        "migration",
         "script_host",
         "scripts",
     )
@@ -66,6 +68,13 @@ class Databases(Siblings):
         self.script_host = None
         self.keep_image = _keep_none
         self.mark = _keep_none
+        self.migration = SlotState()
+
+    def set_moving(self, moving: MovingSlots | None) -> None:
+        """Begin or end a migration in all databases."""
+        self.migration.moving = moving
+        for keyspace in self.used():
+            keyspace.set_moving(moving)
 
     def free_with(self, let_go: Callable[[list[Sized]], None]) -> None:
         """Hand the parts of what is large to `let_go`, which drops one after the other."""
@@ -98,6 +107,8 @@ class Databases(Siblings):
             keyspace.changes = None if self.first.changes is None else []
             keyspace.repeats_reads = self.first.repeats_reads
             keyspace.on_miss = self.first.on_miss
+            keyspace.number = number
+            keyspace.set_moving(self.first.moving)
         return keyspace
 
     def find(self, number: int) -> KeySpace:
@@ -162,6 +173,7 @@ class Databases(Siblings):
         self.keep_image = self.mark = _keep_none
 
     def _set(self, number: int, keyspace: KeySpace) -> None:
+        keyspace.number = number
         if number:
             self._others[number] = keyspace
         else:

@@ -38,7 +38,7 @@ def keys_of(
 ) -> Iterator[bytes]:
     """Iterate over the keys at `now_ms` in a range of buckets. The key space must not change."""
     for number in range(first, end):
-        bucket, deadlines = keyspace.buckets[number], keyspace.deadlines.by_bucket[number]
+        bucket, deadlines = _visible(keyspace, number), keyspace.deadlines.by_bucket[number]
         if deadlines:
             for key in _in_order(keyspace, bucket):
                 if deadlines.get(key, now_ms + 1) > now_ms:
@@ -52,16 +52,18 @@ def pick_key(keyspace: KeySpace, now_ms: int) -> bytes | None:
 
     None without keys, or if a hundred that were chosen were all past their deadline.
     """
-    count, chance = keyspace.key_count, keyspace.chance_of_read()
+    hidden = keyspace.hidden_count
+    count, chance = keyspace.key_count - hidden, keyspace.chance_of_read()
     for _ in range(_PICKS_MAX if count else 0):
         place = chance.below(count)
         for number, bucket in enumerate(keyspace.buckets):
-            if place < len(bucket):
-                key = next(islice(_in_order(keyspace, bucket), place, None))
+            size = len(bucket) - (keyspace.moving_counts[number] if hidden else 0)
+            if place < size:
+                key = next(islice(_in_order(keyspace, _visible(keyspace, number)), place, None))
                 if keyspace.deadlines.by_bucket[number].get(key, now_ms + 1) > now_ms:
                     return key
                 break
-            place -= len(bucket)
+            place -= size
     return None
 
 
@@ -80,7 +82,7 @@ def scan_keys(
     first, threshold = position >> _HASH_BITS, position & _HASH_MASK
     seen = 0
     for number in range(first, BUCKET_COUNT):
-        bucket, deadlines = keyspace.buckets[number], keyspace.deadlines.by_bucket[number]
+        bucket, deadlines = _visible(keyspace, number), keyspace.deadlines.by_bucket[number]
         following = 0
         if not bucket:
             keys: Iterable[bytes] = ()
@@ -100,6 +102,7 @@ def scan_keys(
             found += keys
         if following:
             return ScanPage(found, number << _HASH_BITS | following)
+        seen += (len(keyspace.buckets[number]) - len(bucket)) // _KEYS_PER_STEP if bucket else 0
         threshold = 0
     return ScanPage(found, 0)
 
@@ -135,6 +138,16 @@ def _place(key: bytes) -> int:
     digest: Any = xxh3_64_intdigest(key)  # compiled code is slow with ints of 64 bits
     place: int = digest >> BUCKET_BITS & _HASH_MASK
     return place
+
+
+def _visible(keyspace: KeySpace, number: int) -> dict[bytes, Value]:
+    """Return a bucket without the keys that a slot migration hides."""
+    bucket, moving = keyspace.buckets[number], keyspace.moving
+    if moving is None or not moving.is_hidden or not keyspace.moving_counts[number]:
+        return bucket
+    if keyspace.moving_counts[number] == len(bucket):
+        return {}
+    return {key: value for key, value in bucket.items() if not moving.has(key)}
 
 
 def _in_order(keyspace: KeySpace, bucket: dict[bytes, Value]) -> Iterable[bytes]:

@@ -31,6 +31,7 @@ from rafter_kv.state.key_changes import (
 )
 from rafter_kv.state.removed import RemovedBuckets, RemovedKeys
 from rafter_kv.state.scripts import ScriptStore
+from rafter_kv.state.slot_state import MovingSlots, SlotState
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.long_string import LONG_BYTES, LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
@@ -111,6 +112,7 @@ class Siblings:
 
     __slots__ = ()
 
+    migration: SlotState
     scripts: ScriptStore
     script_host: ScriptHost | None
     """What runs the scripts."""
@@ -168,6 +170,9 @@ class KeySpace(KeyBuckets):
         "let_go",
         "live_bytes_max",
         "misses",
+        "moving",
+        "moving_counts",
+        "number",
         "on_miss",
         "repeats_reads",
         "seed",
@@ -215,13 +220,54 @@ class KeySpace(KeyBuckets):
         self.repeats_reads = False
         """Whether reads have the same results at all replicas, which may differ in the order of
         their keys: so while a transaction is executed from the log."""
+        self.number = 0
+        """That of the database."""
+        self.moving: MovingSlots | None = None
+        self.moving_counts: list[int] = []
+        """By bucket, how many keys are in the slots that are `moving`."""
+
+    @property
+    def hidden_count(self) -> int:
+        """How many of the keys are in slots that the group does not own."""
+        moving = self.moving
+        return sum(self.moving_counts) if moving is not None and moving.is_hidden else 0
+
+    def set_moving(self, moving: MovingSlots | None) -> None:
+        """Begin or end a migration. None of the present keys count as moving."""
+        self.moving, self.moving_counts = moving, [] if moving is None else [0] * BUCKET_COUNT
+
+    def moving_keys(self, number: int) -> list[bytes]:
+        """Return the keys of a bucket that are in moving slots."""
+        moving = self.moving
+        return [] if moving is None else [key for key in self.buckets[number] if moving.has(key)]
+
+    def begin_command(self, command: Arguments, now_ms: int) -> None:
+        """Tell the observer of moving keys, if there is one, which command is applied next."""
+        moving = self.moving
+        if moving is not None and moving.observer is not None:
+            moving.observer.command_begins(command, now_ms, self._next_seed())
+
+    def _moving_replaced(self, number: int, key: bytes, added: int) -> None:
+        moving = self.moving
+        if moving is not None and moving.has(key):
+            if number < moving.counted:
+                self.moving_counts[number] += added
+            if moving.observer is not None:
+                moving.observer.replaced(self.number, key)
+
+    def _moving_touched(self, key: bytes, is_changed: bool) -> None:
+        moving = self.moving
+        if moving is not None and moving.observer is not None and moving.has(key):
+            moving.observer.touched(self.number, key, is_changed)
+
+    def _next_seed(self) -> int:
+        return self.entry << 24 ^ self._draws + 1 if self.seed is None else self.seed
 
     def chance_of_write(self) -> Chance:
         """Return chance for one write: the same at all replicas."""
-        if self.seed is not None:
-            return Chance(self.seed)
-        self._draws += 1
-        return Chance(self.entry << 24 ^ self._draws)
+        chance = Chance(self._next_seed())
+        self._draws += self.seed is None
+        return chance
 
     def chance_of_read(self) -> Chance:
         """Return chance for one read, which only one replica evaluates, unless `repeats_reads`."""
@@ -384,6 +430,8 @@ class KeySpace(KeyBuckets):
         changed in place; then call `changed`.
         """
         value = self.look_at(key, now_ms)
+        if self.moving is not None and value is not None:
+            self._moving_touched(key, False)
         if value is None:
             if self._remove(key):
                 self.expired += 1
@@ -499,6 +547,14 @@ class KeySpace(KeyBuckets):
 
     def note(self, change: int, key: bytes) -> None:
         """Take note of a change, if anybody wants to know."""
+        moving = self.moving
+        if moving is not None:
+            if change == FLUSHED:
+                moving.is_disturbed |= any(self.moving_counts)
+            elif moving.is_hidden and moving.has(key):
+                return
+            else:
+                self._moving_touched(key, True)
         if self.changes is not None:
             self.changes.append((change, key))
         if self.watched:
@@ -514,6 +570,7 @@ class KeySpace(KeyBuckets):
             return False
         self._keep(number, key)
         del self.buckets[number][key]
+        self._moving_replaced(number, key, -1)
         self.used_bytes -= len(key) + KEY_BYTES
         self._drop(key, value)
         if self.deadlines.discard(number, key):
@@ -555,6 +612,7 @@ class KeySpace(KeyBuckets):
             key = self.deadlines.take_first(number)
             self.used_bytes -= len(key) + KEY_BYTES + DEADLINE_BYTES
             self._drop(key, self.buckets[number].pop(key))
+            self._moving_replaced(number, key, -1)
             self.note(EXPIRED, key)
         return count_max
 
@@ -574,12 +632,15 @@ class KeySpace(KeyBuckets):
         self.buckets, self._live = [NO_KEYS] * BUCKET_COUNT, {}
         self.used_bytes = self.collection_count = self.divided_count = 0
         self.note(FLUSHED, b"")
+        self.set_moving(self.moving)
         self.watched.update(absent)
         self.let_go(parts)
 
     def _store(self, number: int, key: bytes, value: Value) -> None:
         bucket = self.buckets[number]
         old = bucket.get(key)
+        if self.moving is not None:
+            self._moving_replaced(number, key, 1 if old is None else 0)
         if old is None:
             if bucket is NO_KEYS:
                 bucket = self.buckets[number] = {}

@@ -14,13 +14,15 @@ The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
 - SCRIPTS `[9, [source, …]]` in the order in which they are forgotten, and LIBRARIES
   `[10, [name, source, …]]`, of functions;
 - PIECE `[11, piece]`, of a batch that is still to come (`rafter_kv.machine.batch`), in order;
+- SLOTS `[12, record]`, one of `SlotState.records`, before all keys;
 - END `[3, sessions, keys, deadlines]`, the counts, last.
 
-Format versions: 1 (strings in database 0), 2 (any value in any database, and scripts). An image has
-the oldest version that can hold it. A build reads every older version and refuses newer ones.
+Format versions: 1 (strings in database 0), 2 (any value in any database, and scripts), 3 (SLOTS).
+An image has the oldest version that can hold it. A build reads every older version and refuses
+newer ones.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import IntEnum
 from typing import Any, Final
 
@@ -46,6 +48,7 @@ from rafter_kv.state.keyspace import BUCKET_COUNT
 from rafter_kv.state.removed import dropped, free
 from rafter_kv.state.scripts import ScriptStore, script_name
 from rafter_kv.state.sessions import Session, Sessions
+from rafter_kv.state.slot_state import MovingSlots
 from rafter_kv.state.transactions import Transactions
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.kinds import KINDS, NUMBERS
@@ -53,7 +56,7 @@ from rafter_kv.values.long_string import LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
 
 FORMAT_NAME: Final = "rafter-kv"
-FORMAT_VERSION: Final = 2
+FORMAT_VERSION: Final = 3
 _ARRAY_OF_2, _ARRAY_OF_3, _ARRAY_OF_6 = b"\x92", b"\x93", b"\x96"
 _FIELDS: Final = 3
 """Of a key in a frame: key, value and deadline."""
@@ -74,6 +77,7 @@ class FrameKind(IntEnum):
     SCRIPTS = 9
     LIBRARIES = 10
     PIECE = 11
+    SLOTS = 12
 
 
 class PreparedSnapshot:
@@ -81,9 +85,11 @@ class PreparedSnapshot:
 
     __slots__ = (
         "_forgotten",
+        "_hidden",
         "_owed",
         "_scripts",
         "_session_count",
+        "_slots",
         "databases",
         "stamp_ms",
     )
@@ -96,8 +102,17 @@ class PreparedSnapshot:
         transactions: Transactions | None = None,
         names_forgotten: bool = False,
         pieces: Sequence[bytes] = (),
+        is_backup: bool = False,
     ) -> None:
-        """With `names_forgotten` the image may need format 2 for the forgotten sessions alone."""
+        """With `names_forgotten` the image may need format 2 for the forgotten sessions alone.
+
+        A backup has only the keys that the group owns, and nothing about its slots.
+        """
+        moving = databases.migration.moving
+        self._hidden: MovingSlots | None = None
+        if is_backup and moving is not None and moving.is_hidden:
+            self._hidden = moving
+        self._slots = [] if is_backup else databases.migration.records()
         self.databases = [(number, keys.freeze()) for number, keys in databases.numbered()]
         self.stamp_ms = stamp_ms
         self._forgotten = sessions.forgotten if names_forgotten else []
@@ -112,9 +127,11 @@ class PreparedSnapshot:
             not keys.collection_count and not (number and keys.key_count)
             for number, keys in self.databases
         )
-        version = 1 if is_plain else FORMAT_VERSION
+        version = FORMAT_VERSION if self._slots else 1 if is_plain else 2
         yield [msgpack.packb([FrameKind.HEADER, FORMAT_NAME, version, self.stamp_ms])]
         yield from map(body_of, self._owed)
+        for record in self._slots:
+            yield [msgpack.packb([FrameKind.SLOTS, record])]
         if self._forgotten:
             yield [msgpack.packb([FrameKind.FORGOTTEN, self._forgotten])]
         for kind, sources in self._scripts:
@@ -127,6 +144,10 @@ class PreparedSnapshot:
                 yield [msgpack.packb([FrameKind.DATABASE, database])]
             for number in range(BUCKET_COUNT):
                 values, deadlines = keys.bucket(number)
+                for key in [] if self._hidden is None else [*filter(self._hidden.has, values)]:
+                    del values[key]
+                    keys_count -= 1
+                    expires_count -= key in deadlines
                 yield from _keys_bodies(values, deadlines)
                 # This may be the last to hold what was removed meanwhile.
                 large = dropped(values.values())
@@ -239,33 +260,22 @@ class ImageReader:
     def _take(self, kind: int, fields: list[Any]) -> None:
         if (self._frames == 0) != (kind == FrameKind.HEADER):
             raise SnapshotError("an image begins with its one header")
-        if kind == FrameKind.HEADER:
-            self._take_header(*fields)
-        elif kind == FrameKind.SESSION:
-            self._take_session(*fields)
-        elif kind == FrameKind.KEYS:
-            self._take_keys(*fields)
-        elif kind == FrameKind.COLLECTION:
-            self._take_collection(*fields)
-        elif kind == FrameKind.MORE:
-            self._take_part(*fields)
-            give_way()
-        elif kind == FrameKind.DATABASE:
-            self._take_database(*fields)
-        elif kind == FrameKind.FORGOTTEN:
-            self.sessions.restore_forgotten(*fields)
-        elif kind == FrameKind.TRANSACTION:
-            self.transactions.restore(*fields)
-        elif kind == FrameKind.SCRIPTS:
-            self._take_scripts(*fields)
-        elif kind == FrameKind.LIBRARIES:
-            self._take_libraries(*fields)
-        elif kind == FrameKind.PIECE:
-            self._take_piece(*fields)
-        elif kind == FrameKind.END:
-            self._take_end(*fields)
-        else:
+        take = _TAKERS.get(kind)
+        if take is None:
             raise SnapshotError(f"frame {self._frames} is of an unknown kind {kind!r}")
+        take(self, *fields)
+        if kind == FrameKind.MORE:
+            give_way()
+
+    def _take_forgotten(self, identities: list[int]) -> None:
+        self.sessions.restore_forgotten(identities)
+
+    def _take_transaction(self, record: list[Any]) -> None:
+        self.transactions.restore(record)
+
+    def _take_slots(self, record: list[Any]) -> None:
+        self.databases.migration.restore(record)
+        self.databases.set_moving(self.databases.migration.moving)
 
     def _take_header(self, name: str, version: int, *fields: int) -> None:
         if name != FORMAT_NAME:
@@ -351,6 +361,23 @@ class ImageReader:
         if found != expected:
             raise SnapshotError(f"sessions, keys, deadlines: {expected} announced, {found} found")
         self._is_complete = True
+
+
+_TAKERS: Final[dict[int, Callable[..., None]]] = {
+    FrameKind.HEADER: ImageReader._take_header,
+    FrameKind.SESSION: ImageReader._take_session,
+    FrameKind.KEYS: ImageReader._take_keys,
+    FrameKind.END: ImageReader._take_end,
+    FrameKind.COLLECTION: ImageReader._take_collection,
+    FrameKind.MORE: ImageReader._take_part,
+    FrameKind.DATABASE: ImageReader._take_database,
+    FrameKind.FORGOTTEN: ImageReader._take_forgotten,
+    FrameKind.TRANSACTION: ImageReader._take_transaction,
+    FrameKind.SCRIPTS: ImageReader._take_scripts,
+    FrameKind.LIBRARIES: ImageReader._take_libraries,
+    FrameKind.PIECE: ImageReader._take_piece,
+    FrameKind.SLOTS: ImageReader._take_slots,
+}
 
 
 def _keys_bodies(values: dict[bytes, Value], deadlines: dict[bytes, int]) -> Iterator[Body]:

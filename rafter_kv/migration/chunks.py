@@ -1,0 +1,101 @@
+"""Chunks: how keys travel to the target's log. A chunk is a sequence of msgpack records.
+
+[PUT, database, key, deadline, string or nil]
+    Set a key, or with nil remove it.
+[PACKED, database, key, deadline, type, members, image]
+    Set a key to a small collection.
+[PART, type, part], several, and then [BUILT, database, key, deadline]
+    Set a key to a large value.
+[REPLAY, database, key, time, seed, command]
+    Repeat a write to a large value. The key has no deadline afterwards.
+[DEADLINE, database, key, deadline]
+    Give such a key its deadline.
+[SCRIPT, source] and [LIBRARIES, {name: source}]
+    Add a script to the cache; replace the functions.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+import msgpack
+
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.data_commands.table import OPERATIONS
+from rafter_kv.results import CommandError, LongCommand, Portions
+from rafter_kv.state.scripts import script_name
+from rafter_kv.values.packed_collection import PackedCollection
+
+if TYPE_CHECKING:
+    from rafter_core.slices import Work
+    from rafter_kv.results import Arguments
+    from rafter_kv.state.databases import Databases
+    from rafter_kv.state.keyspace import KeySpace
+    from rafter_kv.values.collection import Value
+
+PUT: Final = 0
+PACKED: Final = 1
+PART: Final = 2
+BUILT: Final = 3
+REPLAY: Final = 4
+DEADLINE: Final = 5
+SCRIPT: Final = 6
+LIBRARIES: Final = 7
+
+
+def import_chunk(databases: Databases, chunk: bytes) -> Work:
+    """Apply the records of a chunk incrementally."""
+    unpacker = msgpack.Unpacker(max_buffer_size=len(chunk) + 1)
+    unpacker.feed(chunk)
+    cost = 0
+    for each in unpacker:
+        record: list[Any] = each
+        kind: int = record[0]
+        if kind == PART:
+            databases.migration.add_part(record[1], record[2])
+            cost += 4 * STEPS_PER_SLICE
+        elif kind == REPLAY:
+            yield from _replay(databases.open(record[1]), *record[2:])
+        elif kind == SCRIPT:
+            databases.scripts.use(script_name(record[1]), record[1])
+        elif kind == LIBRARIES:
+            databases.scripts.set_libraries(record[1])
+        else:
+            _import_key(databases, kind, record)
+        cost += 1
+        if cost >= STEPS_PER_SLICE:
+            yield cost
+            cost = 0
+
+
+def _import_key(databases: Databases, kind: int, record: list[Any]) -> None:
+    keyspace, key, deadline_ms = databases.open(record[1]), record[2], record[3]
+    value: Value
+    if kind == PACKED:
+        keyspace.put(key, PackedCollection(record[4], record[5], record[6]))
+    elif kind == BUILT:
+        value, parts = databases.migration.take_value()
+        keyspace.put(key, value)
+        databases.let_go([*parts])
+    elif kind == PUT and record[4] is None:
+        keyspace.remove(key)
+    elif kind == PUT:
+        keyspace.put(key, record[4])
+    if deadline_ms is not None:
+        keyspace.set_deadline(key, deadline_ms)
+
+
+def _replay(keyspace: KeySpace, key: bytes, now_ms: int, seed: int, command: Arguments) -> Work:
+    keyspace.seed = seed
+    try:
+        result = OPERATIONS[command[0]](keyspace, command, now_ms)
+    except CommandError:  # as at the source
+        result = None
+    if isinstance(result, LongCommand):
+        result = yield from result.executed()
+    if isinstance(result, Portions):  # it releases its source at its end
+        for _, values in result.pieces_to_send():
+            yield len(values)
+    keyspace.seed = None
+    keyspace.clear_deadline(key)
+    yield len(command)

@@ -1,0 +1,56 @@
+"""What a command has done to one of its keys, as a command that names no other key."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from rafter_kv.command_spec import Routing
+from rafter_kv.values.list_value import ListValue
+
+if TYPE_CHECKING:
+    from rafter_kv.command_spec import CommandSpec
+    from rafter_kv.results import Arguments
+    from rafter_kv.values.collection import Collection
+
+_POPS: Final = frozenset(b"BLMPOP BLPOP BRPOP BZMPOP BZPOPMAX BZPOPMIN LMPOP ZMPOP".split())
+_LIST_MOVES: Final = frozenset((b"LMOVE", b"BLMOVE", b"RPOPLPUSH", b"BRPOPLPUSH"))
+_DIVISIBLE: Final = _POPS | _LIST_MOVES | {b"SMOVE", b"XREADGROUP"}
+
+
+def narrowed(
+    spec: CommandSpec, command: Arguments, key: bytes, value: Collection, is_changed: bool
+) -> Arguments | None:
+    """Return a command that repeats what one has just done in place to `value`, at `key`.
+
+    It is empty if there is nothing to repeat, and None if no command can. Deadlines are ignored.
+    """
+    name, keys = spec.name, spec.keys(command)
+    if not spec.is_write or key not in keys:
+        return None
+    if spec.routing is Routing.KEY:
+        return () if spec.group == "generic" else command
+    if name not in _DIVISIBLE:
+        return None
+    if keys.count(key) == len(keys):
+        return command
+    if not is_changed:
+        return ()
+    if name in _POPS:
+        positions = {*spec.key_positions(command)}
+        return [key if at in positions else word for at, word in enumerate(command)]
+    if name == b"SMOVE":
+        return [b"SREM" if key == keys[0] else b"SADD", key, command[3]]
+    if name == b"XREADGROUP":
+        ids = [text for each, text in zip(keys, command[-len(keys) :], strict=True) if each == key]
+        return [*command[: -2 * len(keys)], *[key] * len(ids), *ids]
+    assert isinstance(value, ListValue), "it was changed by one of the _LIST_MOVES"
+    return _half_of_move(command, key, value)
+
+
+def _half_of_move(command: Arguments, key: bytes, value: ListValue) -> Arguments:
+    taken, added = command[3:5] if command[0].endswith(b"MOVE") else (b"RIGHT", b"LEFT")
+    if key == command[1]:
+        return [b"LPOP" if taken.upper() == b"LEFT" else b"RPOP", key]
+    if added.upper() == b"LEFT":
+        return [b"LPUSH", key, value.get(0)]
+    return [b"RPUSH", key, value.get(len(value) - 1)]

@@ -1,0 +1,121 @@
+"""What a group knows of its slots and of their migration. Replicated state; see docs/slots.md."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+import msgpack
+
+from rafter_kv.slot_table import SlotTable, unpack_table
+from rafter_kv.slots import SLOT_COUNT, slot_of
+from rafter_kv.values.kinds import KINDS
+
+if TYPE_CHECKING:
+    from rafter_kv.results import Arguments
+    from rafter_kv.values.collection import Collection, Value
+
+STRING_KIND: Final = 0
+"""The type of a string, beside those of `KINDS`."""
+
+
+class KeyObserver:
+    """Hears of the writes to moving keys, at the leader of their source."""
+
+    def command_begins(self, command: Arguments, now_ms: int, seed: int) -> None:
+        """Take note of the command that causes the following calls, and of its random seed."""
+        raise NotImplementedError
+
+    def touched(self, database: int, key: bytes, is_changed: bool) -> None:
+        """Take note that a key was changed in place, or without `is_changed` that it may be."""
+        raise NotImplementedError
+
+    def replaced(self, database: int, key: bytes) -> None:
+        """Take note that a key was created, overwritten or removed."""
+        raise NotImplementedError
+
+
+class MovingSlots:
+    """The slots that are entering or leaving a group; `mask` has a 1 for each.
+
+    Their keys are hidden while the group does not own them: at the target before the handover, at
+    the source after it. They are counted in the first `counted` buckets.
+    """
+
+    __slots__ = ("chunks", "counted", "is_disturbed", "is_hidden", "mask", "observer")
+
+    def __init__(self, mask: bytes, is_hidden: bool, counted: int) -> None:
+        if len(mask) != SLOT_COUNT:
+            raise ValueError(f"a mask of slots has {SLOT_COUNT} bytes, not {len(mask)}")
+        self.mask = mask
+        self.is_hidden = is_hidden
+        self.counted = counted
+        self.chunks = 0
+        """How many the target has imported."""
+        self.is_disturbed = False
+        """Whether the copy has to start again, as after FLUSHDB or SWAPDB."""
+        self.observer: KeyObserver | None = None
+        """Not replicated."""
+
+    def has(self, key: bytes) -> bool:
+        """Tell whether a key is in one of the slots."""
+        return self.mask[slot_of(key)] == 1
+
+
+class SlotState:
+    """The ownership of one group, and its part in the latest migration."""
+
+    __slots__ = ("_kind", "_parts", "_value", "attempt", "group", "moving", "number", "table")
+
+    def __init__(self) -> None:
+        self.table: SlotTable | None = None
+        """The last table that changed the slots of `group`; None while they are as founded."""
+        self.group = 0
+        self.number = self.attempt = 0
+        """The latest migration and its attempt. Commands of earlier ones are refused."""
+        self.moving: MovingSlots | None = None
+        # A value that arrives in parts. Snapshots need the parts: half a value has no image.
+        self._kind = STRING_KIND
+        self._parts: list[bytes] = []
+        self._value: Collection | None = None
+
+    @property
+    def epoch(self) -> int:
+        """The oldest epoch by which requests may have been routed here."""
+        table = self.table
+        return 0 if table is None else table.epoch
+
+    def add_part(self, kind: int, part: bytes) -> None:
+        """Add a piece of a string, or a packed part of the image of a collection."""
+        if kind != STRING_KIND:
+            value = self._value = KINDS[kind]() if self._value is None else self._value
+            value.take_part(msgpack.unpackb(part))
+        self._kind = kind
+        self._parts.append(part)
+
+    def take_value(self) -> tuple[Value, list[bytes]]:
+        """Return the value that was built and its parts, and forget them."""
+        value, parts = self._value, self._parts
+        self._value, self._parts = None, []
+        return b"".join(parts) if value is None else value, parts
+
+    def records(self) -> list[list[Any]]:
+        """Return the state as lists for msgpack; none if the group never saw a migration."""
+        if not self.number:
+            return []
+        table, moving = self.table, self.moving
+        head = [self.number, self.attempt, self.group, None if table is None else table.pack()]
+        if moving is not None:
+            head += [moving.mask, moving.is_hidden, moving.counted]
+            head += [moving.chunks, moving.is_disturbed]
+        return [head, *[[self._kind, part] for part in self._parts]]
+
+    def restore(self, record: list[Any]) -> None:
+        """Take the next of the `records`. Raises ValueError or TypeError for anything else."""
+        if self.number:
+            self.add_part(*record)
+            return
+        self.number, self.attempt, self.group, packed, *rest = record
+        self.table = None if packed is None else unpack_table(packed)
+        if rest:
+            moving = self.moving = MovingSlots(*rest[:3])
+            moving.chunks, moving.is_disturbed = rest[3:]
