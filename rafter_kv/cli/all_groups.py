@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from rafter_kv.cli.output import cell_text
+from rafter_kv.cli.status import ClusterStatus, number_of
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError, Unavailable
 
@@ -20,6 +22,20 @@ def execute_together(client: Client, commands: Sequence[Sequence[bytes | str]]) 
         if isinstance(refusal, RafterError):
             raise refusal
     return reply
+
+
+def slot_owners(status: ClusterStatus) -> list[int]:
+    """Return the groups that own slots. Raises Unavailable if one of them has no leader."""
+    owners = [record for record in status.groups if record.get("slots", True)]
+    for record in owners:
+        if not record.get("leader"):
+            raise Unavailable(f"group {cell_text(record.get('group'))} has no leader")
+    return [number_of(record.get("group")) for record in owners]
+
+
+def incarnations(status: ClusterStatus) -> list[str]:
+    """Return the incarnations of the nodes. No two clusters share one."""
+    return sorted(filter(None, (cell_text(node.get("incarnation")) for node in status.nodes)))
 
 
 def check_count(asked: int, groups: int) -> None:

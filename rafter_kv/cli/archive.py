@@ -6,12 +6,13 @@ What only this command needs is imported when it runs: it is slow.
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NoReturn
 
 import click
 
 from rafter_kv.cli.file_store import file_store
-from rafter_kv.cli.moments import moment_text
+from rafter_kv.cli.moments import exact_text
 from rafter_kv.cli.opened_files import Location, fail
 from rafter_kv.cli.settings import SECONDS, Settings, common_options
 from rafter_kv.client.connection import RafterError
@@ -51,7 +52,13 @@ _RETRY_SECONDS_MAX: Final = 60.0
     "--keep",
     metavar="N",
     type=click.IntRange(1),
-    help="Keep the newest N full copies and what follows them; without this, all.",
+    help="Keep at least the newest N full copies and what follows them; without this, all.",
+)
+@click.option(
+    "--keep-hours",
+    metavar="HOURS",
+    type=click.FloatRange(min=0, max=1e6),
+    help="Keep at least the restore points of so many hours. By default N times --full-every.",
 )
 @common_options(top=False)
 @click.pass_obj
@@ -62,20 +69,29 @@ def archive(
     every_seconds: float,
     full_hours: float,
     keep: int | None,
+    keep_hours: float | None,
 ) -> None:
     """Archive all changes of the cluster in FOLDER, until it is stopped.
 
     `rafter-cli restore FOLDER --to TIME` brings the cluster of that time into an empty one. It
     begins with a full copy, and goes on where it has ended, however it did.
     """
-    from rafter_kv.cli.archive_folder import ArchiveFolder
+    from rafter_kv.cli.archive_folder import ArchiveFolder, is_archive_name
     from rafter_kv.cli.archive_source import ArchiveSource
     from rafter_kv.cli.archiver import Archiver
+    from rafter_kv.cli.retention import prune_archive, remove_unfinished
+
+    if keep_hours is None and keep is not None:
+        keep_hours = keep * full_hours
+
+    def prune() -> None:
+        if keep_hours is not None:
+            prune_archive(folder, keep or 1, round(keep_hours * _HOUR_MILLISECONDS))
 
     with settings.client() as client:
         try:
             folder = ArchiveFolder(file_store(name))
-            folder.remove_unfinished()
+            remove_unfinished(folder.store, is_archive_name)
             archiver = Archiver(
                 ArchiveSource(client),
                 folder,
@@ -84,17 +100,21 @@ def archive(
             )
             if once:
                 written = archiver.step(is_last=True)
-                _remove_older(folder, keep)
+                prune()
         except OSError as error:
             fail(f"{printable(name)} cannot be used: {error.strerror}")
         if once:
             _report(settings, folder, written)
         else:
-            _work(name, archiver, folder, every_seconds, keep)
+            _work(name, archiver, folder, every_seconds, prune)
 
 
 def _work(
-    name: str, archiver: Archiver, folder: ArchiveFolder, every_seconds: float, keep: int | None
+    name: str,
+    archiver: Archiver,
+    folder: ArchiveFolder,
+    every_seconds: float,
+    prune: Callable[[], None],
 ) -> NoReturn:
     """Write a piece now and then, for ever."""
     fault = ""
@@ -103,7 +123,7 @@ def _work(
         started = time.monotonic()
         try:
             archiver.step()
-            _remove_older(folder, keep)
+            prune()
         except (RafterError, OSError) as error:
             reason = (isinstance(error, OSError) and error.strerror) or str(error)
             if reason != fault:
@@ -112,15 +132,10 @@ def _work(
             pause_seconds = min(2 * pause_seconds, max(every_seconds, _RETRY_SECONDS_MAX))
         else:
             if fault:
-                complain(f"archived again, up to {moment_text(folder.newest_piece_ms)}")
+                complain(f"archived again, up to {exact_text(folder.newest_piece_ms)}")
                 fault = ""
             pause_seconds = every_seconds
         time.sleep(max(0.0, started + pause_seconds - time.monotonic()))
-
-
-def _remove_older(folder: ArchiveFolder, keep: int | None) -> None:
-    if keep is not None:
-        folder.remove_older(keep)
 
 
 def _report(settings: Settings, folder: ArchiveFolder, written: Written | None) -> None:
@@ -128,7 +143,7 @@ def _report(settings: Settings, folder: ArchiveFolder, written: Written | None) 
     size_bytes = 0 if written is None else written.size_bytes
     settings.output().fields(
         {"moment_ms": moment_ms, "bytes": size_bytes},
-        plain=f"archived up to {moment_text(moment_ms)}, {size_bytes:,} bytes"
+        plain=f"archived up to {exact_text(moment_ms)}, {size_bytes:,} bytes"
         if written is not None
-        else f"nothing has changed since {moment_text(moment_ms)}",
+        else f"nothing has changed since {exact_text(moment_ms)}",
     )

@@ -5,11 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from rafter_kv.cli.archive_file import ArchiveReader, CopyHeader, PieceHeader, Position
+from rafter_kv.cli.archive_file import (
+    ArchiveReader,
+    CopyHeader,
+    PieceHeader,
+    Position,
+    read_entries,
+)
+from rafter_kv.cli.archive_flushes import find_flushes
 from rafter_kv.cli.archive_folder import ArchiveFolder
 from rafter_kv.cli.archive_replay import ArchivedMoment
-from rafter_kv.cli.blocks import BackupError
-from rafter_kv.cli.moments import moment_text
+from rafter_kv.cli.blocks import BackupError, unpacked
+from rafter_kv.cli.moments import exact_text
 
 
 class Stretch(NamedTuple):
@@ -24,11 +31,33 @@ class Stretch(NamedTuple):
     """Whether something that leads there is damaged or missing."""
 
 
+class Flush(NamedTuple):
+    """The first FLUSHALL, or FLUSHDB of one database, between two restore points."""
+
+    command: str
+    moment_ms: int
+    before_ms: int | None
+    """The last intact restore point before it, if the archive has one."""
+
+
 class _Ends(NamedTuple):
-    """Where the logs of all groups are at a moment."""
+    """Up to where the logs of groups can be followed from one full copy."""
 
     history: str
     positions: dict[int, Position]
+
+
+def cluster_spans(folder: ArchiveFolder) -> list[tuple[int, int]]:
+    """Return the first and last restore point of each cluster in an archive. Raises OSError."""
+    points = folder.points()
+    clusters = [[ms for each in copies for ms in points[each]] for copies in folder.clusters()]
+    return [(each[0], each[-1]) for each in clusters if each]
+
+
+def spans_text(spans: list[tuple[int, int]]) -> str:
+    """Describe the result of `cluster_spans`."""
+    listed = "; ".join(f"'{exact_text(first)}' to '{exact_text(last)}'" for first, last in spans)
+    return f"it has restore points of {len(spans)} clusters ({listed})"
 
 
 def open_moment(folder: ArchiveFolder, to_ms: int | None) -> ArchivedMoment:
@@ -38,9 +67,11 @@ def open_moment(folder: ArchiveFolder, to_ms: int | None) -> ArchivedMoment:
     """
     if not folder.pieces:
         raise BackupError("there is no archive, or none that has come to its first moment")
+    if to_ms is None and len(spans := cluster_spans(folder)) > 1:
+        raise BackupError(f"{spans_text(spans)}: choose one with --to")
     moments = [each for each in folder.pieces if to_ms is None or each <= to_ms]
     if not moments:
-        raise BackupError(f"the archive begins at {moment_text(next(iter(folder.pieces)))}")
+        raise BackupError(f"the archive begins at {exact_text(next(iter(folder.pieces)))}")
     moment_ms = moments[-1]
     fault = BackupError("the full copies that it needs are missing")
     for number, copies_ms in enumerate(folder.copies_before(moment_ms)):
@@ -58,6 +89,9 @@ class ArchiveCheck:
     def __init__(self, folder: ArchiveFolder) -> None:
         self._folder = folder
         self.damages: list[str] = []
+        self.flushes: list[Flush] = []
+        # By history, the last restore point so far that is intact.
+        self._intact: dict[str, int] = {}
 
     def stretches(self) -> Iterator[Stretch]:
         """Yield the moments in their order. `damages` has what was found so far. Raises OSError."""
@@ -83,31 +117,48 @@ class ArchiveCheck:
         steps = [(each, "") for each in folder.copies] + [*folder.pieces.items()]
         for moment_ms, name in sorted(steps):
             if not name:
-                copied = self._read_copies(moment_ms)
-                ends += [] if copied is None else [copied]
+                ends.append(self._read_copies(moment_ms))
                 continue
             try:
-                with folder.store.read(name) as file:
-                    reader = ArchiveReader(file, PieceHeader)
-                    since = {section.group: section.since for section in reader.sections()}
+                reader, since = self._read_piece(name)
             except BackupError as error:
                 self.damages.append(f"{name}: {error}")
                 ends = []
                 yield moment_ms, True
                 continue
+            followed = [_followed(end, reader, since) for end in ends]
+            ends = [end for at, end in enumerate(followed) if end not in followed[:at]]
             history = reader.header.history
-            if any(_follows(history, since, end) for end in ends):
-                positions = {group: end.position for group, end in reader.ends.items()}
-                ends = [_Ends(history, positions)]
-                yield moment_ms, False
-            else:
-                ends = []
-                yield moment_ms, True
+            is_intact = any(
+                end.history == history and since.keys() <= end.positions.keys() for end in ends
+            )
+            if is_intact:
+                self._intact[history] = moment_ms
+            yield moment_ms, not is_intact
 
-    def _read_copies(self, copies_ms: int) -> _Ends | None:
+    def _read_piece(self, name: str) -> tuple[ArchiveReader[PieceHeader], dict[int, Position]]:
+        """Read a piece to its end and note its flushes; return where each log begins in it."""
+        since, stamps = {}, {}
+        with self._folder.store.read(name) as file:
+            reader = ArchiveReader(file, PieceHeader)
+            for group, position, parts in reader.sections():
+                since[group] = position
+                entries = read_entries(position, unpacked(parts))
+                stamps[group] = find_flushes(payload for _, payload in entries)
+        first: dict[str, Flush] = {}
+        for moment_ms, command in sorted(
+            (stamp_ms - reader.ends[group].ahead_ms, command)
+            for group, found in stamps.items()
+            for command, stamp_ms in found.items()
+        ):
+            before_ms = self._intact.get(reader.header.history)
+            first.setdefault(command, Flush(command, moment_ms, before_ms))
+        self.flushes += first.values()
+        return reader, since
+
+    def _read_copies(self, copies_ms: int) -> _Ends:
         positions: dict[int, Position] = {}
         history = ""
-        is_sound = True
         for group, name in self._folder.copies[copies_ms].items():
             try:
                 with self._folder.store.read(name) as file:
@@ -116,17 +167,18 @@ class ArchiveCheck:
                         pass
             except BackupError as error:
                 self.damages.append(f"{name}: {error}")
-                is_sound = False
             else:
                 positions[group] = reader.header.position
                 history = reader.header.history
-        return _Ends(history, positions) if is_sound else None
+        return _Ends(history, positions)
 
 
-def _follows(history: str, since: dict[int, Position], end: _Ends) -> bool:
-    """Tell whether a piece goes on where the logs are, or begins before that."""
-    return (
-        history == end.history
-        and since.keys() == end.positions.keys()
-        and all(since[group].index <= found.index for group, found in end.positions.items())
-    )
+def _followed(end: _Ends, piece: ArchiveReader[PieceHeader], since: dict[int, Position]) -> _Ends:
+    """Return where the logs are after a piece, without those in which it leaves a gap."""
+    positions = {}
+    for group, found in end.positions.items():
+        if group not in since:
+            positions[group] = found
+        elif piece.header.history == end.history and since[group].index <= found.index:
+            positions[group] = piece.ends[group].position
+    return _Ends(end.history if positions else "", positions)

@@ -1,8 +1,8 @@
 """The files of an archive: full copies of groups, and pieces of their logs; see docs/backup.md.
 
 Both are blocks as in a backup (`rafter_kv.cli.blocks`). A copy is the snapshot of one group. A
-piece has of each group the entries behind those of the piece before, up to a mark. The marks in the
-logs are of one moment, so a piece leads all groups to that moment.
+piece has, for each group that owns slots at its restore point, the entries after those of the
+previous piece, up to a mark. One transaction writes the marks, so they are a consistent cut.
 """
 
 from __future__ import annotations
@@ -41,6 +41,8 @@ class CopyHeader(msgspec.Struct, frozen=True, tag="copy"):
     version: str
     """That of rafter."""
     format: int = FORMAT
+    groups: int = 0
+    """How many groups owned slots; 0 in older files."""
 
 
 class PieceHeader(msgspec.Struct, frozen=True, tag="piece"):

@@ -2,8 +2,9 @@
 
 `rafter-20261220T143000.123Z.log` is the piece that leads to that moment. The full copy of group 12
 that began then is `rafter-20261220T143000.123Z-12.copy`. Each moment is later than all before, also
-when clocks are set, and a piece is written only when the copies before it are there of all groups.
-So a moment is restored from the newest copies before it, and from the pieces between.
+when clocks are set, and a piece is written only when the copies before it are there of all its
+groups. So a moment is restored from the newest copies before it, and from the pieces between. The
+copy of a group that receives its first slots is added to the newest copies, under their time.
 """
 
 from __future__ import annotations
@@ -13,6 +14,9 @@ from bisect import bisect
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Final
+
+from rafter_kv.cli.archive_file import ArchiveReader, CopyHeader
+from rafter_kv.cli.blocks import BackupError
 
 if TYPE_CHECKING:
     from rafter_kv.cli.file_store import FileStore
@@ -31,6 +35,7 @@ class ArchiveFolder:
         """By the moment at which they began, in order: by group the name of its copy."""
         self.pieces: dict[int, str] = {}
         """By moment, in order."""
+        self._identities: dict[int, set[str]] = {}
         for file in store.names(PREFIX):
             match = _NAME.fullmatch(file.name)
             moment_ms = None if match is None else _moment_of(match[1])
@@ -64,38 +69,57 @@ class ArchiveFolder:
         """Return the pieces that lead from copies to a moment, in order."""
         return [name for each, name in self.pieces.items() if copies_ms < each <= moment_ms]
 
-    def remove_unfinished(self) -> None:
-        """Remove what an archiver has left that was killed."""
-        for name in self.store.unfinished(PREFIX):
-            if _NAME.fullmatch(name):
-                self.store.remove_unfinished(name)
-
-    def remove_older(self, keep: int) -> None:
-        """Remove all that only moments before the newest `keep` copies need.
-
-        Copies that no piece follows do not count. What is left can be restored at any time
-        meanwhile.
-        """
-        if len(self.copies) <= keep:
-            return
-        # By the copies before each piece, which are in the same order.
+    def points(self) -> dict[int, list[int]]:
+        """Return, for each full copy, the restore points between it and the next."""
         moments = [*self.copies]
-        used = sorted({bisect(moments, each) - 1 for each in self.pieces} - {-1})
-        if len(used) <= keep:
-            return
-        first_ms = moments[used[-keep]]
-        names = [(each, name) for each, name in self.pieces.items() if each < first_ms]
-        names += [
-            (each, name)
-            for each, groups in self.copies.items()
-            if each < first_ms
-            for name in groups.values()
-        ]
-        for moment_ms, name in sorted(names, reverse=True):
+        points: dict[int, list[int]] = {each: [] for each in moments}
+        for point_ms in self.pieces:
+            if after := bisect(moments, point_ms):
+                points[moments[after - 1]].append(point_ms)
+        return points
+
+    def clusters(self) -> list[list[int]]:
+        """Return the times of the full copies of each cluster, in order. Raises OSError.
+
+        Copies without a readable header are left out.
+        """
+        clusters: list[tuple[set[str], list[int]]] = []
+        for copies_ms in self.copies:
+            if identity := self._identity(copies_ms):
+                for known, copies in clusters:
+                    if known & identity:
+                        known.update(identity)
+                        copies.append(copies_ms)
+                        break
+                else:
+                    clusters.append(({*identity}, [copies_ms]))
+        return [copies for _, copies in clusters]
+
+    def _identity(self, copies_ms: int) -> set[str]:
+        """Return the history and the node incarnations of a full copy; empty if unknown."""
+        for name in self.copies[copies_ms].values():
+            if copies_ms not in self._identities:
+                with suppress(BackupError, FileNotFoundError), self.store.read(name) as file:
+                    header = ArchiveReader(file, CopyHeader).header
+                    self._identities[copies_ms] = {header.history, *header.nodes}
+        return self._identities.get(copies_ms, set())
+
+    def remove(self, copies_ms: int) -> None:
+        """Remove a full copy and its pieces, newest first, so that the rest stays restorable."""
+        for point_ms in reversed(self.points()[copies_ms]):
             with suppress(FileNotFoundError):  # somebody else has removed it
+                self.store.remove(self.pieces[point_ms])
+            del self.pieces[point_ms]
+        for name in self.copies[copies_ms].values():
+            with suppress(FileNotFoundError):
                 self.store.remove(name)
-            self.pieces.pop(moment_ms, None)
-        self.copies = {each: names for each, names in self.copies.items() if each >= first_ms}
+        del self.copies[copies_ms]
+        self._identities.pop(copies_ms, None)
+
+
+def is_archive_name(name: str) -> bool:
+    """Return whether an archiver gives its files such a name."""
+    return _NAME.fullmatch(name) is not None
 
 
 def piece_name(moment_ms: int) -> str:

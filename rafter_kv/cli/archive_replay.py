@@ -37,7 +37,10 @@ _ENTRIES_TOGETHER: Final = 64
 class _Stretch(NamedTuple):
     """The entries of a group in a piece: where they begin in the log, and in the temporary file."""
 
+    name: str
+    header: PieceHeader
     since: Position
+    end: int
     parts: list[tuple[int, int]]
     """Offsets and lengths."""
 
@@ -67,12 +70,10 @@ class ArchivedMoment:
         self._stretches: dict[int, list[_Stretch]] = {}
         self._header: PieceHeader
         self._ends: dict[int, GroupEnd] = {}
-        self._reached: dict[int, Position] = {}
-        self._histories: set[str] = set()
         try:
-            self._check_copies()
             for name in folder.pieces_between(copies_ms, moment_ms):
                 self._take_piece(name)
+            self._check_copies()
         except BaseException:
             self._logs.close()
             raise
@@ -85,51 +86,58 @@ class ArchivedMoment:
 
     def groups(self) -> Iterator[GroupImage]:
         """Yield the image of each group at the moment; takes the memory of one group."""
-        for group in sorted(self._copies):
+        for group in sorted(self._ends):
             yield GroupImage(group, self._ends[group].ahead_ms, self._image(group))
 
     # Checks -----------------------------------------------------------------------------------
 
     def _check_copies(self) -> None:
-        for group, name in sorted(self._copies.items()):
+        """Check that each group with slots at the moment has a copy, and its whole log since."""
+        groups = sorted(self._ends.keys() & self._copies.keys())
+        for group in groups:
+            name = self._copies[group]
             with self._folder.store.read(name) as file, _naming(name):
                 reader = ArchiveReader(file, CopyHeader)
                 if reader.header.group != group:
                     raise BackupError(f"it is the copy of group {reader.header.group}")
                 for _ in reader.sections():
                     pass
-                self._reached[group] = reader.header.position
-                self._histories.add(reader.header.history)
+            self._check_log(reader.header)
+        if len(groups) != self._header.groups:
+            raise BackupError(f"there are {len(groups)} of {self._header.groups} copies")
+
+    def _check_log(self, copy: CopyHeader) -> None:
+        reached = copy.position.index
+        for name, header, since, end, _ in self._stretches[copy.group]:
+            if header.history != copy.history:
+                raise BackupError(f"{name}: it is of another cluster than the copies before it")
+            if since.index > reached:
+                raise BackupError(
+                    f"{name}: the log of group {copy.group} is missing from entry "
+                    f"{reached + 1:,} to {since.index:,}"
+                )
+            reached = end
 
     def _take_piece(self, name: str) -> None:
-        """Keep the entries of a piece, which must follow those before."""
+        """Keep the entries of a piece."""
+        sections = []
         with self._folder.store.read(name) as file, _naming(name):
             reader = ArchiveReader(file, PieceHeader)
-            self._histories.add(reader.header.history)
-            if len(self._histories) > 1:
-                raise BackupError("it is of another cluster than the copies before it")
-            if reader.header.groups != len(self._copies):
-                raise BackupError(f"there are {len(self._copies)} of {reader.header.groups} copies")
             for section in reader.sections():
-                reached = self._reached[section.group]
-                if section.since.index > reached.index:
-                    raise BackupError(
-                        f"the log of group {section.group} is missing from entry "
-                        f"{reached.index + 1:,} to {section.since.index:,}"
-                    )
                 parts = []
                 for part in section.parts:
                     parts.append((self._logs.tell(), len(part)))
                     self._logs.write(part)
-                self._stretches.setdefault(section.group, []).append(_Stretch(section.since, parts))
-            self._reached = {group: end.position for group, end in reader.ends.items()}
+                sections.append((section.group, section.since, parts))
         self._header, self._ends = reader.header, reader.ends
+        for group, since, parts in sections:
+            stretch = _Stretch(name, reader.header, since, reader.ends[group].position.index, parts)
+            self._stretches.setdefault(group, []).append(stretch)
 
     # Replay -----------------------------------------------------------------------------------
 
     def _image(self, group: int) -> Iterator[bytes]:
         machine = KeyValueMachine()
-        machine.scripts.owns_slot = owned_slots(group, self._header.groups)
         images: list[PreparedSnapshot] = []
 
         def mark(name: bytes) -> None:
@@ -140,6 +148,10 @@ class ArchivedMoment:
         name = self._copies[group]
         with self._folder.store.read(name) as file, _naming(name):
             reader = ArchiveReader(file, CopyHeader)
+            # Only scripts of feature level 1 ask for it, and they precede all migrations.
+            groups = reader.header.groups or self._stretches[group][0].header.groups
+            if group <= groups:
+                machine.scripts.owns_slot = owned_slots(group, groups)
             for section in reader.sections():
                 machine.recover_from_snapshot(unpacked(section.parts))
         try:

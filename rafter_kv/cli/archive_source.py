@@ -9,10 +9,15 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
-from rafter_kv.cli.all_groups import check_count, execute_together, milliseconds
+from rafter_kv.cli.all_groups import (
+    check_count,
+    execute_together,
+    incarnations,
+    milliseconds,
+    slot_owners,
+)
 from rafter_kv.cli.archive_file import GroupEnd, Position
-from rafter_kv.cli.output import cell_text
-from rafter_kv.cli.status import fetch_status
+from rafter_kv.cli.status import fetch_status, number_of
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import (
     ServerError,
@@ -53,12 +58,15 @@ class ClusterView(NamedTuple):
     """What an archive has to know of a cluster."""
 
     groups: dict[int, GroupView]
+    """Those with a leader."""
+    owners: list[int]
+    """The groups that own slots. It may be outdated: only a `Mark` is exact."""
     nodes: list[str]
     """The incarnations of the nodes."""
 
 
 class Mark(NamedTuple):
-    """Marks in the logs of all groups."""
+    """Marks in the logs of all groups that own slots."""
 
     name: bytes
     moment_ms: int
@@ -87,7 +95,7 @@ class ArchiveSource:
         self._members: dict[int, list[int]] = {}
 
     def look(self) -> ClusterView:
-        """Return the groups and the nodes, once all groups have leaders."""
+        """Return the groups and the nodes, once all groups with slots have leaders."""
         return _patiently(self._look)
 
     def now_ms(self) -> int:
@@ -99,16 +107,15 @@ class ArchiveSource:
                 raise _unexpected(reply)
 
     def mark(self, groups: int) -> Mark:
-        """Put a mark into the log of each of so many groups."""
+        """Put a mark into the log of each group with slots: so many, unless slots have moved."""
 
         def mark() -> tuple[bytes, object]:
             name = secrets.token_hex(8).encode()  # one may still be made that is in doubt
             return name, execute_together(self._client, [[b"RAFTER.MARK", name]])
 
         match _patiently(mark):
-            case (name, [list(indexes)]) if all(type(index) is int for index in indexes):
-                check_count(len(indexes), groups)
-                return Mark(name, self.now_ms(), dict(enumerate(indexes, 1)))
+            case (name, [list(marks)]):
+                return Mark(name, self.now_ms(), _mark_indexes(marks, groups))
             case (_, reply):
                 raise _unexpected(reply)
 
@@ -137,7 +144,7 @@ class ArchiveSource:
         """Return a snapshot that has the entry `least`; the cluster takes one if need be."""
         end = time.monotonic() + SNAPSHOT_SECONDS
         while True:
-            node = self.look().groups[group].leader
+            node = _patiently(partial(self._leader, group))
             try:
                 data, position, count = _patiently(partial(self._chunk, group, node, least, 0))
             except ServerError as error:
@@ -162,6 +169,12 @@ class ArchiveSource:
                 raise SnapshotGone(f"the snapshot of group {group} was replaced by a newer one")
             yield data
 
+    def _leader(self, group: int) -> int:
+        found = self._look().groups.get(group)
+        if found is None:
+            raise Unavailable(f"group {group} has no leader")
+        return found.leader
+
     def _look(self) -> ClusterView:
         status = fetch_status(self._client)
         groups, members = {}, {}
@@ -174,11 +187,8 @@ class ArchiveSource:
                     groups[group] = GroupView(leader, max(commits, default=0))
                     nodes = {leader: None} | {each["node"]: None for each in replicas}
                     members[group] = [*nodes]
-                case _:
-                    raise Unavailable(f"group {cell_text(record.get('group'))} has no leader")
-        self._members = members
-        incarnations = [cell_text(node.get("incarnation")) for node in status.nodes]
-        return ClusterView(groups, sorted(each for each in incarnations if each))
+        self._members |= members
+        return ClusterView(groups, slot_owners(status), incarnations(status))
 
     def _next_part(self, group: int, since: Position, last: int) -> tuple[bytes, GroupEnd]:
         """Do as `_part` for entries that are committed."""
@@ -193,6 +203,8 @@ class ArchiveSource:
 
         The leader may have begun with a snapshot lately; then another member has the log before.
         """
+        if group not in self._members:
+            self._leader(group)
         leader, *others = self._members[group]
         try:
             found = self._ask(group, leader, since, last)
@@ -232,6 +244,24 @@ class ArchiveSource:
                 return data, Position(index, term), count
             case reply:
                 raise _unexpected(reply)
+
+
+def _mark_indexes(marks: list[object], founding: int) -> dict[int, int]:
+    """Return the index of each group's mark from the reply to RAFTER.MARK."""
+    indexes = []
+    newest, groups = 0, [*range(1, founding + 1)]
+    for mark in marks:
+        match mark:
+            case int(index):
+                indexes.append(index)
+            case [int(index), int(epoch), *owners]:
+                indexes.append(index)
+                if epoch > newest:
+                    newest, groups = epoch, [*map(number_of, owners)]
+            case _:
+                raise _unexpected(marks)
+    check_count(len(indexes), len(groups))
+    return dict(zip(groups, indexes, strict=True))
 
 
 def _patiently(ask: Callable[[], Value]) -> Value:

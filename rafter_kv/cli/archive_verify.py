@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from rafter_kv.cli.archive_check import ArchiveCheck, Stretch
+from rafter_kv.cli.archive_check import ArchiveCheck, Flush, Stretch, cluster_spans, spans_text
 from rafter_kv.cli.archive_folder import ArchiveFolder
 from rafter_kv.cli.file_store import file_store
-from rafter_kv.cli.moments import moment_text
+from rafter_kv.cli.moments import exact_text
 from rafter_kv.cli.opened_files import fail
 from rafter_kv.cli.settings import Settings
 from rafter_kv.command_line.printing import complain, printable
@@ -17,16 +17,28 @@ def verify_archive(settings: Settings, name: str) -> None:
         folder = ArchiveFolder(file_store(name))
         check = ArchiveCheck(folder)
         stretches = [*check.stretches()]
+        spans = cluster_spans(folder)
     except OSError as error:
         fail(f"{printable(name)} cannot be read: {error.strerror}")
     if not stretches:
         fail(f"{printable(name)} has no archive, or none that has come to its first moment")
     output = settings.output()
     if output.format == "json":
-        output.json({"stretches": [each._asdict() for each in stretches], "damages": check.damages})
+        output.json(
+            {
+                "stretches": [each._asdict() for each in stretches],
+                "damages": check.damages,
+                "flushes": [each._asdict() for each in check.flushes],
+                "clusters": [{"first_ms": first, "last_ms": last} for first, last in spans],
+            }
+        )
     else:
         for each in stretches:
             output.line(_stretch_text(each))
+        for flush in check.flushes:
+            output.line(_flush_text(flush))
+        if len(spans) > 1:
+            output.line(spans_text(spans))
     for damage in check.damages:
         complain(f"{printable(name)}: {printable(damage)}")
     lost = sum(each.moments for each in stretches if each.is_lost)
@@ -37,10 +49,17 @@ def verify_archive(settings: Settings, name: str) -> None:
         )
 
 
+def _flush_text(flush: Flush) -> str:
+    text = f"{flush.command} at {exact_text(flush.moment_ms)}"
+    if flush.before_ms is None:
+        return f"{text}: no restore point precedes it"
+    return f"{text}: to undo it, restore --to '{exact_text(flush.before_ms)}'"
+
+
 def _stretch_text(stretch: Stretch) -> str:
-    text = moment_text(stretch.first_ms)
+    text = exact_text(stretch.first_ms)
     if stretch.moments > 1:
-        text += f" to {moment_text(stretch.last_ms)}"
+        text += f" to {exact_text(stretch.last_ms)}"
     text += f": {stretch.moments:,} moment{'s' * (stretch.moments > 1)}"
     if stretch.is_lost:
         return f"{text} lost: something that leads there is damaged or missing"

@@ -6,7 +6,7 @@ It remembers nothing that the archive does not have, so it may be killed at any 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from typing import BinaryIO, Final, NamedTuple
 
 import msgspec
@@ -39,6 +39,8 @@ _BATCH_FIELDS: Final = 4
 _MARK: Final = b"RAFTER.MARK"
 _TRIES: Final = 3
 """How often a snapshot or a log may go before it was read."""
+_MARKS_MAX: Final = 16
+"""How often, for one piece, a mark may reach groups that have no copy yet."""
 
 
 class Written(NamedTuple):
@@ -91,7 +93,7 @@ class Archiver:
                 self._copy_groups(view)
                 if self._is_quiet(view, is_last):
                     return None
-                return self._write_piece(self._source.mark(len(view.groups)))
+                return self._write_piece(self._mark(view))
             except LogGone as gone:
                 self._jump(gone)
         raise Unavailable(
@@ -133,6 +135,7 @@ class Archiver:
     def _take_ends(self, ends: dict[int, GroupEnd]) -> None:
         """Go on behind a piece."""
         self._positions = {group: end.position for group, end in ends.items()}
+        self._copied, self._quiet = {}, {}
         self._has_more = any(end.has_more for end in ends.values())
 
     @property
@@ -142,13 +145,19 @@ class Archiver:
 
     def _follow(self, view: ClusterView) -> None:
         """Begin a new history if this is another cluster than before."""
-        if self._nodes and view.nodes and not {*self._nodes} & {*view.nodes}:
-            self._tell("this is another cluster than before: full copies begin anew")
+        if self._is_other_cluster(view):
+            self._tell(
+                "this is another cluster than before: full copies begin anew, and the files of the "
+                "earlier cluster stay until you remove them"
+            )
             self._history = ""
             self._positions = {}
             self._must_copy = True
         self._nodes = view.nodes or self._nodes
         self._history = self._history or secrets.token_hex(8)
+
+    def _is_other_cluster(self, view: ClusterView) -> bool:
+        return bool(self._nodes and view.nodes) and {*self._nodes}.isdisjoint(view.nodes)
 
     def _jump(self, gone: LogGone) -> None:
         """Go on behind the newest copies, if no piece follows them; otherwise have others made.
@@ -173,22 +182,35 @@ class Archiver:
         if self._must_copy or not moment_ms or is_due:
             moment_ms = max(now_ms, folder.last_ms + 1)
             self._copied = {}
-            self._must_copy = False
+            self._must_copy = True  # until the first of them is written
         elif not self._is_copying:
             return
-        for group, found in view.groups.items():
-            if group not in self._copied:
+        self._add_copies(moment_ms, view, view.owners)
+
+    def _add_copies(self, moment_ms: int, view: ClusterView, groups: Iterable[int]) -> None:
+        """Copy those of some groups that the full copies of a time lack."""
+        for group in groups:
+            if group not in self._folder.copies.get(moment_ms, ()):
                 # With all that is archived, so that nothing before these copies is needed.
-                archived = self._positions.get(group, Position(1, 0)).index
-                self._copied[group] = self._copy(moment_ms, group, max(found.commit, archived))
+                least = self._positions.get(group, Position(1, 0)).index
+                if group in view.groups:
+                    least = max(least, view.groups[group].commit)
+                self._copied[group] = self._copy(moment_ms, group, least, len(view.owners))
+                self._must_copy = False
         self._positions = self._copied | self._positions
 
-    def _copy(self, moment_ms: int, group: int, least: int) -> Position:
+    def _copy(self, moment_ms: int, group: int, least: int, groups: int) -> Position:
         tries = 0
         while True:
             snapshot = self._source.snapshot(group, least)
             header = CopyHeader(
-                moment_ms, self._history, self._nodes, group, snapshot.position, RAFTER_VERSION
+                moment_ms,
+                self._history,
+                self._nodes,
+                group,
+                snapshot.position,
+                RAFTER_VERSION,
+                groups=groups,
             )
             name = copy_name(moment_ms, group)
             try:
@@ -208,12 +230,33 @@ class Archiver:
 
     # Pieces -----------------------------------------------------------------------------------
 
+    def _mark(self, view: ClusterView) -> Mark:
+        """Return a mark in groups that all have a copy from before it."""
+        folder = self._folder
+        for _ in range(_MARKS_MAX):
+            mark = self._source.mark(len(view.owners))
+            copied = mark.indexes.keys() & folder.copies[folder.newest_copies_ms].keys()
+            if not copied <= self._positions.keys():
+                self._must_copy = True  # a group has slots again, after a gap in its archived log
+            elif len(copied) == len(mark.indexes):
+                return mark
+            view = self._look_again()
+            self._copy_groups(view)
+            self._add_copies(folder.newest_copies_ms, view, mark.indexes)
+        raise Unavailable("slots move to new groups faster than these are copied")
+
+    def _look_again(self) -> ClusterView:
+        view = self._source.look()
+        if self._is_other_cluster(view):
+            raise Unavailable("another cluster has replaced the one that was being archived")
+        return view
+
     def _is_quiet(self, view: ClusterView, is_last: bool) -> bool:
         """Tell whether no key has changed since the last piece. Wakes no group."""
-        if self._is_copying or self._has_more:
+        if self._copied or self._has_more or self._positions.keys() != {*view.owners}:
             return False
-        for group, found in view.groups.items():
-            since = self._positions[group]
+        for group, since in self._positions.items():
+            found = view.groups[group]
             if found.commit <= max(since.index, self._quiet.get(group, 0)) and not is_last:
                 continue
             data, end = self._source.first_entries(group, since)
@@ -238,6 +281,7 @@ class Archiver:
                 since = self._positions[group]
                 writer.begin(group, since)
                 ends[group] = _write_all(self._source.entries(group, since, last), writer)
+            self._look_again()  # requests are retried, and may have outlasted the cluster
             writer.finish(ends)
         folder.pieces[moment_ms] = name
         self._take_ends(ends)

@@ -6,16 +6,14 @@ What only these commands need is imported when they run: it is slow.
 from __future__ import annotations
 
 import os
-import re
 import sys
 import time
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
-from rafter_kv.cli.file_store import FileStore, file_store, is_remote, split_location
+from rafter_kv.cli.file_store import file_store, is_remote, split_location
 from rafter_kv.cli.moments import moment_text
 from rafter_kv.cli.opened_files import Location, fail, is_archive, opened_input, opened_output
 from rafter_kv.cli.settings import Settings, common_options
@@ -28,7 +26,6 @@ if TYPE_CHECKING:
 LINE_SECONDS: Final = 10.0
 """Between two lines of progress."""
 _TAKE: Final = "take"
-_DATED_NAME: Final = re.compile(r"rafter-\d{8}T\d{6}Z\.backup")
 _DAMAGES_SHOWN: Final = 10
 
 
@@ -51,7 +48,7 @@ def backup() -> None:
     when it is whole, and takes the place of an older one; until then there is FILE.partial.
 
     With --keep N it is a directory, where the backup gets its moment as its name, and the newest N
-    stay.
+    of this cluster stay. Backups of other clusters are never removed.
 
     FILE may be in S3, or storage like it: s3://BUCKET/KEY.
     """
@@ -67,6 +64,7 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
     from rafter_kv.cli.backup_file import BackupWriter, Header
     from rafter_kv.cli.backup_source import BackupSource
     from rafter_kv.cli.blocks import BackupError
+    from rafter_kv.cli.retention import prune_backups, unused_name
     from rafter_kv.version import RAFTER_VERSION
 
     if name == "-" and sys.stdout.isatty():
@@ -74,22 +72,21 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
     if _may_be_folder(name, keep is not None) != (keep is not None):
         raise click.UsageError("--keep N belongs to a directory, and a directory needs it")
     started = time.monotonic()
+    try:
+        store = None if keep is None else file_store(name)
+    except OSError as error:
+        fail(f"{printable(name)} cannot be written: {error.strerror}")
     with settings.client() as client, BackupSource(client) as source:
         moment_ms = source.prepare()
-        directory = name
-        if keep is not None:
-            name = os.path.join(directory, _dated_name(moment_ms))
+        if store is not None:
+            name = os.path.join(name, unused_name(store, moment_ms))
         with opened_output(name) as file:
-            writer = BackupWriter(file, Header(moment_ms, len(source.groups), RAFTER_VERSION))
+            header = Header(moment_ms, len(source.groups), RAFTER_VERSION, nodes=source.nodes)
+            writer = BackupWriter(file, header)
             try:
                 keys = _copy(source, writer)
             except BackupError as error:
                 fail(f"{error}; begin the backup again")
-    if keep is not None:
-        try:
-            _remove_older(file_store(directory), keep)
-        except OSError as error:
-            complain(f"Older backups cannot be looked for: {error.strerror}")
     seconds = time.monotonic() - started
     text = (
         f"{keys:,} keys of {moment_text(moment_ms)} in {writer.size_bytes:,} bytes, {seconds:.1f} s"
@@ -99,30 +96,14 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
     else:
         record = {"keys": keys, "moment_ms": moment_ms, "bytes": writer.size_bytes}
         settings.output().fields({**record, "seconds": round(seconds, 3)}, plain=text)
+    written = os.path.basename(name)
+    if store and keep and not prune_backups(store, keep, written, moment_ms, source.nodes):
+        fail("the backup is complete, but older ones could not be removed")
 
 
 def _may_be_folder(name: str, expected: bool) -> bool:
     """Return whether there is a folder; any address may be one."""
     return (expected or not split_location(name)[1]) if is_remote(name) else os.path.isdir(name)
-
-
-def _dated_name(moment_ms: int) -> str:
-    return f"rafter-{datetime.fromtimestamp(moment_ms / 1000, UTC):%Y%m%dT%H%M%SZ}.backup"
-
-
-def _remove_older(store: FileStore, keep: int) -> None:
-    """Remove the backups of `_dated_name` in a folder but for the newest, and all unfinished ones.
-
-    There is one backup of a cluster at a time, so nobody writes these any more.
-    """
-    unfinished = [name for name in store.unfinished() if _DATED_NAME.fullmatch(name)]
-    whole = [found.name for found in store.names() if _DATED_NAME.fullmatch(found.name)]
-    for remove, names in ((store.remove_unfinished, unfinished), (store.remove, whole[:-keep])):
-        for name in names:
-            try:
-                remove(name)
-            except OSError as error:
-                complain(f"{printable(name)} is old, and cannot be removed: {error.strerror}")
 
 
 def _copy(source: BackupSource, writer: BackupWriter) -> int:
@@ -141,7 +122,8 @@ def _copy(source: BackupSource, writer: BackupWriter) -> int:
             yield chunk
             if time.monotonic() - shown_seconds > LINE_SECONDS:
                 shown_seconds = time.monotonic()
-                complain(f"group {group} of {len(groups)}, {writer.size_bytes:,} bytes written")
+                number = groups.index(group) + 1
+                complain(f"group {number} of {len(groups)}, {writer.size_bytes:,} bytes written")
 
     for group in groups:
         writer.begin_group(group, source.ahead_ms(group))
@@ -159,7 +141,7 @@ def _copy(source: BackupSource, writer: BackupWriter) -> int:
 def verify(settings: Settings, name: str) -> None:
     """Read all of FILE, and say what is in it, or what is damaged and where. Asks no server.
 
-    Of FOLDER, made by `rafter-cli archive`, say which moments can be restored.
+    Of FOLDER, made by `rafter-cli archive`, list the restore points, FLUSHALLs and FLUSHDBs.
     """
     from rafter_kv.cli.archive_verify import verify_archive
     from rafter_kv.cli.backup_entries import ImageCounts

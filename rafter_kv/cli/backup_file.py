@@ -30,6 +30,8 @@ class Header(msgspec.Struct, frozen=True):
     version: str
     """That of rafter."""
     format: int = FORMAT
+    nodes: list[str] = []
+    """The incarnations of the nodes, which identify the cluster. Older files have none."""
 
 
 class GroupStart(msgspec.Struct, frozen=True):

@@ -3,6 +3,9 @@
 RAFTER.IMAGE in a transaction has each group keep an image, at the node that leads it. The images
 are then read in parts, through any node. One that nobody reads is dropped after a minute, so those
 whose turn has not come are asked for now and then.
+
+Slots may move between the status and the transaction. The images cover every slot exactly once if
+each expected group has one, and the transaction counted no others. Otherwise it is repeated.
 """
 
 from __future__ import annotations
@@ -10,12 +13,18 @@ from __future__ import annotations
 import contextlib
 import secrets
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, Self
 
-from rafter_kv.cli.all_groups import check_count, execute_together, milliseconds
-from rafter_kv.cli.output import cell_text
-from rafter_kv.cli.status import fetch_status
+from rafter_kv.cli.all_groups import (
+    check_count,
+    execute_together,
+    incarnations,
+    milliseconds,
+    slot_owners,
+)
+from rafter_kv.cli.status import ClusterStatus, fetch_status, members_of, number_of
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import (
     RafterError,
@@ -32,6 +41,8 @@ RETRY_SECONDS: Final = 1.0
 KEEP_SECONDS: Final = 10.0
 _SEARCH_SECONDS: Final = 3.0
 _PAUSE_SECONDS: Final = 0.1
+_MISCOUNTS_MAX: Final = 5
+"""After so many, with the same groups in the status, a migration is not the explanation."""
 _LET_GO: Final = -1
 _BEHIND_THE_END: Final = (1 << 63) - 1
 """At this offset an image has no bytes, but it counts as read."""
@@ -52,7 +63,10 @@ class BackupSource:
 
     def __init__(self, client: Client) -> None:
         self._client = client
+        self.nodes: list[str] = []
+        """The incarnations of the cluster's nodes, after `prepare`."""
         self._name = ""
+        self._miscounts = Counter[tuple[int, ...]]()
         # By group, the node that keeps its image.
         self._nodes: dict[int, int] = {}
         self._kept_seconds = time.monotonic()
@@ -77,15 +91,9 @@ class BackupSource:
         end = time.monotonic() + PATIENCE_SECONDS
         while True:
             try:
-                members = _members(self._client)
-                self._nodes = {group: nodes[0] for group, nodes in members.items()}
-                moment_ms = self._keep_images()
-                for group, nodes in members.items():
-                    self._nodes[group] = self._find(group, nodes)
-                return moment_ms
+                return self._prepare_once()
             except (Unavailable, UnknownOutcome, TimedOut) as error:
-                # A leader has changed, or many transactions are under way.
-                self.__exit__()
+                # A leader has changed, slots have moved, or many transactions are in flight.
                 if time.monotonic() > end:
                     raise Unavailable(f"no images of one moment can be made: {error}") from error
                 time.sleep(RETRY_SECONDS)
@@ -114,13 +122,47 @@ class BackupSource:
         with contextlib.suppress(RafterError):
             self._ask(group, self._nodes.pop(group), _LET_GO)
 
-    def _keep_images(self) -> int:
+    def _prepare_once(self) -> int:
+        status = fetch_status(self._client)
+        owners, members = tuple(slot_owners(status)), _members(status)
+        self.nodes = incarnations(status)
+        try:
+            moment_ms, count = self._keep_images()
+            self._check_count(count, owners)
+            self._nodes = {group: self._find(group, members[group]) for group in owners}
+        except (RafterError, KeyboardInterrupt):
+            self._abandon(members)
+            raise
+        return moment_ms
+
+    def _check_count(self, count: int, owners: tuple[int, ...]) -> None:
+        if count != len(owners):
+            self._miscounts[owners] += 1
+            if count < len(owners) and self._miscounts[owners] >= _MISCOUNTS_MAX:
+                check_count(count, len(owners))
+            raise Unavailable("slots have moved to other groups")
+
+    def _abandon(self, members: dict[int, list[int]]) -> None:
+        """Drop the images of a failed attempt wherever they are: they would block the next."""
+        with contextlib.suppress(RafterError):
+            members = members | _members(fetch_status(self._client))
+        unreachable: set[int] = set()
+        for group, nodes in members.items():
+            for node in {*nodes} - unreachable:
+                try:
+                    self._ask(group, node, _LET_GO)
+                except ServerError:
+                    continue
+                except RafterError:
+                    unreachable.add(node)
+
+    def _keep_images(self) -> tuple[int, int]:
+        """Return the time of the images, and their number."""
         self._name = secrets.token_hex(8)
         reply = execute_together(self._client, [[b"TIME"], [b"RAFTER.IMAGE", self._name]])
         match reply:
             case [[bytes(seconds), bytes(microseconds)], int(groups)]:
-                check_count(groups, len(self._nodes))
-                return milliseconds(seconds, microseconds)
+                return milliseconds(seconds, microseconds), groups
         raise _unexpected(reply)
 
     def _find(self, group: int, nodes: Sequence[int]) -> int:
@@ -135,7 +177,7 @@ class BackupSource:
                 continue
             else:
                 return node
-        raise Unavailable(f"no node keeps an image of group {group}: its leader has changed")
+        raise Unavailable(f"no node keeps an image of group {group}: its leader or slots changed")
 
     def _part(self, group: int, offset: int) -> ImagePart:
         node = self._nodes[group]
@@ -176,15 +218,12 @@ class BackupSource:
         raise _unexpected(reply)
 
 
-def _members(client: Client) -> dict[int, list[int]]:
+def _members(status: ClusterStatus) -> dict[int, list[int]]:
     """Return the nodes of each group, its leader first."""
     members: dict[int, list[int]] = {}
-    for record in fetch_status(client).groups:
-        match record:
-            case {"group": int(group), "leader": int(leader), "members": list(nodes)} if leader:
-                members[group] = [leader, *(node for node in nodes if node != leader)]
-            case _:
-                raise Unavailable(f"group {cell_text(record.get('group'))} has no leader")
+    for record in status.groups:
+        nodes = dict.fromkeys([number_of(record.get("leader")), *members_of(record)])
+        members[number_of(record.get("group"))] = [*filter(None, nodes)]
     return members
 
 

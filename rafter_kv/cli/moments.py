@@ -10,6 +10,7 @@ import click
 
 _UNIX_TIME: Final = re.compile(r"\d{9,11}(\.\d+)?|\d{12,14}")
 _MILLISECONDS: Final = re.compile(r"\d{12,14}")
+_SECOND: Final = re.compile(r":\d\d:\d\d UTC")
 
 
 if TYPE_CHECKING:
@@ -19,7 +20,10 @@ else:  # older versions of click have no type for what it converts to
 
 
 class Moment(_MomentType):
-    """A moment in Unix milliseconds, from ISO 8601 or a Unix time. Without offset it is local."""
+    """A moment in Unix milliseconds, from ISO 8601, a Unix time, or as this module prints it.
+
+    Without an offset it is local.
+    """
 
     name = "TIME"
 
@@ -35,6 +39,9 @@ class Moment(_MomentType):
         try:
             if _UNIX_TIME.fullmatch(text):
                 return round(float(text) * 1000)
+            if text.endswith(" UTC"):
+                # `moment_text` drops the milliseconds, so its text stands for the whole second.
+                text = text.removesuffix(" UTC") + (".999Z" if _SECOND.search(text) else "Z")
             # Without an offset `timestamp` takes the time as that of this machine.
             return round(datetime.fromisoformat(text).timestamp() * 1000)
         except (ValueError, OverflowError):
@@ -49,3 +56,8 @@ class Moment(_MomentType):
 def moment_text(moment_ms: int) -> str:
     """Return a moment for people."""
     return datetime.fromtimestamp(moment_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
+
+
+def exact_text(moment_ms: int) -> str:
+    """Return a time with its milliseconds, which identifies one restore point."""
+    return moment_text(moment_ms).replace(" UTC", f".{moment_ms % 1000:03} UTC")

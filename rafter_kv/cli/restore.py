@@ -14,13 +14,14 @@ from rafter_kv.cli.backup import check
 from rafter_kv.cli.file_store import file_store
 from rafter_kv.cli.import_progress import Progress, shown_progress
 from rafter_kv.cli.importer import Importer, execute
-from rafter_kv.cli.moments import Moment, moment_text
+from rafter_kv.cli.moments import Moment, exact_text, moment_text
 from rafter_kv.cli.opened_files import Location, fail, is_archive, opened_input
 from rafter_kv.cli.output import escaped
-from rafter_kv.cli.settings import Settings, common_options
+from rafter_kv.cli.settings import BYTES, Settings, common_options
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError
 from rafter_kv.command_line.printing import complain, printable
+from rafter_kv.data_commands.patterns import compile_pattern
 
 if TYPE_CHECKING:
     from rafter_kv.cli.backup_file import GroupImage
@@ -50,7 +51,7 @@ class _Backup(Protocol):
     "to_ms",
     type=Moment(),
     help="From FOLDER, the last moment that is not later: 2026-12-20T14:30:00, with or without "
-    "offset, or a Unix time. By default the newest.",
+    "offset, a Unix time, or as `backup verify` prints it. By default the newest.",
 )
 @click.option(
     "--continue",
@@ -59,9 +60,22 @@ class _Backup(Protocol):
     help="Into a cluster that has keys: they stay. For a restore that was interrupted.",
 )
 @click.option("--replace", is_flag=True, help="Into a cluster that has keys: overwrite them.")
+@click.option(
+    "--match",
+    "pattern",
+    type=BYTES,
+    help="Only keys that match this glob pattern, and no scripts or functions.",
+)
 @common_options(top=False)
 @click.pass_obj
-def restore(settings: Settings, name: str, to_ms: int | None, goes_on: bool, replace: bool) -> None:
+def restore(
+    settings: Settings,
+    name: str,
+    to_ms: int | None,
+    goes_on: bool,
+    replace: bool,
+    pattern: bytes | None,
+) -> None:
     """Bring FILE, made by `rafter-cli backup`, into a running cluster; `-` is standard input.
 
     Or a moment of FOLDER, made by `rafter-cli archive`.
@@ -82,7 +96,7 @@ def restore(settings: Settings, name: str, to_ms: int | None, goes_on: bool, rep
         if not (goes_on or replace):
             _refuse_keys(connect)
         with shown_progress(printable(name), size_bytes) as progress:
-            restoring = _Restoring(connect, replace, progress, source)
+            restoring = _Restoring(connect, replace, progress, source, pattern)
             try:
                 restoring.run()
             except BackupError as error:
@@ -90,7 +104,8 @@ def restore(settings: Settings, name: str, to_ms: int | None, goes_on: bool, rep
             except RafterError:
                 complain("Interrupted: begin again with --continue")
                 raise
-    restoring.report(settings, time.monotonic() - started)
+    moment = (exact_text if from_archive else moment_text)(source.moment_ms)
+    restoring.report(settings, moment, time.monotonic() - started)
 
 
 @contextmanager
@@ -112,12 +127,15 @@ def _opened_file(name: str) -> Iterator[tuple[_Backup, int | None]]:
 @contextmanager
 def _opened_archive(name: str, to_ms: int | None) -> Iterator[tuple[_Backup, int | None]]:
     """Open a moment of an archive."""
-    from rafter_kv.cli.archive_check import open_moment
+    from rafter_kv.cli.archive_check import cluster_spans, open_moment, spans_text
     from rafter_kv.cli.archive_folder import ArchiveFolder
     from rafter_kv.cli.blocks import BackupError
 
     try:
-        with open_moment(ArchiveFolder(file_store(name)), to_ms) as moment:
+        folder = ArchiveFolder(file_store(name))
+        with open_moment(folder, to_ms) as moment:
+            if len(spans := cluster_spans(folder)) > 1:
+                complain(f"Warning: {printable(name)}: {spans_text(spans)}")
             yield moment, None
     except BackupError as error:
         fail(f"{printable(name)}: {error}; see rafter-cli backup verify {printable(name)}")
@@ -148,6 +166,7 @@ class _Restoring:
         replace: bool,
         progress: Progress,
         source: _Backup,
+        pattern: bytes | None,
     ) -> None:
         self._connect = connect
         self._importer = Importer(connect, replace=replace)
@@ -155,6 +174,7 @@ class _Restoring:
         self._loaded: set[tuple[bytes, ...]] = set()
         self._expired = 0
         self._source = source
+        self._matches = None if pattern is None else compile_pattern(pattern)
 
     def run(self) -> None:
         """Send all that is in a backup. Raises BackupError and RafterError."""
@@ -169,6 +189,8 @@ class _Restoring:
                         continue
                     keys += 1
                     self._progress.show(keys, self._source.offset)
+                    if self._matches is not None and not self._matches(found.key):
+                        continue
                     if found.expires_ms is not None and found.expires_ms <= time.time() * 1000:
                         self._expired += 1
                     else:
@@ -177,12 +199,12 @@ class _Restoring:
 
     def _load(self, commands: list[tuple[bytes, ...]]) -> None:
         """Load scripts and functions; most groups of a backup have the same."""
-        if commands:
+        if commands and self._matches is None:
             with self._connect(0) as client:
                 execute(client, commands)
             self._loaded.update(commands)
 
-    def report(self, settings: Settings, seconds: float) -> None:
+    def report(self, settings: Settings, moment: str, seconds: float) -> None:
         """Print the summary, and end the process with an error if keys were refused."""
         outcome = self._importer.outcome
         record = {
@@ -193,7 +215,6 @@ class _Restoring:
             "failed": outcome.failed,
             "seconds": round(seconds, 3),
         }
-        moment = moment_text(self._source.moment_ms)
         plain = f"{outcome.imported:,} keys of {moment} restored in {seconds:.1f} s"
         settings.output().fields(record, plain=plain)
         if outcome.existing:

@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 import boto3
 from botocore import exceptions
 from botocore.config import Config
+from urllib3.exceptions import HTTPError
 
 from rafter_kv.command_line.printing import printable
 
@@ -271,7 +272,8 @@ class _Download(io.RawIOBase):
                 return 0
             if self._body is None or self._body_offset != self._offset:
                 self._begin_here()
-            with suppress(exceptions.BotoCoreError):
+            # botocore translates only some errors of a body, and not those of TLS.
+            with suppress(exceptions.BotoCoreError, HTTPError, OSError):
                 data = self._body.read(wanted)
                 if data:
                     view[: len(data)] = data

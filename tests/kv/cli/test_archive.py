@@ -17,9 +17,9 @@ def test_once_archives_what_has_changed_and_tells_the_moment(
 ) -> None:
     cluster.write(1, b"SET a 1")
     first = run(cluster, "archive", str(tmp_path), "--once")
-    assert first.stdout.startswith(b"archived up to 2023-11-14 22:13:20 UTC, "), first.stderr
+    assert first.stdout.startswith(b"archived up to 2023-11-14 22:13:20.002 UTC, "), first.stderr
     again = run(cluster, "archive", str(tmp_path), "--once")
-    assert again.stdout == b"nothing has changed since 2023-11-14 22:13:20 UTC\n"
+    assert again.stdout == b"nothing has changed since 2023-11-14 22:13:20.002 UTC\n"
     cluster.write(2, b"SET b 1")
     done = run(cluster, "archive", str(tmp_path), "--once", "-o", "json")
     assert json.loads(done.stdout)["moment_ms"] == opened(tmp_path).newest_piece_ms
@@ -37,6 +37,16 @@ def test_old_copies_and_what_follows_them_go(cluster: LoggedCluster, tmp_path: P
     folder = opened(tmp_path)
     assert (len(folder.copies), len(folder.pieces)) == (2, 2)
     assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
+
+
+def test_recent_restore_points_stay_unless_keep_hours_says_otherwise(
+    cluster: LoggedCluster, tmp_path: Path
+) -> None:
+    for options, expected in (((), 1), ((), 2), (("--keep-hours", "0"), 1)):
+        cluster.write(1, b"RPUSH a 1")
+        cluster.groups[1].cut = cluster.groups[1].commit
+        run(cluster, "archive", str(tmp_path), "--once", "--keep", "1", *options)
+        assert len(opened(tmp_path).copies) == expected
 
 
 def test_a_service_goes_on_after_faults_and_after_it_was_killed(

@@ -79,7 +79,7 @@ def test_older_copies_serve_when_the_newest_are_damaged(
 def test_moments_that_there_are_not_are_told(
     directory: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    with pytest.raises(BackupError, match="the archive begins at 2023-11-14 22:13:20 UTC"):
+    with pytest.raises(BackupError, match=r"the archive begins at 2023-11-14 22:13:20.002 UTC"):
         open_moment(opened(directory), 5)
     with pytest.raises(BackupError, match="there is no archive"):
         open_moment(opened(tmp_path_factory.mktemp("empty")), None)

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.cli.archive_folder import copy_name, piece_name
+from rafter_kv.cli.archive_folder import copy_name, is_archive_name, piece_name
+from rafter_kv.cli.retention import remove_unfinished
 from tests.kv.cli.logged_cluster import opened
 
 COPIES_MS = (1_000, 4_000, 7_000)
@@ -48,28 +49,16 @@ def test_what_is_old_is_removed_from_its_end_so_that_the_rest_can_be_restored(
     folder = opened(directory)
     removed: list[str] = []
     monkeypatch.setattr(folder.store, "remove", removed.append)
-    folder.remove_older(4)
-    folder.remove_older(3)
-    assert removed == []
-    folder.remove_older(1)
-    assert removed[0] == piece_name(5_000)
-    assert removed[-1] in (copy_name(1_000, 1), copy_name(1_000, 12))
-    assert [*folder.copies] == [7_000]
-    assert [*folder.pieces] == [8_000]
-
-
-def test_copies_that_came_to_no_moment_push_no_others_out(directory: Path) -> None:
-    for moment_ms in (6_000, 9_000):
-        (directory / copy_name(moment_ms, 1)).touch()
-    folder = opened(directory)
-    folder.remove_older(2)
-    assert [*folder.copies] == [4_000, 6_000, 7_000, 9_000]
+    folder.remove(1_000)
+    assert removed[:2] == [piece_name(3_000), piece_name(2_000)]
+    assert {*removed[2:]} == {copy_name(1_000, 1), copy_name(1_000, 12)}
+    assert folder.points() == {4_000: [5_000], 7_000: [8_000]}
 
 
 def test_what_a_killed_archiver_has_left_is_removed(directory: Path) -> None:
     left, others = directory / f"{piece_name(9_000)}.partial", directory / "rafter-x.partial"
     left.touch()
     others.touch()
-    opened(directory).remove_unfinished()
+    remove_unfinished(opened(directory).store, is_archive_name)
     assert not left.exists()
     assert others.exists()

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from rafter_kv.cli.moments import Moment
 from tests.kv.cli.logged_cluster import LoggedCluster, opened
 from tests.kv.cli.test_archive_check import damage
-from tests.kv.cli.test_archiver import archiving
+from tests.kv.cli.test_archiver import archiving, names_of_marks, restored
 from tests.kv.cli.test_commands import run
 
 NOWHERE = "127.0.0.1:1"
@@ -30,7 +31,8 @@ def test_the_moments_of_a_sound_archive_are_listed(directory: Path) -> None:
     done = run(NOWHERE, "backup", "verify", str(directory))
     assert (done.returncode, done.stderr) == (0, b"")
     assert done.stdout == (
-        b"2023-11-14 22:13:22 UTC to 2023-11-14 22:13:26 UTC: 3 moments, 2.0 s apart at most\n"
+        b"2023-11-14 22:13:22.002 UTC to 2023-11-14 22:13:26.006 UTC: 3 moments, "
+        b"2.0 s apart at most\n"
     )
     record = json.loads(run(NOWHERE, "backup", "verify", str(directory), "-o", "json").stdout)
     assert record["damages"] == []
@@ -43,7 +45,7 @@ def test_damage_is_told_with_the_moments_that_it_costs(directory: Path) -> None:
     done = run(NOWHERE, "backup", "verify", str(directory))
     assert done.returncode == 1
     first, last = done.stdout.splitlines()
-    assert first == b"2023-11-14 22:13:22 UTC: 1 moment"
+    assert first == b"2023-11-14 22:13:22.002 UTC: 1 moment"
     assert b"2 moments lost: something that leads there is damaged or missing" in last
     assert f"{name}: bytes ".encode() in done.stderr
     assert done.stderr.endswith(b"damaged in 1 files; 2 of 3 moments cannot be restored\n")
@@ -60,3 +62,18 @@ def test_a_folder_without_an_archive_and_a_file_with_a_time_are_refused(tmp_path
     refused = run(NOWHERE, "restore", str(file), "--to", "2026-12-20T14:30")
     assert refused.returncode == 2
     assert b"--to is for the folder of an archive" in refused.stderr
+
+
+def test_a_flush_is_listed_once_with_the_time_that_undoes_it(
+    cluster: LoggedCluster, tmp_path: Path
+) -> None:
+    with archiving(cluster, tmp_path) as archiver:
+        cluster.write(1, b"SET a 1")
+        archiver.step()
+        for group in cluster.groups:
+            cluster.write(group, b"FLUSHALL")
+        archiver.step()
+    _, line = run(NOWHERE, "backup", "verify", str(tmp_path)).stdout.decode().splitlines()
+    assert line.startswith("FLUSHALL at 2023-11-14 ")
+    to_ms = Moment().convert(line.split("'")[1], None, None)
+    assert restored(tmp_path, to_ms) == cluster.expected(names_of_marks(cluster)[0])

@@ -13,6 +13,7 @@ from rafter_kv.cli import archive_source
 from rafter_kv.cli.archive_check import ArchiveCheck, open_moment
 from rafter_kv.cli.archive_source import ArchiveSource
 from rafter_kv.cli.archiver import Archiver
+from rafter_kv.cli.blocks import BackupError
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Unavailable
 from rafter_kv.machine.steps import FINISH, HOLD, TOGETHER
@@ -148,10 +149,29 @@ def test_another_cluster_is_not_joined_to_the_one_before(
         other.write(1, b"SET c 1")
         with archiving(other, tmp_path, told) as archiver:
             archiver.step()
-        assert told == ["this is another cluster than before: full copies begin anew"]
-        assert restored(tmp_path) == other.expected(names_of_marks(other)[-1])
+        (warning,) = told
+        assert warning.startswith("this is another cluster than before: full copies begin anew")
+        newest_ms = opened(tmp_path).newest_piece_ms
+        assert restored(tmp_path, newest_ms) == other.expected(names_of_marks(other)[-1])
+    with pytest.raises(BackupError, match=r"restore points of 2 clusters .* choose one with --to"):
+        restored(tmp_path)
     first_ms = next(iter(opened(tmp_path).pieces))
     assert restored(tmp_path, first_ms) == cluster.expected(names_of_marks(cluster)[0])
+
+
+def test_a_cluster_that_is_replaced_within_a_step_gets_no_restore_point(
+    cluster: LoggedCluster, tmp_path: Path
+) -> None:
+    execute = cluster.handlers[b"EXEC"]
+
+    def replace(words: list[bytes]) -> bytes:
+        cluster.incarnation = "00000000000000bb"
+        return execute(words)
+
+    cluster.handlers[b"EXEC"] = replace
+    with archiving(cluster, tmp_path) as archiver, pytest.raises(Unavailable, match="has replaced"):
+        archiver.step()
+    assert not opened(tmp_path).pieces
 
 
 def test_a_cluster_that_went_on_with_an_older_log_is_noticed(

@@ -9,10 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from rafter_kv.cli.file_store import file_store
 from rafter_kv.version import RAFTER_VERSION
 from tests.kv.cli.test_backup_entries import filled, image
 from tests.kv.cli.test_backup_source import ClusterServer
 from tests.kv.cli.test_commands import run, run_on_terminal
+from tests.kv.cli.test_retention import put_backup
 
 
 @pytest.fixture(scope="module")
@@ -67,7 +69,7 @@ def test_a_backup_that_fails_leaves_what_was_there(server: ClusterServer, tmp_pa
 
 def test_a_directory_keeps_the_newest_backups(server: ClusterServer, tmp_path: Path) -> None:
     for name in ("rafter-20200101T000000Z.backup", "rafter-20210101T000000Z.backup", "mine"):
-        (tmp_path / name).touch()
+        put_backup(file_store(str(tmp_path)), name, "aa")
     (tmp_path / "rafter-20220101T000000Z.backup.partial").touch()  # of one that was killed
     done = run(server, "backup", "--keep", "2", str(tmp_path))
     assert done.returncode == 0, done.stderr

@@ -27,6 +27,8 @@ class ClusterServer(RespServer):
         """Where the images are."""
         self.refusals: list[bytes] = []
         """What the next transactions are answered."""
+        self.stale: list[list[int]] = []
+        """The groups with slots in the next replies to RAFTER.STATUS."""
         self.answered = 0
         self.kept: dict[int, bytes] = {}
         self.asked: Counter[int] = Counter()
@@ -40,14 +42,18 @@ class ClusterServer(RespServer):
         }
 
     def _status(self, _: list[bytes]) -> bytes:
+        owners = self.stale.pop(0) if self.stale else [*self.images]
         groups = [
             {"group": group, "leader": leader, "members": [1, 2, 3], "replicas": []}
+            | {"slots": "0-1" if group in owners else ""}
             for group, leader in self.leaders.items()
         ]
-        return encode({"nodes": [], "shards": [], "groups": groups}, resp3=True)
+        return encode(
+            {"nodes": [{"incarnation": "aa"}], "shards": [], "groups": groups}, resp3=True
+        )
 
     def _keep(self, arguments: list[bytes]) -> bytes:
-        self.kept = dict.fromkeys(self.images, arguments[0])
+        self.kept = dict.fromkeys(self.images, arguments[0]) | self.kept
         return b"+QUEUED\r\n"
 
     def _execute(self, _: list[bytes]) -> bytes:
@@ -134,8 +140,9 @@ def test_another_backup_is_told_and_left_alone(server: ClusterServer, source: Ba
 
 
 def test_a_shard_that_speaks_for_its_own_groups_is_no_place_for_a_backup(
-    server: ClusterServer, source: BackupSource
+    server: ClusterServer, source: BackupSource, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 30)
     server.answered = 2
     with pytest.raises(ServerError, match="only 2 of 3 groups"):
         source.prepare()
@@ -158,3 +165,16 @@ def test_images_whose_turn_has_not_come_are_asked_for_meanwhile(
     monkeypatch.setattr(backup_source, "KEEP_SECONDS", 0.0)
     list(source.chunks(1))
     assert server.asked[3] > before
+
+
+@pytest.mark.parametrize("stale", [[1], [1, 2], [1, 2, 3]])
+def test_slots_that_move_after_the_status_are_backed_up_where_they_are(
+    server: ClusterServer, source: BackupSource, monkeypatch: pytest.MonkeyPatch, stale: list[int]
+) -> None:
+    monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 30)
+    del server.images[2]
+    server.leaders[4] = 0  # neither slots nor a leader
+    server.stale = [stale]
+    source.prepare()
+    assert {group: b"".join(source.chunks(group)) for group in source.groups} == server.images
+    assert server.kept == {}

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import click
 import pytest
 
-from rafter_kv.cli.moments import Moment, moment_text
+from rafter_kv.cli.moments import Moment, exact_text, moment_text
 
 HALF_PAST_TWO_MS = 1_797_777_000_000
 
@@ -53,3 +53,10 @@ def test_parts_of_a_second_and_days_count() -> None:
 def test_what_is_no_time_is_refused_with_examples(text: str) -> None:
     with pytest.raises(click.BadParameter, match="is no time: write 2026-12-20T14:30:00"):
         Moment().convert(text, None, None)
+
+
+def test_every_printed_time_is_accepted_and_includes_its_restore_point() -> None:
+    point_ms = HALF_PAST_TWO_MS + 7
+    assert Moment().convert(exact_text(point_ms), None, None) == point_ms
+    assert Moment().convert("20261220T143000.007Z", None, None) == point_ms
+    assert Moment().convert(moment_text(point_ms), None, None) == HALF_PAST_TWO_MS + 999

@@ -93,3 +93,10 @@ def test_keys_that_are_refused_are_named(server: RespServer, file: Path) -> None
     assert done.returncode == 1
     assert b"a: ERR no such thing\n" in done.stderr
     assert done.stderr.endswith(b"Error: 2 keys were refused; the first reasons are above\n")
+
+
+def test_match_restores_only_some_keys_and_no_scripts(server: RespServer, file: Path) -> None:
+    done = run(server, "restore", str(file), "--match", "[b-f]*")
+    assert (done.returncode, done.stderr) == (0, b"")
+    assert server.values == {b"b": b"3"}
+    assert b"SCRIPT" not in server.names()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -21,6 +22,7 @@ from tests.kv.cli.test_file_store import (
     test_a_file_is_there_when_it_is_whole,
     test_files_are_listed_by_name_and_only_those_of_one_folder,
 )
+from tests.kv.cli.test_retention import put_backup
 from tests.kv.rdb.test_file_reader import rdb_file
 from tests.kv.s3_server import BUCKET, OWNER, READER, needs_s3, s3_environment, s3_server
 from tests.ports import HOST, free_ports
@@ -134,6 +136,20 @@ def test_a_download_goes_on_where_its_connection_broke(
         assert proxy.counts["connections"] >= 4
 
 
+def test_a_download_resumes_after_a_tls_error(
+    store: FileStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    put(store, "file")
+    with store.read("file") as read, monkeypatch.context() as patch:
+
+        def fail_once(*_: object) -> bytes:
+            patch.undo()
+            raise ssl.SSLError("bad record mac")
+
+        patch.setattr("http.client.HTTPResponse.read", fail_once)
+        assert read.read() == b"file"
+
+
 def test_a_download_that_can_never_go_on_or_has_changed_ends_with_an_error(
     store: FileStore,
 ) -> None:
@@ -152,7 +168,8 @@ def test_backups_are_taken_kept_verified_and_read_back(server: ClusterServer, po
         settle(monkeypatch, port)
         names = ("rafter-20200101T000000Z.backup", "rafter-20210101T000000Z.backup", "mine")
         store = file_store(FOLDER)
-        put(store, *names)
+        for name in names:
+            put_backup(store, name, "aa")
         done = cli(server, "backup", "--keep", "2", FOLDER, port=port)
         assert done.returncode == 0, done.stderr
         newest = "rafter-20231114T221320Z.backup"

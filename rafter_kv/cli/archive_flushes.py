@@ -1,0 +1,46 @@
+"""Finds FLUSHALL and FLUSHDB in archived logs, to help choose a restore point."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+
+from rafter_kv.machine.batch import (
+    BatchError,
+    PayloadError,
+    gather_pieces,
+    unpack_payload,
+    unpacking_commands,
+)
+from rafter_kv.machine.effects import EFFECTS
+from rafter_kv.results import finish
+from rafter_kv.state.databases import without_mark
+
+
+def find_flushes(payloads: Iterable[bytes]) -> dict[str, int]:
+    """Return a description of each kind of flush in a log, with the group time of the first."""
+    found: dict[str, int] = {}
+    chunks: list[bytes] = []
+    for payload in filter(None, payloads):
+        # A log may begin within a large batch, or be that of a later version.
+        with suppress(BatchError, PayloadError):
+            stamp_ms, items, _ = unpack_payload(payload)
+            for blob in gather_pieces(chunks, items)[3::4]:
+                for flush in _flushes_in(blob):
+                    found.setdefault(flush, stamp_ms)
+    return found
+
+
+def _flushes_in(blob: object) -> Iterator[str]:
+    if isinstance(blob, bytes) and b"FLUSH" not in blob:
+        return
+    for marked in finish(unpacking_commands(blob)):
+        database, command = without_mark(marked)
+        if command[0] == b"FLUSHALL":
+            yield "FLUSHALL"
+        elif command[0] == b"FLUSHDB":
+            yield f"FLUSHDB of database {database}"
+        elif command[0] == EFFECTS:
+            _name, _time, _keys, _reply, *writes = command
+            for chunk in writes:
+                yield from _flushes_in(chunk)
