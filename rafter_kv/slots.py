@@ -1,7 +1,7 @@
 """Keys to slots, slots to groups, and the cursor that carries a SCAN over all groups.
 
 The slot of a key is Redis Cluster's (CRC16 of the key or of its hash tag), so cluster clients
-compute the same one. Groups 1 to G own contiguous ranges of slots; group 0 is not for data.
+compute the same one. Groups 1 to G are founded with one range of slots each; group 0 has no data.
 """
 
 from binascii import crc_hqx
@@ -94,11 +94,7 @@ def owned_slots(group: int, groups: int) -> Callable[[int], bool] | None:
 
 
 def encode_cursor(ordinal: int, position: int) -> int:
-    """Join the ordinal of a group (0 for the first) and a position in it into one cursor.
-
-    (0, 0) gives 0, the start of a scan. When a group is done the caller goes on with
-    (ordinal + 1, 0), and after the last group answers 0, the end of the scan.
-    """
+    """Join the number of a pass (see `front_end.scan_walks`) and a position into one cursor."""
     if not 0 <= ordinal < GROUPS_MAX:
         raise ValueError(f"a cursor has room for {GROUPS_MAX} groups, not for ordinal {ordinal}")
     if not 0 <= position <= _POSITION_MASK:
@@ -107,7 +103,7 @@ def encode_cursor(ordinal: int, position: int) -> int:
 
 
 def decode_cursor(cursor: bytes, groups: int) -> tuple[int, int]:
-    """Split a client's cursor into (ordinal of the group, position in it).
+    """Split a client's cursor into (number of the pass, position).
 
     Raises CursorError unless it is the plain decimal form of a cursor for this many groups; the
     reply is then `-ERR invalid cursor`.

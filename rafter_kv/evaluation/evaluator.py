@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from rafter_kv.command_spec import CommandSpec
+from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.scripts import LOW_MEMORY, RUNNING_SCRIPTS, SOURCE
+from rafter_kv.data_commands.slot_scan import scan_now
 from rafter_kv.data_commands.sorted_set_encoding import IS_COMPACT, converting
 from rafter_kv.data_commands.sorting import has_valid_options
 from rafter_kv.data_commands.table import DATA_COMMANDS
@@ -32,7 +33,8 @@ from rafter_kv.results import OK, OUT_OF_MEMORY, Arguments, CommandError, Result
 from rafter_kv.script_requests import CROSS_GROUP, RUN
 from rafter_kv.scripting.functions import Functions, is_flush_mode
 from rafter_kv.scripting.runtime import Program, ScriptStopped, known_script, load_script
-from rafter_kv.slots import slot_of, slot_of_pattern
+from rafter_kv.slot_table import SlotTable
+from rafter_kv.slots import slot_of, slot_of_pattern, slot_ranges
 from rafter_kv.state.databases import without_mark
 from rafter_kv.state.scripts import ScriptStore
 
@@ -40,6 +42,7 @@ OVERLAY_BYTES_MAX: Final = 2 * WRITTEN_BYTES_MAX
 """The writes and replies of all scripts that share an overlay."""
 GROWN_BYTES_MAX: Final = 512 << 20
 """The memory that their writes add. A short command, such as SETRANGE, can add much."""
+_ONE_GROUP: Final = SlotTable(1, slot_ranges(1))
 
 Claim = Callable[[Sequence[bytes] | None], bool]
 """Asks for keys, or with None for all; returns False if another transaction has locked one."""
@@ -183,6 +186,8 @@ class Evaluator(ScriptData):
         """See `ScriptData`."""
         if self._owns_slot is not None:
             self._check_keys(spec, command, self._owns_slot)
+        if spec.routing is Routing.CURSOR:
+            return self._scan(database, spec, command)
         ahead_ms = self.ahead_ms
         moved = in_group_time(command, ahead_ms) if ahead_ms else command
         result = self.overlay.whole(self._execute(database, spec, moved))
@@ -193,6 +198,15 @@ class Evaluator(ScriptData):
         if isinstance(result, list) and spec.name == b"RANDOMKEY":
             return result[1] if result else None
         return result
+
+    def _scan(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
+        """Scan the only group, with cursors that stay valid when slots move."""
+        return scan_now(
+            self._environment.front_end.scan_walks,
+            _ONE_GROUP,
+            command,
+            lambda planned: [self.overlay.execute(database, spec, planned.command)],
+        )
 
     def _check_keys(
         self, spec: CommandSpec, command: Arguments, owns_slot: Callable[[int], bool]

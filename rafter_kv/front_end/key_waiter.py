@@ -54,6 +54,10 @@ class KeyWaiter:
         """Wait no longer for groups that have not answered, if another has a ready key."""
         raise NotImplementedError
 
+    def replan(self) -> None:
+        """Wait at the groups that own the keys now: the slot table was replaced."""
+        raise NotImplementedError
+
     def expire(self) -> None:
         """Go on without a ready key: the time is over. Called by the connection."""
         raise NotImplementedError
@@ -81,5 +85,5 @@ class KeyWaits:
         raise NotImplementedError
 
     def end(self, waiter: KeyWaiter) -> None:
-        """Let a command wait no longer, in any group: it is executed, or given up."""
+        """Let a command wait no longer, in any group. If it begins again, it keeps its age."""
         raise NotImplementedError

@@ -1,38 +1,98 @@
-"""The walks of SCAN over the keys of one shard: which groups each of them goes over."""
+"""The sets of slots that SCAN cursors refer to.
+
+A walk consists of passes, each over a fixed set of slots, whichever groups own them meanwhile. The
+number in a cursor is `walk * founding groups + ordinal of the pass`. A walk that begins at epoch 0
+has one pass per founding group. A later one has a single pass, with the last ordinal.
+
+Walks 0 and 1 are these two kinds over all slots, and are valid at every shard. The others cover the
+slots of one shard, and only that shard remembers them.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Iterable, Sequence
+from typing import Final, TypeAlias
 from zlib import crc32
 
-from rafter_kv.slots import GROUPS_MAX
+from rafter_kv.slot_table import SlotTable
+from rafter_kv.slots import GROUPS_MAX, SLOT_COUNT, slot_ranges
 
 WALKS_MAX: Final = 16
-"""Sets of groups that a shard remembers; cursors have room for the numbers of 31 at least."""
+"""Walks that a shard remembers; cursors have room for at least 30."""
+
+Slots: TypeAlias = tuple[tuple[int, int], ...]
+"""Disjoint ranges in ascending order, each as its first and last slot."""
+Pass: TypeAlias = tuple[int, Slots]
+"""The number that cursors have during a pass, and its slots."""
+
+
+def joined(ranges: Iterable[tuple[int, int]]) -> Slots:
+    """Return the union of slot ranges.
+
+    >>> joined([(7, 9), (0, 3), (1, 2), (4, 5)])
+    ((0, 5), (7, 9))
+    """
+    union: list[tuple[int, int]] = []
+    for first, last in sorted(ranges):
+        if union and first <= union[-1][1] + 1:
+            union[-1] = union[-1][0], max(last, union[-1][1])
+        else:
+            union.append((first, last))
+    return tuple(union)
+
+
+def slots_of_groups(table: SlotTable, groups: Iterable[int]) -> Slots:
+    """Return the slots that some groups own."""
+    wanted = set(groups)
+    return joined((first, last) for group, first, last in table.ranges if group in wanted)
 
 
 class ScanWalks:
-    """The sets of groups that the walks over one shard's keys began with, by their numbers."""
+    """The walks that one shard knows, in a cluster founded with `groups_count` groups."""
 
     def __init__(self, groups_count: int) -> None:
-        self._number_max = GROUPS_MAX // groups_count - 1
-        self._groups: dict[int, Sequence[int]] = {}
+        self._count = groups_count
+        self._by_range: list[Pass] = [
+            (group - 1, ((first, last),)) for group, first, last in slot_ranges(groups_count)
+        ]
+        self._whole: Pass = (
+            (2 * groups_count - 1 if groups_count > 1 else 0),
+            ((0, SLOT_COUNT - 1),),
+        )
+        self._of_shard: dict[int, list[Pass]] = {}
 
-    def begin(self, groups: Sequence[int]) -> int:
-        """Return the number of a walk over these groups.
+    def begin(self, table: SlotTable) -> list[Pass]:
+        """Return the passes of a new walk over all slots."""
+        return [self._whole] if table.epoch else self._by_range
 
-        It follows from the groups: so one from before a restart hardly ever means others now.
+    def begin_for_shard(self, table: SlotTable, groups: Sequence[int], also: Slots) -> list[Pass]:
+        """Return the passes of a new walk over the slots of `groups`; after epoch 0, plus `also`.
+
+        Its number is a hash of the slots, so it is unlikely to mean others after a restart.
         """
-        number = crc32(repr(groups).encode()) % self._number_max + 1
-        while self._groups.get(number, groups) != groups:
-            number = number % self._number_max + 1
-        self._groups.pop(number, None)
-        self._groups[number] = groups
-        if len(self._groups) > WALKS_MAX:
-            del self._groups[next(iter(self._groups))]
-        return number
+        if table.epoch:
+            slots = joined(slots_of_groups(table, groups) + also)
+            passes = [(self._count - 1, slots)] if slots else []
+        else:
+            passes = [self._by_range[group - 1] for group in groups]
+        known, room = self._of_shard, GROUPS_MAX // self._count - 2
+        walk = crc32(repr(passes).encode()) % room + 2
+        while known.get(walk, passes) != passes:
+            walk = (walk - 1) % room + 2
+        known.pop(walk, None)
+        known[walk] = passes
+        if len(known) > WALKS_MAX:
+            del known[next(iter(known))]
+        return self.resume_for_shard(walk * self._count)
 
-    def groups(self, number: int) -> Sequence[int] | None:
-        """Return the groups of a walk, None if they are not known any more."""
-        return self._groups.get(number)
+    def resume(self, number: int) -> list[Pass]:
+        """Return the remaining passes of a walk over all slots; none for an invalid number."""
+        return [self._whole] if number == self._whole[0] else self._by_range[number:]
+
+    def resume_for_shard(self, number: int) -> list[Pass]:
+        """Return the remaining passes of any walk. A forgotten one continues over all slots."""
+        walk, ordinal = divmod(number, self._count)
+        passes = self._of_shard.get(walk)
+        if passes is None:
+            return [self._whole] if walk and ordinal == self._count - 1 else self.resume(ordinal)
+        return [(walk * self._count + at, slots) for at, slots in passes if at >= ordinal]

@@ -28,9 +28,9 @@ class NodeView(NamedTuple):
 
 
 class GroupView(NamedTuple):
-    """A group, the slots `slot_first` to `slot_last` that it serves, and its replicas' nodes.
+    """One range of slots, the group that owns it, and the nodes of its replicas.
 
-    `leader` is 0 while none is known.
+    `leader` is 0 while none is known. A group has one view per range, so none without slots.
     """
 
     group: int
@@ -42,7 +42,7 @@ class GroupView(NamedTuple):
 
 
 class ClusterView(NamedTuple):
-    """The cluster as this shard sees it now; nodes in order of their ids, groups of theirs.
+    """The cluster as this shard sees it now; nodes in order of their ids, groups of their slots.
 
     A node whose shard count is not known yet has one shard port: its base port. The frames are
     those that this node has exchanged with others.
@@ -138,13 +138,13 @@ def own_groups(view: ClusterView) -> list[int]:
     """Return the groups that the shard which made this view stands for, in ascending order."""
     topology = Topology(view)
     shard = topology.shards.get((view.node, view.shard))
-    return [] if shard is None else [group.group for group in topology.served[shard]]
+    return [] if shard is None else sorted({group.group for group in topology.served[shard]})
 
 
 def groups_in_doubt(view: ClusterView) -> list[int]:
     """Return the groups without a leader, and those whose leader cannot be reached."""
     reachable = {node.node for node in view.nodes if node.is_reachable}
-    return [group.group for group in view.groups if group.leader not in reachable]
+    return sorted({group.group for group in view.groups if group.leader not in reachable})
 
 
 def shard_identity(cluster_id: int, node: int, shard: int) -> bytes:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.rows import VARIES
+from rafter_kv.front_end.scan_walks import Slots, joined
 from rafter_kv.front_end.topology import Topology, shard_identity
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.server_commands.local_command import container, local, quoted
@@ -23,16 +24,17 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.topology import GroupView, ShardAddress
 from rafter_kv.results import Result
 
+_TERM_BITS: Final = 20
 
-def _slot_ranges(groups: list[GroupView]) -> list[tuple[int, int]]:
-    """Return the slots of groups as ranges, neighbours joined."""
-    ranges: list[tuple[int, int]] = []
-    for group in sorted(groups, key=lambda group: group.slot_first):
-        if ranges and ranges[-1][1] + 1 == group.slot_first:
-            ranges[-1] = (ranges[-1][0], group.slot_last)
-        else:
-            ranges.append((group.slot_first, group.slot_last))
-    return ranges
+
+def _slot_ranges(groups: list[GroupView]) -> Slots:
+    return joined((group.slot_first, group.slot_last) for group in groups)
+
+
+def _config_epoch(connection: ClientConnection, groups: Iterable[GroupView]) -> int:
+    """Return an epoch that grows with a migration, even to a group with a lower term."""
+    base = connection.front_end.table.epoch << _TERM_BITS
+    return max((base + group.term for group in groups), default=0)
 
 
 def _slot_count(groups: Iterable[GroupView]) -> int:
@@ -40,6 +42,7 @@ def _slot_count(groups: Iterable[GroupView]) -> int:
 
 
 def _slots(connection: ClientConnection, _command: list[bytes]) -> Result:
+    connection.note_topology()
     topology = Topology(connection.front_end.cluster_view())
     reply: list[Result] = []
     for group in topology.view.groups:
@@ -56,7 +59,7 @@ def _slots(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 def _nodes(connection: ClientConnection, _command: list[bytes]) -> Result:
     topology = Topology(connection.front_end.cluster_view())
-    return Verbatim(b"".join(line + b"\n" for _, line in _lines(topology)))
+    return Verbatim(b"".join(line + b"\n" for _, line in _lines(connection, topology)))
 
 
 def _replicas(connection: ClientConnection, command: list[bytes]) -> Result:
@@ -68,10 +71,16 @@ def _replicas(connection: ClientConnection, command: list[bytes]) -> Result:
     followed = topology.replicas()
     if known[identity] in followed:
         return "-ERR The specified node is not a master"
-    return [line for shard, line in _lines(topology) if followed.get(shard) == known[identity]]
+    return [
+        line
+        for shard, line in _lines(connection, topology)
+        if followed.get(shard) == known[identity]
+    ]
 
 
-def _lines(topology: Topology) -> Iterator[tuple[ShardAddress, bytes]]:
+def _lines(
+    connection: ClientConnection, topology: Topology
+) -> Iterator[tuple[ShardAddress, bytes]]:
     """Yield each shard with its line in CLUSTER NODES."""
     view = topology.view
     followed = topology.replicas()
@@ -79,7 +88,7 @@ def _lines(topology: Topology) -> Iterator[tuple[ShardAddress, bytes]]:
         myself = b"myself," if (shard.node, shard.shard) == (view.node, view.shard) else b""
         primary = followed.get(shard)
         role = b"master" if primary is None else b"slave"
-        epoch = max((group.term for group in groups), default=0)
+        epoch = _config_epoch(connection, groups)
         fields = [
             shard.identity,
             f"{shard.host}:{shard.port}@{shard.peer_port}".encode(),
@@ -94,6 +103,7 @@ def _lines(topology: Topology) -> Iterator[tuple[ShardAddress, bytes]]:
 
 
 def _shards(connection: ClientConnection, _command: list[bytes]) -> Result:
+    connection.note_topology()
     topology = Topology(connection.front_end.cluster_view())
     followed = topology.replicas()
     members = {shard: [shard] for shard in topology.served if shard not in followed}
@@ -136,8 +146,8 @@ def _info(connection: ClientConnection, _command: list[bytes]) -> Result:
         ("cluster_slots_fail", assigned - served),
         ("cluster_known_nodes", len(topology.shards)),
         ("cluster_size", sum(1 for groups in topology.served.values() if groups)),
-        ("cluster_current_epoch", max((group.term for group in view.groups), default=0)),
-        ("cluster_my_epoch", max((group.term for group in mine), default=0)),
+        ("cluster_current_epoch", _config_epoch(connection, view.groups)),
+        ("cluster_my_epoch", _config_epoch(connection, mine)),
         ("cluster_stats_messages_sent", view.frames_sent),
         ("cluster_stats_messages_received", view.frames_received),
         ("total_cluster_links_buffer_limit_exceeded", 0),

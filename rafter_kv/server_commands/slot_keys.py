@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.front_end.reply_slot import PENDING, Gather
+from rafter_kv.front_end.reply_slot import PENDING, deliver
 from rafter_kv.results import NOT_AN_INTEGER
-from rafter_kv.slots import SLOT_COUNT, slot_of
+from rafter_kv.server_commands.slot_walk import SlotWalk
+from rafter_kv.slots import SLOT_COUNT
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
-
-_PAGE_KEYS: Final = b"1000"
 
 
 def count_keys(connection: ClientConnection, command: list[bytes]) -> Result:
@@ -50,26 +49,17 @@ class _Search:
 
     def begin(self) -> Result:
         """Ask for the first page."""
-        self._ask(b"0")
+        slots = ((self._number, self._number),)
+        SlotWalk(self._groups, self._slot.connection, slots, b"*", self._take, self._end).ask()
         return PENDING
 
-    def _ask(self, place: bytes) -> None:
-        page = Gather(self._slot, self._position, 1, self, False)
-        group = self._groups.group_by_slot[self._number]
-        self._groups.submit(group, [b"SCAN", place, b"COUNT", _PAGE_KEYS], False, page, 0)
+    def _take(self, keys: list[bytes]) -> bool:
+        self._found += len(keys)
+        if self._count is None:
+            return True
+        self._keys += keys
+        return self._found < self._count
 
-    def __call__(self, results: list[Result]) -> Result:
-        """Take in a page; return the result, or PENDING if another one is asked for."""
-        (page,) = results
-        assert isinstance(page, list), "the reply of SCAN"
-        place, keys = page
-        assert isinstance(place, bytes)
-        assert isinstance(keys, list)
-        found = [key for key in keys if isinstance(key, bytes) and slot_of(key) == self._number]
-        self._found += len(found)
-        if self._count is not None:
-            self._keys += found
-        if place == b"0" or (self._count is not None and self._found >= self._count):
-            return self._found if self._count is None else self._keys[: self._count]
-        self._ask(place)
-        return PENDING
+    def _end(self, error: str | None) -> None:
+        result = self._found if self._count is None else self._keys[: self._count]
+        deliver((self._slot,), (self._position,), (error or result,))

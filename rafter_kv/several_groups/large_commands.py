@@ -12,13 +12,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
-from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN, Slices, Work
+from rafter_core.slices import STEPS_PER_SLICE, Slices, Work
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.front_end.reply_slot import Combine, Gather, Replies, combine_sum, deliver
+from rafter_kv.front_end.scan_walks import slots_of_groups
 from rafter_kv.resp.marked_values import LongReply, value_bytes
 from rafter_kv.results import Result, is_error, wrong_arity
+from rafter_kv.server_commands.slot_walk import SlotWalk
 from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
@@ -29,7 +31,6 @@ ARGUMENTS_PER_PART_MAX: Final = 2 * STEPS_PER_SLICE
 """Arguments of a command that is executed as it comes, and of the parts of a larger one."""
 GROUPS_AT_ONCE: Final = 8
 """Groups that one KEYS asks at a time, one shard perhaps for all of them."""
-_PAGE_KEYS: Final = b"%d" % STEPS_PER_TURN
 CHUNK_BYTES_MAX: Final = 256 << 10
 """A chunk of a reply ends behind the value that makes it as long as this."""
 _SAMPLE: Final = 4
@@ -57,7 +58,8 @@ def _divide(
     step, name = spec.key_step, spec.name
     # MSETNX sets all keys or none, which no part can tell.
     arguments_max = len(command) if name == b"MSETNX" else ARGUMENTS_PER_PART_MAX
-    group_by_slot = front_end.group_by_slot
+    table = front_end.table
+    group_by_slot = table.group_by_slot
     for begin in range(spec.first_key, len(command), ARGUMENTS_PER_PART_MAX):
         for at in range(begin, min(begin + ARGUMENTS_PER_PART_MAX, len(command)), step):
             group = group_by_slot[slot_of(command[at])]
@@ -69,6 +71,10 @@ def _divide(
                 of_group.append([name])
             of_group[-1] += command[at : at + step]
         yield 2 * ARGUMENTS_PER_PART_MAX
+    if front_end.table is not table and not slot.connection.is_transaction:  # which replans itself
+        front_end.slices.let_go([part for of_group in parts.values() for part in of_group])
+        yield from _divide(front_end, spec, command, slot, position)
+        return
     if len(command) % step != spec.first_key % step:
         deliver((slot,), (position,), (wrong_arity(name),))
     elif spec.routing is Routing.SAME_GROUP and len(parts) > 1 and not _is_divisible(slot, name):
@@ -193,7 +199,7 @@ def _interleaved(
 def list_keys(
     front_end: Groups, groups: Sequence[int], pattern: bytes, slot: ReplySlot, position: int
 ) -> None:
-    """Answer KEYS: ask the groups for their keys, page by page."""
+    """Answer KEYS: walk the slots that the groups own now, wherever they move."""
     slot.connection.hold()
     _KeysReply(front_end, groups, pattern, slot, position).begin()
 
@@ -211,6 +217,7 @@ class _KeysReply:
         "_pattern",
         "_position",
         "_slot",
+        "_table",
     )
 
     def __init__(
@@ -222,6 +229,7 @@ class _KeysReply:
         position: int,
     ) -> None:
         self._front_end = front_end
+        self._table = front_end.table
         self._groups = iter(groups)
         self._pattern = pattern
         self._slot = slot
@@ -240,29 +248,17 @@ class _KeysReply:
         group = next(self._groups, None)
         if group is not None and self._error is None:
             self._open += 1
-            self._ask(_Page(self, self._slot, group), b"0")
+            slots, source = slots_of_groups(self._table, [group]), self._slot.connection
+            SlotWalk(self._front_end, source, slots, self._pattern, self._take, self._walked).ask()
 
-    def _ask(self, page: _Page, place: bytes) -> None:
-        page.waiting = 1
-        command = [b"SCAN", place, b"MATCH", self._pattern, b"COUNT", _PAGE_KEYS]
-        self._front_end.submit(page.group, command, False, page, 0)
+    def _take(self, keys: list[bytes]) -> bool:
+        self._count += len(keys)
+        if keys:
+            self._chunks.append(b"".join([b"$%d\r\n%b\r\n" % (len(key), key) for key in keys]))
+        return self._error is None
 
-    def take(self, page: _Page, result: Result) -> None:
-        """Take a group's next page, and ask for the one behind it."""
-        if is_error(result):
-            self._error = self._error or result
-        else:
-            assert isinstance(result, list)
-            place, keys = result
-            assert isinstance(place, bytes)
-            found = cast("list[bytes]", keys)
-            self._count += len(found)
-            if found:
-                page_bytes = b"".join([b"$%d\r\n%b\r\n" % (len(key), key) for key in found])
-                self._chunks.append(page_bytes)
-            if place != b"0" and self._error is None:
-                self._ask(page, place)
-                return
+    def _walked(self, error: str | None) -> None:
+        self._error = self._error or error
         self._open -= 1
         self._next_group()
         if not self._open:
@@ -275,21 +271,6 @@ class _KeysReply:
             reply = LongReply(_chunks(self._chunks), sum(map(len, self._chunks)))
         deliver((self._slot,), (self._position,), (reply,))
         self._slot.connection.release()
-
-
-class _Page(Replies):
-    """Where the next page of one group arrives."""
-
-    __slots__ = ("_listing", "group")
-
-    def __init__(self, listing: _KeysReply, slot: ReplySlot, group: int) -> None:
-        super().__init__(slot.connection, 1)
-        self._listing = listing
-        self.group = group
-
-    def complete(self) -> None:
-        """Hand the page on."""
-        self._listing.take(self, self.replies[0])
 
 
 def _chunks(chunks: list[bytes]) -> Iterator[bytes]:

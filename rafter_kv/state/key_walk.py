@@ -9,7 +9,7 @@ from xxhash import xxh3_64_intdigest
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.slots import POSITION_BITS
-from rafter_kv.state.keyspace import BUCKET_BITS, BUCKET_COUNT
+from rafter_kv.state.keyspace import BUCKET_BITS, BUCKET_COUNT, bucket_of
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator
@@ -132,6 +132,11 @@ def _part_of(
             del placed[end:]
         yield len(part) // 2
     return [key for _, key in placed], following & _HASH_MASK
+
+
+def position_of(key: bytes) -> int:
+    """Return the scan position of a key, which is the same in every group."""
+    return bucket_of(key) << _HASH_BITS | _place(key)
 
 
 def _place(key: bytes) -> int:

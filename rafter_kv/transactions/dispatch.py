@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafter_kv.command_spec import CommandSpec, Joining, Routing
-from rafter_kv.data_commands.keys import scan_options
+from rafter_kv.data_commands.slot_scan import Round, scan_now
 from rafter_kv.data_commands.sorted_set_encoding import converting
 from rafter_kv.data_commands.sorting import has_valid_options
 from rafter_kv.data_commands.stream_reading import DOLLAR_IN_GROUP, ReadRequest
@@ -18,7 +18,6 @@ from rafter_kv.front_end.reply_slot import Combine, combine_arrays, combine_sum
 from rafter_kv.machine.steps import ONLY_KEY
 from rafter_kv.results import (
     BY_KEY,
-    INVALID_CURSOR,
     NO_ARRAY,
     TYPE_NONE,
     WRONG_TYPE,
@@ -29,7 +28,7 @@ from rafter_kv.results import (
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
 from rafter_kv.several_groups.many_members import COMBINES, parts_of
-from rafter_kv.slots import CursorError, decode_cursor, encode_cursor, slot_of
+from rafter_kv.slots import slot_of
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.databases import with_mark
 from rafter_kv.transactions.copied_values import TOO_LARGE, CopiedValues, copying_reads
@@ -55,6 +54,7 @@ class Dispatcher:
         self._participants = participants
         self._fiber = participants.fiber
         self._random = random
+        self._table = participants.front_end.table
         self._groups = participants.front_end.groups
         self._group_by_slot = participants.front_end.group_by_slot
         self._queued: dict[int, Commands] = {}
@@ -271,24 +271,11 @@ class Dispatcher:
 
     def _scan(self, database: int, command: list[bytes]) -> Result:
         """Return a page with a cursor that clients can use too."""
-        try:
-            ordinal, position = decode_cursor(command[1], len(self._groups))
-        except CursorError:
-            return INVALID_CURSOR
-        options = scan_options(command)
-        if isinstance(options, str):
-            return options
-        keys: list[Result] = []
-        while ordinal < len(self._groups):
-            page = [b"SCAN", b"%d" % position, *command[2:]]
-            ((following, found),) = self.ask(database, [(self._groups[ordinal], page)])
-            keys += found
-            position = int(following)
-            ordinal += position == 0
-            if position or len(keys) >= options.keys_count:
-                break
-        cursor = encode_cursor(ordinal, position) if ordinal < len(self._groups) else 0
-        return [b"%d" % cursor, keys]
+        walks = self._participants.front_end.scan_walks
+        return scan_now(walks, self._table, command, partial(self._ask_round, database))
+
+    def _ask_round(self, database: int, planned: Round) -> list[Any]:
+        return self.ask(database, [(group, planned.command) for group in planned.groups])
 
 
 def groups_of(

@@ -25,6 +25,8 @@ from rafterd.shared import SharedState
 
 BEGIN, END, ANSWER = 0, 1, 2
 _KEYS_MAX: Final = 1 << 20
+REPLANS_MAX: Final = 512
+"""Waiters that follow a new slot table at once, and then with each tick."""
 HURRY_SECONDS: Final = 0.5
 """How long a group without a leader keeps a command from its keys in other groups."""
 
@@ -62,6 +64,7 @@ class ClientKeyWaits(KeyWaits):
         self._schedule = schedule
         self._number = 0
         self._waiters: dict[int, KeyWaiter] = {}
+        self._outdated: list[int] = []  # waiters that have yet to see the current slot table
         # By group: the numbers of those who wait there, each with the leader and the term that it
         # was told to, None while it is to be told.
         self._groups: dict[int, dict[int, tuple[int, int] | None]] = {}
@@ -77,13 +80,15 @@ class ClientKeyWaits(KeyWaits):
 
     def begin(self, waiter: KeyWaiter, group: int) -> None:
         """See `KeyWaits`."""
-        if not waiter.number:
-            self._number += 1
+        if waiter.number not in self._waiters:
+            now_seconds = self._now_seconds()
+            if not waiter.number:
+                waiter.began_seconds = now_seconds
+            self._number += 1  # so late answers to an earlier registration are ignored
             waiter.number = self._number
-            waiter.began_seconds = self._now_seconds()
             self._waiters[waiter.number] = waiter
             if len(waiter.places) > 1:
-                self._patient.append((waiter.began_seconds + HURRY_SECONDS, waiter.number))
+                self._patient.append((now_seconds + HURRY_SECONDS, waiter.number))
         self._groups.setdefault(group, {})[waiter.number] = None
         self._tell(group, waiter.number)
 
@@ -103,8 +108,20 @@ class ClientKeyWaits(KeyWaits):
             if leader:
                 self._post(leader, group, [END, group, number])
 
+    def table_changed(self) -> None:
+        """Have the waiters follow their keys, oldest first. Call after replacing the slot table."""
+        self._outdated = sorted(self._waiters, key=lambda n: self._waiters[n].began_seconds)
+        self._replan_some()
+
+    def _replan_some(self) -> None:
+        numbers, self._outdated = self._outdated[:REPLANS_MAX], self._outdated[REPLANS_MAX:]
+        for number in numbers:
+            if number in self._waiters:
+                self._waiters[number].replan()
+
     def tick(self) -> None:
         """Tell new leaders of those who wait. With each tick of raft."""
+        self._replan_some()
         now_seconds = self._now_seconds()
         while self._patient and self._patient[0][0] <= now_seconds:
             patient = self._waiters.get(self._patient.popleft()[1])

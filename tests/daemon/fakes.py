@@ -18,6 +18,7 @@ from rafter_core.slices import Slices
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.scan_walks import ScanWalks
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.slot_table import founding_table
@@ -113,6 +114,7 @@ def script_environment(
         slices=slices,
         feature_level=FEATURE_LEVEL,
         groups=range(1, groups + 1),
+        scan_walks=ScanWalks(groups),
         table=founding_table(groups),
         group_by_slot=group_by_slot(groups),
     )

@@ -13,7 +13,7 @@ import socket
 import ssl
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -44,10 +44,12 @@ from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.server_commands.client_questions import client_answers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list
-from rafter_kv.slot_table import founding_table
-from rafter_kv.slots import group_by_slot, owned_slots, slot_of, slot_ranges
-from rafter_kv.state.databases import Databases, without_mark
+from rafter_kv.slot_table import MOVED, founding_table
+from rafter_kv.slots import slot_of
+from rafter_kv.state.databases import Databases, with_mark, without_mark
 from rafter_kv.state.key_changes import FLUSHED, KeyChange
+from rafter_kv.state.key_walk import keys_of
+from rafter_kv.state.transactions import Transactions
 from rafter_kv.state.watched_keys import WatchedKeys
 from rafter_kv.transactions.coordinator import Coordinator
 from rafter_kv.values.stream import Stream
@@ -126,8 +128,8 @@ class FakeFrontEnd:
         self.failed_logins = 0
         self.clients = ClientRegistry(self.limits.connections_max)
         self.table = founding_table(groups)
-        self.group_by_slot = group_by_slot(groups)
-        self.groups = range(1, groups + 1)
+        self.group_by_slot = self.table.group_by_slot
+        self.groups = self.table.groups
         self.scan_walks = ScanWalks(groups)
         self.databases = {group: Databases() for group in self.groups}
         for databases in self.databases.values():
@@ -187,6 +189,28 @@ class FakeFrontEnd:
     def release(self) -> None:
         self._is_held = False
         self._schedule()
+
+    def move(self, slots: Iterable[int], target: int) -> None:
+        """Migrate slots at once. Pending commands get MOVED, so they must be ones that replan."""
+        self.table = self.table.with_moved(self.table.epoch + 1, slots, target)
+        self.group_by_slot, self.groups = self.table.group_by_slot, self.table.groups
+        self.keyspaces[target] = self.databases.setdefault(target, Databases()).first
+        self.lanes.transactions.setdefault(target, Transactions())
+        self.leaders.setdefault(target, 1 + target % NODES)
+        for group, databases in self.databases.items():
+            for number, keyspace in [*databases.numbered()]:
+                for key in [key for key in keys_of(keyspace, 0) if self.group_of(key) != group]:
+                    dump: Any = self.execute(group, with_mark(number, [b"DUMP", key]), 0)
+                    restore = [b"RESTORE", key, b"%d" % (keyspace.deadline_ms(key) or 0), dump]
+                    assert self.execute(target, with_mark(number, restore), 0) == OK
+                    keyspace.remove(key)
+        refused, self._pending = self._pending, []
+        for waiter in dict.fromkeys(waiter for waiter, _ in self.key_waits.waiting):
+            waiter.replan()
+        for _, commands, _, slot, first in refused:
+            assert slot.replans()
+            for position in range(first, first + len(commands)):
+                fill(slot, position, MOVED)
 
     def group_of(self, key: bytes) -> int:
         return self.group_by_slot[slot_of(key)]
@@ -261,7 +285,7 @@ class FakeFrontEnd:
         return Evaluator(
             self.coordinator.environment,
             Overlay(base, now_ms, self.lanes.new_number(), Fiber(self.slices)),
-            owns_slot=owned_slots(group, len(self.groups)),
+            owns_slot=self.table.owner_test(group),
             is_full=group in self.full_groups,
         )
 
@@ -359,7 +383,7 @@ class FakeFrontEnd:
         asyncio.get_running_loop().call_soon(fill, slot, position, part)
 
     def cluster_view(self) -> ClusterView:
-        ranges = slot_ranges(len(self.groups))
+        ranges = self.table.ranges
         ports = tuple(self.port for _ in range(SHARDS))
         return ClusterView(
             cluster_id=7,

@@ -7,7 +7,7 @@ import pytest
 
 from rafter_kv.front_end.key_waiter import AwaitedKeys, KeyWaiter
 from rafter_transport.payload import Channel, PayloadError
-from rafterd.routing.key_waits import HURRY_SECONDS, ClientKeyWaits
+from rafterd.routing.key_waits import HURRY_SECONDS, REPLANS_MAX, ClientKeyWaits
 from rafterd.routing.waiting_list import WaiterId, WaitingList
 from rafterd.shared import SharedState
 from tests.daemon.routing.test_waiting_list import Sizes
@@ -26,6 +26,9 @@ class Waiter(KeyWaiter):
 
     def queue(self, group: int) -> None:
         self.told.append("queued")
+
+    def replan(self) -> None:
+        self.told.append("replanned")
 
     def hurry(self) -> None:
         self.told.append("hurried")
@@ -240,3 +243,26 @@ def test_a_waiter_that_ends_before_it_is_told_again_keeps_no_member_from_the_nex
     cluster.deliver()
     cluster.push(1, b"k", 1)
     assert waiter.told[-1] == "called"
+
+
+def test_a_waiter_that_registers_anew_keeps_its_place_in_line() -> None:
+    cluster, older, younger = Cluster(), Waiter(b"k"), Waiter(b"k")
+    side = cluster.sides[1]
+    for waiter in (older, younger):
+        side.waits.begin(waiter, 1)
+        side.now_seconds += 1
+    side.waits.end(older)
+    side.waits.begin(older, 1)
+    cluster.push(1, b"k", 1)
+    assert (older.told[-1], younger.told[-1]) == ("called", "queued")
+
+
+def test_waiters_follow_a_new_table_some_at_a_time() -> None:
+    waits = Cluster().sides[3].waits
+    waiters = [Waiter(b"k") for _ in range(REPLANS_MAX + 1)]
+    for waiter in waiters:
+        waits.begin(waiter, 1)
+    waits.table_changed()
+    assert [waiter for waiter in waiters if not waiter.told] == waiters[-1:]
+    waits.tick()
+    assert all(waiter.told == ["replanned"] for waiter in waiters)

@@ -1,8 +1,10 @@
+import redis
+
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.front_end.topology import ClusterView, GroupView, NodeView, shard_identity
 from rafter_kv.results import Result
 from rafter_kv.server_commands.table import SERVER_COMMANDS
-from tests.kv.fake_front_end import FakeFrontEnd
+from tests.kv.fake_front_end import FakeFrontEnd, serving
 
 VIEW = ClusterView(
     cluster_id=5,
@@ -200,3 +202,14 @@ def test_replicas_are_listed_by_the_primary_that_they_follow() -> None:
 def test_a_replica_has_the_shard_id_of_its_primary() -> None:
     assert ask(b"MYSHARDID") == shard_identity(5, 1, 1)
     assert ask(b"MYSHARDID", view=VIEW._replace(shard=0)) == shard_identity(5, 2, 0)
+
+
+def test_a_migration_raises_the_config_epoch_and_unlists_a_group_without_slots() -> None:
+    front_end = FakeFrontEnd(3)
+    with serving(front_end) as server, redis.Redis(port=server.port) as client:
+        before = client.execute_command("CLUSTER INFO")["cluster_current_epoch"]
+        front_end.move(range(10922, 16384), 1)  # which has the lowest term
+        info = client.execute_command("CLUSTER INFO")
+        assert int(info["cluster_current_epoch"]) > int(before)
+        assert (info["cluster_state"], info["cluster_size"]) == ("ok", "2")
+        assert b" connected 0-5460 10922-16383\n" in client.execute_command("CLUSTER", "NODES")

@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 import redis
 
+from rafter_kv.slots import slot_of
+from tests.kv.connection.test_connection import until
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.raw_client import RawClient, request
 
@@ -266,3 +268,57 @@ def test_an_error_of_one_group_does_not_hide_what_another_has_delivered(server: 
         assert read == [[b"a", [(b"1-0", {b"f": b"1"})]]]
         with pytest.raises(redis.ResponseError, match="NOGROUP"):
             client.xreadgroup("g", "c", streams, block=0)
+
+
+@pytest.mark.parametrize("groups", [1, 2], ids=["split", "merge"])
+@pytest.mark.parametrize(
+    ("waiting", "feeding"),
+    [
+        (b"BLPOP a b 0", b"RPUSH b item"),
+        (b"BLMPOP 0 2 a b LEFT", b"RPUSH b item"),
+        (b"BLMOVE b a LEFT LEFT 0", b"RPUSH b item"),
+        (b"BLMOVE a b LEFT LEFT 0", b"RPUSH a item"),
+        (b"XREAD BLOCK 0 STREAMS a b $ $", b"XADD b * item 1"),
+        (b"XREADGROUP GROUP g c BLOCK 0 STREAMS a b > >", b"XADD b * item 1"),
+    ],
+)
+def test_a_blocked_command_follows_its_keys(groups: int, waiting: bytes, feeding: bytes) -> None:
+    front_end = FakeFrontEnd(groups)
+
+    def move_and_feed() -> None:
+        front_end.move([slot_of(b"b")], 2)
+        command = feeding.split()
+        front_end.execute(front_end.group_of(command[1]), command, 5)
+        front_end.key_waits.look()
+
+    with serving(front_end) as server, RawClient(server.port) as client:
+        for key in (b"a", b"b") if b"STREAMS" in waiting else ():
+            client.command(b"XADD", key, b"1-1", b"old", b"1")
+            client.command(b"XGROUP", b"CREATE", key, b"g", b"$")
+        client.send(request(*waiting.split()))
+        wait_for_waiters(server, 1 if b"BLMOVE" in waiting else groups)
+        server.call(move_and_feed)
+        reply = client.reply()
+        assert (reply.count(b"item"), reply.count(b"old")) == (1, 0)
+        assert not front_end.key_waits.waiting
+        if b"BLMOVE" in waiting:
+            assert client.command(b"LLEN", waiting.split()[2]) == b":1\r\n"
+
+
+@pytest.mark.parametrize("is_expired", [False, True])
+@pytest.mark.parametrize("moved", [b"k", b"other"])
+def test_a_try_that_a_migration_refuses_is_repeated(
+    server: FakeServer, moved: bytes, is_expired: bool
+) -> None:
+    front_end = server.front_end
+    with RawClient(server.port) as client:
+        client.command(b"RPUSH", b"k", b"one")
+        server.call(front_end.hold)
+        client.send(request(b"BLPOP", b"k", b"0"))
+        until(lambda: front_end.pending_count == 1)
+        if is_expired:
+            connection: Any = next(iter(front_end.clients.connections.values()))
+            server.call(connection.blocked.expire)
+        server.call(lambda: front_end.move([slot_of(moved)], 9))
+        server.call(front_end.release)
+        assert client.reply() == array(b"k", b"one")

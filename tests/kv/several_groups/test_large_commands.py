@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
 import pytest
 import redis
 
@@ -129,3 +132,19 @@ def test_the_loop_has_its_turns_within_a_long_pipeline() -> None:
         client.send(b"*1\r\n$4\r\nPING\r\n" * 10_000)
         assert client.exactly(70_000) == b"+PONG\r\n" * 10_000
         assert front_end.slice_turns >= 10_000 // STEPS_PER_TURN
+
+
+def test_a_command_is_divided_again_if_slots_move_meanwhile() -> None:
+    class Restless(FakeFrontEnd):
+        def _call_soon(self, callback: Callable[[], None]) -> None:
+            connections: Any = self.clients.connections.values()
+            if not self.table.epoch and any(each.is_held for each in connections):
+                self.move(range(1000), 2)
+            super()._call_soon(callback)
+
+    front_end = Restless(1)
+    for key in KEYS:
+        front_end.keyspaces[1].put(key, b"v")
+    with serving(front_end) as server, redis.Redis(port=server.port) as client:
+        assert client.exists(*KEYS) == COUNT
+    assert front_end.table.epoch == 1

@@ -110,3 +110,23 @@ def test_wrong_options_are_refused_before_a_group_is_asked(options: bytes) -> No
     with serving(front_end) as server, RawClient(server.port) as client:
         assert client.command(b"SCAN", b"0", *options.split()) == b"-ERR syntax error\r\n"
     assert front_end.submitted == []
+
+
+def test_a_client_with_an_outdated_topology_still_scans_the_slots_it_expects(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    with redis.Redis(port=shard.port) as client:
+        client.ping()
+        shard.call(lambda: front_end.move([s for s, group in enumerate(_table) if group == 4], 1))
+        assert sorted(client.scan_iter()) == keys_of(OWN)
+        client.execute_command("CLUSTER", "SLOTS")
+        assert sorted(client.scan_iter()) == keys_of(OWN - {4})
+
+
+def test_a_group_with_several_ranges_is_counted_once(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    front_end.move([slot for slot, group in enumerate(_table) if group == 6], 2)
+    with redis.Redis(port=shard.port) as client:
+        assert sorted(client.keys()) == keys_of(OWN)
+        assert client.dbsize() == len(keys_of(OWN))
