@@ -8,6 +8,8 @@ So a lost call, a lost leader or a lost client loses no member of any key.
 The state says nothing yet of a key that a transaction over several groups holds, which may be
 executed already. Who begins to wait for it hears only after that whether it is ready.
 
+A waiter for a key that has moved to another group is called: its try learns the new slot table.
+
 The list is no part of the replicated state. The routers tell a new leader of all their waiters.
 """
 
@@ -58,10 +60,11 @@ class WaitingList:
     Bounded by the connections of all nodes, each of which waits for one command at most.
     """
 
-    __slots__ = ("_call", "_holder_of", "_lines", "_machine", "_unsure", "_waiters")
+    __slots__ = ("_call", "_epoch", "_holder_of", "_lines", "_machine", "_unsure", "_waiters")
 
     def __init__(self, machine: ServedMachine, call: CallWaiter, holder_of: HolderOf) -> None:
         self._machine = machine
+        self._epoch = 0
         self._call = call
         self._holder_of = holder_of
         self._waiters: dict[WaiterId, _Waiter] = {}
@@ -91,6 +94,9 @@ class WaitingList:
     def _tell(self, waiter: WaiterId, known: _Waiter) -> None:
         """Tell a waiter whether it may try now, once that is known."""
         awaited = known.awaited
+        if self._is_misplaced(known):
+            self._call_all([(waiter, known)])
+            return
         holder = self._holder_of(awaited.keys)
         if holder:
             self._unsure.setdefault(holder, []).append(waiter)
@@ -103,6 +109,13 @@ class WaitingList:
                 self._call_all([(waiter, known)])
         if not known.is_called:
             self._call(waiter, False)
+
+    def _is_misplaced(self, known: _Waiter) -> bool:
+        """Tell whether a waiter has yet to be called for a key that the group does not own."""
+        machine = self._machine
+        if known.is_called or not machine.epoch:
+            return False
+        return not all(machine.owns(key) for key in known.awaited.keys)
 
     def end(self, waiter: WaiterId, is_served: bool = True) -> None:
         """Take a waiter out of its lines; then others may be called in its place."""
@@ -142,6 +155,9 @@ class WaitingList:
                     if known is not None:
                         self._tell(waiter, known)
         if self._lines:
+            if self._epoch != self._machine.epoch:
+                self._epoch = self._machine.epoch
+                self._call_all([it for it in self._waiters.items() if self._is_misplaced(it[1])])
             for place in self._machine.take_touched():
                 self._look_at(place)
 

@@ -12,6 +12,14 @@ class Sizes(ServedMachine):
         self.watched: set[tuple[int, bytes]] = set()
         self.touched: list[tuple[int, bytes]] = []
         self.held: dict[int, Hold] = {}
+        self.moved: set[bytes] = set()
+
+    @property
+    def epoch(self) -> int:
+        return len(self.moved)
+
+    def owns(self, key: bytes) -> bool:
+        return key not in self.moved
 
     @property
     def holds(self) -> dict[int, Hold]:
@@ -176,3 +184,14 @@ def test_only_keys_that_somebody_waits_for_are_watched() -> None:
     line.list.clear()
     assert line.machine.watched == set()
     assert len(line.list) == 0
+
+
+def test_waiters_for_a_key_that_has_moved_are_called_even_if_they_register_later() -> None:
+    line = Line()
+    line.begin(1, b"stays")
+    line.begin(2, b"stays", b"moves")
+    line.machine.moved.add(b"moves")
+    line.list.look()
+    line.begin(3, b"moves")
+    line.begin(4, b"stays")
+    assert line.called == [2, 3]
