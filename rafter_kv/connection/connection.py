@@ -344,9 +344,13 @@ class RespConnection(FlowControl):
         self._turn = action
         self._take_turn()
 
+    def can_execute_alone(self) -> bool:
+        """See `CommandSource`."""
+        return self.front_end.feature_level >= TRANSACTIONS_LEVEL
+
     def execute_alone(self, slot: ReplySlot, position: int, command: list[bytes]) -> None:
         """See `CommandSource`."""
-        if self.front_end.feature_level >= TRANSACTIONS_LEVEL:
+        if self.can_execute_alone():
             Execution(self, [command], slot, position, is_alone=True).begin({})
             return
         deliver((slot,), (position,), (CROSS_SLOT,))

@@ -35,7 +35,9 @@ from rafter_kv.several_groups.other_database import OtherDatabase
 from rafter_kv.several_groups.recorded_groups import RecordedGroups
 from rafter_kv.several_groups.scatter import scatter, submit_run
 from rafter_kv.several_groups.transaction import execute_across, execute_in_group
+from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
+from rafter_kv.state.databases import without_mark
 
 if TYPE_CHECKING:
     from rafter_core.slices import Work
@@ -100,6 +102,7 @@ class Execution(CommandSource):
         "_holds_connection",
         "_is_alone",
         "_is_held",
+        "_is_keyless",
         "_is_over",
         "_is_planning",
         "_job",
@@ -112,6 +115,8 @@ class Execution(CommandSource):
         "_replies",
         "_slot",
         "_specs",
+        "_table",
+        "_watched",
     )
 
     def __init__(
@@ -133,7 +138,7 @@ class Execution(CommandSource):
         self._position = position
         self._replies = ReplySlot(self, len(commands), 0)
         self._replies.waiting += 1  # until the connection has answered its own
-        self._replies.requests = commands
+        self._replies.requests = [*commands]
         self._replies.began_seconds = slot.began_seconds
         self._replies.database = connection.database
         self._recorded = RecordedGroups(connection.front_end)
@@ -141,6 +146,9 @@ class Execution(CommandSource):
         self._select(connection.database)
         self._specs: list[CommandSpec] = []
         front_end = connection.front_end
+        self._table = front_end.table
+        self._watched: dict[tuple[int, bytes], bytes] = {}
+        self._is_keyless = False  # whether a command is for whole groups, and cannot be rerouted
         self._has_effects = front_end.feature_level >= EFFECTS_LEVEL
         self._job: Job | None = None
         is_mixed = self._has_effects and _publishes_beside_scripts(commands)
@@ -155,19 +163,19 @@ class Execution(CommandSource):
         self._is_planning = False
         self._is_held = False
         self._is_over = False
-        self._holds_connection = False
+        self._holds_connection = is_alone and connection.is_held
 
     # The plan: what each group has to do ------------------------------------------------------
 
     def begin(self, watched: dict[tuple[int, bytes], bytes]) -> None:
         """Execute the commands, unless one of the watched keys has changed."""
-        recorded = self._recorded
+        recorded, self._watched = self._recorded, watched
         for (database, key), token in watched.items():
             part = recorded.part(recorded.group_by_slot[slot_of(key)])
             part.watched += [b"%d" % database, key, token]
         self._plan()
         is_across = len(recorded.parts) > 1 or self._job is not None
-        if not self._is_over and (self._is_held or self._own or is_across):
+        if not self._is_over and (self._is_held or self._own or is_across or self._is_keyless):
             self._holds_connection = True
             self._connection.hold()
 
@@ -191,6 +199,7 @@ class Execution(CommandSource):
                 if spec.name in _MOVES:
                     self._moves.append(position)
                 command[0] = spec.name
+                self._is_keyless = self._is_keyless or spec.is_keyless
                 if self._job is not None:
                     self._add_step(self._job, spec, command, position)
                 elif self._has_effects and spec.group == "scripting" and spec.name != SOURCE:
@@ -255,6 +264,8 @@ class Execution(CommandSource):
         if job is not None and job.steps:
             job.watched = {group: part.watched for group, part in parts.items()}
             connection.when_first(partial(connection.front_end.coordinator.submit, job))
+        elif connection.front_end.table is not self._table:
+            self._restart()
         elif CROSS_SLOT in self._replies.replies:
             # Redis refuses such a command when it is queued.
             self._end(_ABORTED + CROSS_SLOT[1:])
@@ -264,8 +275,9 @@ class Execution(CommandSource):
             self._end(OK)
         elif len(parts) == 1:
             ((group, part),) = parts.items()
+            part.replans = self._is_keyless
             execute_in_group(connection.front_end, group, part, connection, self._end)
-            if not self._own:
+            if not (self._own or self._is_keyless):
                 self._release_connection()  # later commands get to the group behind it
         else:
             # Earlier commands are on other ways to the same groups.
@@ -273,13 +285,29 @@ class Execution(CommandSource):
 
     def _submit_across(self) -> None:
         connection = self._connection
-        parts = self._recorded.parts
-        execute_across(connection.front_end, parts, connection, self._end)
+        if connection.front_end.table is self._table:
+            execute_across(connection.front_end, self._recorded.parts, connection, self._end)
+        else:
+            self._restart()
+
+    def _restart(self) -> None:
+        """Plan again by a new slot table. Nothing was executed, and the connection is held."""
+        commands = [[*without_mark(command)[1]] for command in self._commands]
+        for command in commands:
+            command[0] = command[0].partition(b"|")[0]
+        self._is_over = True
+        self._forget()
+        again = Execution(self._connection, commands, self._slot, self._position, self._is_alone)
+        again._holds_connection = True
+        again.begin(self._watched)
 
     # The end ----------------------------------------------------------------------------------
 
     def _end(self, outcome: Result) -> None:
         """Answer EXEC; see `rafter_kv.several_groups.transaction.End`."""
+        if outcome == MOVED:
+            self._restart()
+            return
         job = self._job
         if outcome == OK and job is not None and job.messages:
             self._connection.front_end.slices.begin(self._end_with_messages(job.messages))
@@ -366,11 +394,14 @@ class Execution(CommandSource):
             show_commands(connection, slot, now_seconds)
 
     def _deliver(self, reply: Result) -> None:
+        self._forget()
+        deliver((self._slot,), (self._position,), (reply,))
+
+    def _forget(self) -> None:
         # The places of the results refer to this object: leave no cycle with them.
         self._replies.connection = _Nobody(False)
         self._recorded.parts = {}
         self._job = None
-        deliver((self._slot,), (self._position,), (reply,))
 
 
 class _Nobody(CommandSource):

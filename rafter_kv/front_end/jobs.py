@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.results import Arguments, Result
+from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.user import User
@@ -41,6 +42,14 @@ class Job:
         self.messages: dict[int, list[list[bytes]]] | None = None
         """If not None, scripts leave their PUBLISH and SPUBLISH commands here, by the position of
         their step, for `end` to send. All scripts of the job then run at the coordinator."""
+
+    def regroup(self, group_by_slot: Sequence[int]) -> None:
+        """Sort `watched` by the current slot table. A key that has moved counts as changed."""
+        before, self.watched = self.watched, {}
+        for words in before.values():
+            for at in range(0, len(words), 3):
+                group = group_by_slot[slot_of(words[at + 1])]
+                self.watched.setdefault(group, []).extend(words[at : at + 3])
 
 
 class JobRunner(Protocol):

@@ -19,6 +19,7 @@ from rafter_kv.front_end.key_waiter import KeyWaiter
 from rafter_kv.front_end.slow_log import shortened
 from rafter_kv.resp.marked_values import encoded
 from rafter_kv.results import OK, Result, is_error
+from rafter_kv.slot_table import MOVED
 
 Combine: TypeAlias = Callable[[list[Result]], Result]
 
@@ -60,6 +61,10 @@ class CommandSource:
         the client has gone.
         """
         raise NotImplementedError
+
+    def can_execute_alone(self) -> bool:
+        """Tell whether `execute_alone` works: not in a transaction, nor at feature level 0."""
+        return False
 
     def execute_alone(self, slot: ReplySlot, position: int, command: list[bytes]) -> None:
         """Execute a command as a transaction, since its keys are in several groups."""
@@ -218,6 +223,25 @@ class Gather(Replies):
         parent.waiting -= 1
         if not parent.waiting:
             parent.complete()
+
+
+class RepeatedGather(Gather):
+    """The parts of a command for whole groups, which may be repeated: `ask` submits it again."""
+
+    __slots__ = ("ask",)
+
+    ask: Callable[[], object]
+
+    def replans(self) -> bool:
+        """See `Replies`."""
+        return True
+
+    def complete(self) -> None:
+        """See `Gather`."""
+        if MOVED in self.replies:
+            self.ask()
+        else:
+            super().complete()
 
 
 def deliver(slots: Sequence[Replies], positions: Sequence[int], results: Sequence[Result]) -> None:

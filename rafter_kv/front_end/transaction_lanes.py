@@ -46,7 +46,10 @@ class TransactionLanes:
         """By group, when it last refused to hold keys at once."""
 
     def take(self) -> int:
-        """Return a free lane, or 0 if there are as many transactions as there may be."""
+        """Return a free lane, or 0 if there are as many transactions as there may be.
+
+        Groups whose slots change from now on answer its requests for locks with MOVED.
+        """
         raise NotImplementedError
 
     def give_back(self, lane: int) -> None:

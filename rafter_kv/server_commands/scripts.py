@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import CommandSpec, Routing
@@ -10,7 +11,8 @@ from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.reply_slot import (
     PENDING,
     Combine,
-    Gather,
+    RepeatedGather,
+    ReplySlot,
     combine_sum,
     deliver,
     joined_error,
@@ -21,7 +23,9 @@ from rafter_kv.script_requests import EFFECTS_LEVEL, FUNCTION_KIND, KILL, RUN, S
 from rafter_kv.server_commands.local_command import container, local
 
 if TYPE_CHECKING:
-    from rafter_kv.front_end.front_end import ClientConnection
+    from collections.abc import Sequence
+
+    from rafter_kv.front_end.front_end import ClientConnection, Groups
 
 _SCRIPT_HELP: Final = (
     "EXISTS <sha1> [<sha1> ...]",
@@ -79,15 +83,33 @@ def _asking(spec: CommandSpec) -> CommandSpec:
 
     def ask(connection: ClientConnection, command: list[bytes]) -> Result:
         slot, position = connection.own_slot(), connection.current_position
-        groups = connection.groups
-        asked = groups.groups[:1] if spec.routing is Routing.ANY_GROUP else groups.groups
-        gather = Gather(slot, position, len(asked), COMBINES[spec.routing], spec.is_write)
-        run = [RUN, b""] if connection.front_end.feature_level >= EFFECTS_LEVEL else []
-        for part, group in enumerate(asked):
-            groups.submit(group, [*run, spec.name, *command[1:]], spec.is_write, gather, part)
+        has_effects = connection.front_end.feature_level >= EFFECTS_LEVEL
+        if has_effects and changes_functions(command):
+            connection.execute_alone(slot, position, [*command])
+        else:
+            part = [*([RUN, b""] if has_effects else []), spec.name, *command[1:]]
+            _ask_groups(connection.groups, spec, part, slot, position)
         return PENDING
 
     return replace(spec, handler=ask, operation=None)
+
+
+def changes_functions(command: Sequence[bytes]) -> bool:
+    """Tell whether a command is a write of FUNCTION. All groups execute it in one transaction."""
+    if command[0] != b"FUNCTION":
+        return False
+    spec = DATA_COMMANDS.get(b"|".join(command[:2]).upper())
+    return spec is not None and spec.is_write
+
+
+def _ask_groups(
+    groups: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
+) -> None:
+    asked = groups.groups[:1] if spec.routing is Routing.ANY_GROUP else groups.groups
+    gather = RepeatedGather(slot, position, len(asked), COMBINES[spec.routing], spec.is_write)
+    gather.ask = partial(_ask_groups, groups, spec, command, slot, position)
+    for part, group in enumerate(asked):
+        groups.submit(group, [*command], spec.is_write, gather, part)
 
 
 def _kill(connection: ClientConnection, command: list[bytes]) -> Result:
@@ -100,16 +122,17 @@ def _kill(connection: ClientConnection, command: list[bytes]) -> Result:
         return "-BUSY Too many cross-group transactions are in flight; retry later"
     slot, position = connection.own_slot(), connection.current_position
     counts: list[Result] = []
+    groups = front_end.groups
 
     def take(_group: int, results: list[Result]) -> None:
         counts.extend(results)
-        if len(counts) == len(front_end.groups):
+        if len(counts) == len(groups):
             lanes.give_back(lane)
             reply = OK if combine_sum(counts) else joined_error(counts, False) or _NOT_BUSY
             deliver((slot,), (position,), (reply,))
 
     kill = [KILL, b"%d" % (SCRIPT_KIND if command[0] == b"SCRIPT" else FUNCTION_KIND)]
-    for group in front_end.groups:
+    for group in groups:
         lanes.call(lane, group, [kill], StepResults(connection, group, 1, take))
     return PENDING
 

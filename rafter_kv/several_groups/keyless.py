@@ -4,17 +4,20 @@ On the port that all shards share they go to all groups. On a shard's own port t
 that the shard stands for: cluster clients ask every shard and join the replies. Such a client would
 miss a group that moves to a shard which has already replied. So while any group has no leader
 within reach, every shard waits for that group before it replies.
+
+Writes are transactions, so that no key escapes them by moving to another group.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.front_end.reply_slot import (
     Combine,
-    Gather,
+    RepeatedGather,
     Replies,
     combine_arrays,
     combine_ok,
@@ -27,6 +30,7 @@ from rafter_kv.front_end.topology import groups_in_doubt, own_groups
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.several_groups.large_commands import list_keys
 from rafter_kv.several_groups.scanning import scan
+from rafter_kv.slot_table import MOVED
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
@@ -87,19 +91,38 @@ class _WaitForLeaders(Replies):
         self._slot = slot
         self._position = position
 
+    def replans(self) -> bool:
+        """See `Replies`. MOVED shows that a group has a leader as well."""
+        return True
+
     def complete(self) -> None:
         """Ask the groups that this shard leads now, or pass on that a group has no leader."""
         front_end, slot, position = self._front_end, self._slot, self._position
-        error = joined_error(self.replies, False)
+        error = joined_error([each for each in self.replies if each != MOVED], False)
         if error is not None:
             deliver((slot,), (position,), (error,))
         else:
             groups = own_groups(front_end.cluster_view())
             if _ask(front_end, self._spec, self._command, slot, position, groups):
                 deliver((slot,), (position,), (slot.replies[position],))
-            elif self._spec.routing is Routing.ALL_CONCAT and not self._spec.is_write:
-                return  # KEYS holds the connection itself
+            elif _is_transaction(self._spec, slot) or self._spec.name == b"KEYS":
+                return  # these release the connection themselves
         self.connection.release()
+
+
+def _is_transaction(spec: CommandSpec, slot: ReplySlot) -> bool:
+    return spec.is_write and slot.connection.can_execute_alone()
+
+
+def _ask_again(
+    front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
+) -> None:
+    is_own = slot.connection.answers_for_shard
+    groups = own_groups(front_end.cluster_view()) if is_own else front_end.groups
+    if groups:
+        _gather(front_end, spec, command, slot, position, groups)
+    else:
+        deliver((slot,), (position,), (_NO_KEYS.get(spec.routing, READ_ONLY),))
 
 
 def _ask(
@@ -119,8 +142,22 @@ def _ask(
     if is_list_of_keys and not slot.connection.is_transaction:
         list_keys(front_end, groups, command[1], slot, position)
         return 0
-    combine = _COMBINE[spec.routing]
-    gather = Gather(slot, position, len(groups), combine, spec.is_write)
+    if _is_transaction(spec, slot):
+        slot.connection.execute_alone(slot, position, command)
+    else:
+        _gather(front_end, spec, command, slot, position, groups)
+    return 0
+
+
+def _gather(
+    front_end: Groups,
+    spec: CommandSpec,
+    command: list[bytes],
+    slot: ReplySlot,
+    position: int,
+    groups: Sequence[int],
+) -> None:
+    gather = RepeatedGather(slot, position, len(groups), _COMBINE[spec.routing], spec.is_write)
+    gather.ask = partial(_ask_again, front_end, spec, command, slot, position)
     for part, group in enumerate(groups):
         front_end.submit(group, command.copy(), spec.is_write, gather, part)
-    return 0

@@ -54,8 +54,8 @@ def _divide(
     slot: ReplySlot,
     position: int,
 ) -> Work:
-    group = front_end.group_by_slot[slot_of(command[spec.first_key])]
     parts = yield from parts_of(division, command)
+    group = front_end.group_by_slot[slot_of(command[spec.first_key])]
     combine = COMBINES.get(division.joining) or _Joining(slot.protocol)
     gather = PartsOfCommand(slot, position, [parts], combine, spec.is_write, front_end.slices)
     front_end.submit_together(group, parts, spec.is_write, gather, 0)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from rafter_kv.data_commands.sorted_set_encoding import IS_COMPACT, converting
 from rafter_kv.data_commands.sorting import has_valid_options
 from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
@@ -23,7 +24,7 @@ def sort_read_only(
     """Submit a SORT_RO whose keys are all in one group. A transaction with it is logged."""
     is_transaction = slot.connection.is_transaction
     if not is_transaction and has_valid_options(command):
-        _Conversion(groups, group, command[1], slot).begin()
+        _Conversion(groups, command[1], slot).begin()
     groups.submit(group, command, is_transaction, slot, position)
 
 
@@ -33,14 +34,17 @@ class _Conversion(Replies):
     If the group refuses the write, as with a full disk, the reply is the same.
     """
 
-    __slots__ = ("_group", "_groups", "_key", "_slot")
+    __slots__ = ("_groups", "_key", "_slot")
 
-    def __init__(self, groups: Groups, group: int, key: bytes, slot: ReplySlot) -> None:
+    def __init__(self, groups: Groups, key: bytes, slot: ReplySlot) -> None:
         super().__init__(slot.connection, 1)
         self._groups = groups
-        self._group = group
         self._key = key
         self._slot = slot
+
+    @property
+    def _group(self) -> int:
+        return self._groups.group_by_slot[slot_of(self._key)]
 
     def begin(self) -> None:
         """Ask the group."""

@@ -98,14 +98,13 @@ def _split(
 
 def is_across(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> bool:
     """Tell whether a command may become a transaction: it then has to wait for those before it."""
-    return (
-        len(front_end.groups) > 1
-        and spec.routing in _IN_ONE_GROUP
-        and (
-            len(command) > ARGUMENTS_PER_PART_MAX
-            or front_end.coordinator.is_needed(command)
-            or len(_keys_by_group(front_end, spec, command)) > 1
-        )
+    if spec.routing not in _IN_ONE_GROUP:
+        return spec.name == b"FUNCTION" or (spec.is_write and spec.is_keyless)
+    if len(command) > ARGUMENTS_PER_PART_MAX:
+        return True  # also with one group, which may split while the command is divided
+    return len(front_end.groups) > 1 and (
+        front_end.coordinator.is_needed(command)
+        or len(_keys_by_group(front_end, spec, command)) > 1
     )
 
 

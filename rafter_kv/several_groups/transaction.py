@@ -55,12 +55,14 @@ class GroupPart:
     this group, one behind the other; there may be no commands then.
     """
 
-    __slots__ = ("_positions", "_slots", "commands", "is_foreseen", "watched", "writes")
+    __slots__ = ("_positions", "_slots", "commands", "is_foreseen", "replans", "watched", "writes")
 
     def __init__(self) -> None:
         self.commands: list[list[bytes]] = []
         self.is_foreseen = True
         """Whether each command returns OK, whatever it finds."""
+        self.replans = False
+        """Whether the transaction ends with MOVED if the group's slots have changed."""
         self.writes: list[bool] = []
         self.watched: list[bytes] = []
         self._slots: list[Replies] = []
@@ -351,6 +353,10 @@ class _Unit(Replies):
         super().__init__(source, 1 + len(part.commands))
         self._part = part
         self._end = end
+
+    def replans(self) -> bool:
+        """See `Replies`."""
+        return self._part.replans
 
     def complete(self) -> None:
         """Tell the outcome: that of the header, since all commands share it."""

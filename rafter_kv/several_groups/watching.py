@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.front_end.reply_slot import PENDING, Replies, deliver, joined_error
 from rafter_kv.machine.steps import WATCH
 from rafter_kv.results import OK, Result
+from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
@@ -19,23 +20,25 @@ KEYS_MAX: Final = 16384
 
 def watch_keys(connection: ClientConnection, keys: list[bytes]) -> Result:
     """Answer WATCH. The connection is held until the tokens are there."""
-    groups, slot = connection.groups, connection.own_slot()
-    database, watched = groups.database, connection.watched
-    parts: dict[int, list[bytes]] = {}
-    count = len(watched)
-    for key in dict.fromkeys(keys):
-        if (database, key) not in watched:
-            parts.setdefault(groups.group_by_slot[slot_of(key)], []).append(key)
-            count += 1
-    if count > KEYS_MAX:
+    watched = connection.watched
+    keys = [key for key in dict.fromkeys(keys) if (connection.database, key) not in watched]
+    if len(watched) + len(keys) > KEYS_MAX:
         return f"-ERR too many watched keys: the limit is {KEYS_MAX}"
-    if not parts:
+    if not keys:
         return OK
     connection.hold()
-    tokens = _Tokens(connection, [*parts.values()], slot, connection.current_position)
+    _ask(connection, keys, connection.own_slot(), connection.current_position)
+    return PENDING
+
+
+def _ask(connection: ClientConnection, keys: list[bytes], slot: ReplySlot, position: int) -> None:
+    groups = connection.groups
+    parts: dict[int, list[bytes]] = {}
+    for key in keys:
+        parts.setdefault(groups.group_by_slot[slot_of(key)], []).append(key)
+    tokens = _Tokens(connection, [*parts.values()], slot, position)
     for part, (group, of_group) in enumerate(parts.items()):
         groups.submit(group, [WATCH, *of_group], False, tokens, part)
-    return PENDING
 
 
 class _Tokens(Replies):
@@ -53,9 +56,16 @@ class _Tokens(Replies):
         self._slot = slot
         self._position = position
 
+    def replans(self) -> bool:
+        """See `Replies`."""
+        return True
+
     def complete(self) -> None:
         """Keep the tokens for EXEC, and go on."""
         client = self._client
+        if MOVED in self.replies:
+            _ask(client, [key for keys in self._keys for key in keys], self._slot, self._position)
+            return
         error = joined_error(self.replies, False)
         if error is None:
             for keys, tokens in zip(self._keys, self.replies, strict=True):

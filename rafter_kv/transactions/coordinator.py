@@ -21,6 +21,7 @@ from rafter_kv.machine.batch import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.script_requests import CROSS_GROUP, EFFECTS_LEVEL, RUN, is_logged
+from rafter_kv.server_commands.scripts import changes_functions
 from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
 from rafter_kv.state.databases import with_mark
 from rafter_kv.transactions.dispatch import groups_of
@@ -55,8 +56,10 @@ class Coordinator:
     def is_needed(self, command: Arguments) -> bool:
         """See `JobRunner`."""
         front_end, spec = self._front_end, DATA_COMMANDS.get(command[0])
-        if spec is None or len(front_end.groups) == 1:
+        if len(front_end.groups) == 1:
             return False
+        if spec is None:
+            return changes_functions(command) and front_end.feature_level >= EFFECTS_LEVEL
         if spec.name in RUNNING_SCRIPTS:
             if front_end.feature_level >= EFFECTS_LEVEL or not runs_in_log(command):
                 return True
@@ -70,6 +73,8 @@ class Coordinator:
 
     def submit(self, job: Job) -> None:
         """See `JobRunner`."""
+        if job.watched:
+            job.regroup(self._front_end.group_by_slot)
         group = self._only_group(job)
         if not group:
             self._enqueue(job)
@@ -119,9 +124,10 @@ class Coordinator:
             end_job(job, outcome, results)
 
     def _enqueue(self, job: Job) -> None:
-        first = job.steps[0].command
-        positions = DATA_COMMANDS[first[0]].key_positions(first)
-        keys = [first[at] for at in positions[:_COMPARED_KEYS_MAX]]
+        keys: list[bytes] = []
+        for _, first, _ in job.steps[:1]:
+            positions = DATA_COMMANDS[first[0]].key_positions(first)
+            keys = [first[at] for at in positions[:_COMPARED_KEYS_MAX]]
         queue = self._queue_for(keys, job)
         last = queue.transactions[-1] if queue.transactions else None
         if last is None or not _may_join(last, job):

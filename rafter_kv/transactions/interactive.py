@@ -17,6 +17,7 @@ from rafter_kv.resp.long_array import LongArray
 from rafter_kv.results import OK, OUT_OF_MEMORY, Portions, Result, in_parts
 from rafter_kv.script_requests import CROSS_GROUP, EFFECTS_LEVEL, LOCKED_KEYS_MAX, RUN
 from rafter_kv.scripting.runtime import ScriptStopped
+from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 from rafter_kv.state.transactions import HOLD_SECONDS_MAX
 from rafter_kv.transactions.cluster_data import ClusterData, UnknownScript
@@ -43,7 +44,7 @@ class InteractiveTransaction:
         # Time for one script of another client and one of its own, each up to its limit.
         longest_seconds = ELAPSED_FACTOR * environment.cpu_seconds_max + HOLD_SECONDS_MAX
         self._latest_start_seconds = environment.now_seconds() + 2 * longest_seconds
-        self._locks = LockSet()
+        self._table, self._locks = self._front_end.table, LockSet()
         self._expects_conflict = expects_conflict
         self._seconds = 1
         self._forwards_scripts = True
@@ -92,7 +93,11 @@ class InteractiveTransaction:
         while True:
             if now_seconds() > self._latest_start_seconds:
                 raise Failure(TOO_LATE)
+            if front_end.table is not self._table:
+                self._table, self._locks = front_end.table, LockSet()
             home = self._declare_keys()
+            if front_end.table is not self._table:
+                continue
             kind = Participants if front_end.feature_level >= EFFECTS_LEVEL else Level1Participants
             participants = kind(front_end, self.fiber, self._locks, home, self._seconds)
             try:
@@ -133,9 +138,12 @@ class InteractiveTransaction:
                     key = step.command[at]
                     locks.add(group_by_slot[slot_of(key)], (key,))
                     self.fiber.spend(2)
+            job.regroup(group_by_slot)
             for group, watched in job.watched.items():
                 locks.add(group, watched[1::3])
-        if not locks.by_group:
+        if len(self._front_end.groups) == 1:  # whose own scripts do not look for locks
+            locks.add(self._front_end.groups[0], None)
+        elif not locks.by_group:
             locks.add(self._front_end.groups[0], ())
         return next(iter(locks.by_group))
 
@@ -223,6 +231,8 @@ class InteractiveTransaction:
             self._front_end.submit(group, [SOURCE, name], False, answer, at)
         while answer.waiting:
             self.fiber.wait()
+        if MOVED in answer.replies:
+            return self._look_for(name)
         return next((source for source in answer.replies if isinstance(source, bytes)), None)
 
     def _reply(self, job: Job, result: Result) -> Result:

@@ -35,6 +35,7 @@ from rafter_kv.script_requests import (
 )
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.several_groups.transaction import NO_ANSWER, TOO_MANY, is_unknown
+from rafter_kv.slot_table import MOVED
 from rafter_kv.state.transactions import with_hold_seconds
 
 if TYPE_CHECKING:
@@ -43,7 +44,9 @@ if TYPE_CHECKING:
 Commands: TypeAlias = list[list[bytes]]
 
 _NO_CLIENT: Final = CommandSource(False)
-_TRANSIENT: Final = frozenset((ABORTED, BEHIND_SCRIPT, CROSS_GROUP, HELD, KILLED, LOST, TOO_LATE))
+_TRANSIENT: Final = frozenset(
+    (ABORTED, BEHIND_SCRIPT, CROSS_GROUP, HELD, KILLED, LOST, MOVED, TOO_LATE)
+)
 
 
 class Restart(Exception):
@@ -89,6 +92,10 @@ class Answer(Replies):
         self._then = then
 
     def reads_values(self) -> bool:
+        """See `Replies`."""
+        return True
+
+    def replans(self) -> bool:
         """See `Replies`."""
         return True
 

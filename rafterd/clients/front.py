@@ -31,7 +31,7 @@ from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.server_commands.client_questions import client_answers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import SlotTable
 from rafter_kv.transactions.coordinator import Coordinator
 from rafter_transport.peer_log import PeerLog
 from rafter_transport.registry import Registry
@@ -47,6 +47,7 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
 from rafterd.config.schema import Config
 from rafterd.leaders.moves import LeaderMoves
+from rafterd.routing.rerouter import Rerouter
 from rafterd.routing.router import Router
 from rafterd.shared import SharedState
 from rafterd.words import Counter
@@ -100,6 +101,7 @@ class ClientFront:
         shared: SharedState,
         registry: Registry,
         router: Router,
+        rerouter: Rerouter,
         slices: Slices,
         status: StatusGatherer,
         map_requests: MapRequests,
@@ -117,7 +119,7 @@ class ClientFront:
         log_script: Callable[[int, bytes], None] = lambda _level, _text: None,
     ) -> None:
         """`is_up(node, shard)` returns whether the link to a shard of another node is up."""
-        self.table = founding_table(config.cluster.groups)
+        self.table = rerouter.table
         self.group_by_slot: Sequence[int] = self.table.group_by_slot
         self.database = 0
         self.groups: Sequence[int] = self.table.groups
@@ -132,7 +134,7 @@ class ClientFront:
         self.slices = slices
         self.key_waits = key_waits
         self.lanes = lanes
-        self.coordinator = Coordinator(
+        self.coordinator = rerouter.coordinator = Coordinator(
             ScriptEnvironment(self, config.client.script_cpu_seconds, now_seconds, log_script)
         )
         self.messages = messages
@@ -145,7 +147,7 @@ class ClientFront:
         self._shard = shard
         self._shared = shared
         self._registry = registry
-        self._router = router
+        self._router = rerouter
         self._is_up = is_up
         self._now_seconds = now_seconds
         self._connected_by_seconds = now_seconds() + CONNECTING_SECONDS
@@ -156,6 +158,10 @@ class ClientFront:
         self.watch = self._make_watch(links, call_later)
         self._client_number = 0
         self._places = places
+
+    def use_table(self, table: SlotTable) -> None:
+        """Route commands by the new table of the rerouter."""
+        self.table, self.group_by_slot, self.groups = table, table.group_by_slot, table.groups
 
     def _make_watch(self, links: ShardLinks, call_later: Callable[..., Any]) -> NodeWatch:
         watch = self.clients.watch = NodeWatch(
@@ -185,7 +191,7 @@ class ClientFront:
     @property
     def has_all_groups(self) -> bool:
         """Whether this node has a replica of each group, and so hears of all changes."""
-        return len(self._shared.local_groups()) == len(self.groups)
+        return {*self.groups} <= {*self._shared.local_groups()}
 
     @property
     def feature_level(self) -> int:

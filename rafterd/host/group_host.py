@@ -13,6 +13,7 @@ from typing import Any
 from rafter_core import DecodeError, InvariantError
 from rafter_kv.machine.batch import CheckCommands
 from rafter_kv.machine.served_machine import ServedMachine
+from rafter_kv.slot_table import founding_table
 from rafter_storage.errors import CorruptionError
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import Channel, PayloadError
@@ -39,6 +40,7 @@ from rafterd.routing.requests import (
     decode_reply,
     not_executed,
 )
+from rafterd.routing.rerouter import Rerouter
 from rafterd.routing.router import Router
 from rafterd.routing.script_hooks import ScriptHooks
 from rafterd.routing.time_exchange import TimeExchange
@@ -103,6 +105,8 @@ class GroupHost(EngineOwner):
         self.leadership = self._make_leadership()
         self.snapshots = self._make_snapshots(len(neighbours))
         self.router = self._make_router(members)
+        self.rerouter = Rerouter(self.router, founding_table(config.cluster.groups))
+        self.buggify = environment.buggify
         self.lanes = RouterLanes(
             self.router,
             self.clock,
@@ -358,6 +362,7 @@ class GroupHost(EngineOwner):
 
     def begin_round(self) -> None:
         """Let the router form its batches, unless a wave of them is under way."""
+        self.rerouter.advance()
         self._waves.begin_round()
         # Behind all commands that this round may answer: see rafterd/engine/leases.py.
         if self._has_leases and self._lease_guard.has_missed_ticks():

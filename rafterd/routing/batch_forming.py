@@ -90,7 +90,9 @@ def form_batch(route: Route, ticket: int, count_max: int, timeout_seconds: float
     batch = Batch(
         route.group, route.session, sequence, acknowledged_below, taken, write_positions, blob
     )
-    return OutboundBatch(route, ticket, batch, slots, positions, deadline_seconds)
+    outbound = OutboundBatch(route, ticket, batch, slots, positions, deadline_seconds)
+    outbound.is_unit = is_unit
+    return outbound
 
 
 def _whole(commands: Sequence[Sequence[bytes]], count: int) -> int:

@@ -204,6 +204,7 @@ class GroupAnswers(ReplicaListener):
             is_last,
             self._replica.leader,
             self._replica.node.term,
+            self._machine.packed_table() if request.epoch < self._machine.epoch else b"",
         )
         self._replies.write(request, new_tuple(Reply, fields))
 

@@ -41,10 +41,11 @@ from rafter_kv.machine.batch import (
     without_growth,
 )
 from rafter_kv.machine.served_machine import ServedMachine
-from rafter_kv.machine.steps import TOGETHER, step_of
+from rafter_kv.machine.steps import DECIDE, HOLD, TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times
 from rafter_kv.results import CHANGED
 from rafter_kv.script_requests import DIRECT_REQUESTS, PREPARED, has_scripts
+from rafter_kv.slot_table import MOVED
 from rafter_kv.state.transactions import Outcome, hold_seconds
 from rafterd.engine.environment import Buggify, never
 from rafterd.engine.interfaces import RoundScheduler
@@ -267,6 +268,7 @@ class GroupService(GroupAnswers):
                 return
             self.enqueue(admitted)
             return
+        self._check_epoch(request)
         self._queue.append(request)
         if not request.is_read:
             self._queued_writes += 1
@@ -316,6 +318,7 @@ class GroupService(GroupAnswers):
     def enqueue(self, requests: list[Request]) -> None:
         """Put requests that need not wait for keys into the queue; answer an OPEN instead."""
         for request in requests:
+            self._check_epoch(request)
             if not request.opens:
                 self._queue.append(request)
                 self._queued_writes += not request.is_read
@@ -324,6 +327,16 @@ class GroupService(GroupAnswers):
                 self.scripts.lock_wait_ended(request)
         if requests and self._queue:
             self._scheduler.mark(self._replica)
+
+    def _check_epoch(self, request: Request) -> None:
+        """Refuse a request for keys that has passed the locks, if slots have moved since its table.
+
+        They cannot move before it is executed, since a handover locks all keys. Writes are refused
+        in the log, where the session knows whether an earlier attempt was executed.
+        """
+        is_outdated = request.epoch < self._machine.epoch
+        if is_outdated and step_of(request.batch.commands)[0] in (b"", HOLD, DECIDE):
+            request.refuse(MOVED)
 
     def _join_earlier_attempt(self, request: Request) -> bool:
         """Let one reply answer an attempt that waits here and this one; tell if the first stays.

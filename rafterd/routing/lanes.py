@@ -49,11 +49,12 @@ class RouterLanes(TransactionLanes):
         if self._free:
             lane = self._free.pop()
             self._used.add(lane)
-            return lane
-        if self._count == LANES_MAX:
+        elif self._count < LANES_MAX:
+            lane = self._count = self._count + 1
+        else:
             return 0
-        self._count += 1
-        return self._count
+        self._router.begin_lane(lane)
+        return lane
 
     def give_back(self, lane: int) -> None:
         """See `TransactionLanes`."""

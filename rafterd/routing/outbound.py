@@ -1,6 +1,7 @@
 """The state of one group in a router: waiting commands, batches under way, and the leader."""
 
 from collections import deque
+from collections.abc import Sequence
 from typing import Any
 
 from rafter_kv.front_end.reply_slot import Replies
@@ -17,10 +18,13 @@ class OutboundBatch:
         "attempt",
         "batch",
         "deadline_seconds",
+        "epoch",
         "first_attempt",
         "first_piece_seconds",
         "is_read",
+        "is_unit",
         "lost_with",
+        "moved",
         "newest_ahead",
         "poisoned",
         "poisoned_after",
@@ -51,6 +55,10 @@ class OutboundBatch:
         self.positions = positions
         self.deadline_seconds = deadline_seconds
         self.is_read = batch.write_positions == []
+        self.is_unit = False
+        self.epoch = route.epoch
+        self.moved: Sequence[int] = ()
+        """The positions of the commands that were refused with MOVED."""
         self.attempt = 0
         self.first_attempt = 1
         """The oldest attempt whose answer counts: since then no earlier batch was refused."""
@@ -142,6 +150,7 @@ class Route:
         "avoid_node",
         "avoid_term",
         "commands",
+        "epoch",
         "group",
         "is_busy",
         "is_dirty",
@@ -165,6 +174,8 @@ class Route:
 
     def __init__(self, group: int, members: tuple[int, ...], own_node: int, session: int) -> None:
         self.group = group
+        self.epoch = 0
+        """That of the slot table which has routed the waiting commands."""
         self.set_members(members, own_node)
         self.commands: list[list[bytes]] = []
         self.slots: list[Replies] = []

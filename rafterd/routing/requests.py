@@ -14,10 +14,12 @@ from mypy_extensions import mypyc_attr
 
 from rafter_kv.machine.batch import Batch, BatchError, CheckCommands, batch_in_slices, refuse_all
 from rafter_kv.machine.steps import keys_of
+from rafter_kv.slot_table import unpack_table
 from rafter_transport.payload import PayloadError
 
 REQUEST_FIELDS: Final = 2
 """Fields of a REQUEST item before those of its batch."""
+_FIELDS_WITH_EPOCH: Final = 10
 RESULTS_BYTES_PER_ITEM = 512 << 10
 _INSPECTED_BYTES_MAX: Final = 64 << 10
 _VALUE_BYTES: Final = 512
@@ -48,7 +50,7 @@ class Request:
     that it is to hold keys for, 0 if it is no HOLD. While a step waits for keys, `waits_until_ms`
     is the group's time at which it has waited for long enough. `opens` is the transaction that an
     OPEN locks keys for. While it `has_scripts` it cannot be proposed; `stamp_ms` is the time of its
-    evaluation, 0 before.
+    evaluation, 0 before. `epoch` is that of the slot table which has routed it.
     """
 
     __slots__ = (
@@ -56,6 +58,7 @@ class Request:
         "_keys_batch",
         "attempt",
         "batch",
+        "epoch",
         "has_scripts",
         "holds_for",
         "is_read",
@@ -77,6 +80,7 @@ class Request:
         self.origin = origin
         self.is_read = batch.write_positions == []
         self.size_bytes = len(batch.blob)
+        self.epoch = 0
         self.refusal = ""
         self.holds_for = 0
         self.waits_until_ms = 0
@@ -116,7 +120,8 @@ class Reply(NamedTuple):
     """One answer to a request, or one piece of it when the results are large.
 
     `results` belong at `start` onwards; the request is answered once `is_last` has come. `leader`
-    and `term` are what the replica knows of its group's leadership.
+    and `term` are what the replica knows of its group's leadership. `table` is its packed slot
+    table if the request had an older one: only then can results be MOVED.
     """
 
     ticket: int
@@ -127,6 +132,7 @@ class Reply(NamedTuple):
     is_last: bool
     leader: int
     term: int
+    table: bytes = b""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -158,8 +164,11 @@ def not_executed(request: Request, status: ReplyStatus, leader: int, term: int) 
 
 
 def encode_request(request: Request) -> list[Any]:
-    """Return the REQUEST item: ticket, attempt and batch; packed writes go as they are."""
-    return [request.ticket, request.attempt, *request.batch.to_wire()]
+    """Return the REQUEST item: ticket, attempt, batch, and the epoch unless it is 0."""
+    item = [request.ticket, request.attempt, *request.batch.to_wire()]
+    if request.epoch:
+        item.append(request.epoch)
+    return item
 
 
 def decode_request(
@@ -194,7 +203,7 @@ def decode_in_slices(
 def _batch_fields(item: object) -> list[Any]:
     if not isinstance(item, list) or len(item) < REQUEST_FIELDS:
         raise PayloadError("a request is an array that begins with ticket and attempt")
-    return item[REQUEST_FIELDS:]
+    return item[REQUEST_FIELDS:-1] if len(item) == _FIELDS_WITH_EPOCH else item[REQUEST_FIELDS:]
 
 
 def _request(item: list[Any], batch: Batch, origin: tuple[int, int]) -> Request:
@@ -203,7 +212,12 @@ def _request(item: list[Any], batch: Batch, origin: tuple[int, int]) -> Request:
         raise PayloadError("a request's ticket and attempt are integers of at least 0")
     if not batch.commands:
         raise PayloadError("a request has at least one command")
-    return Request(batch, ticket, attempt, origin)
+    request = Request(batch, ticket, attempt, origin)
+    if len(item) == _FIELDS_WITH_EPOCH:
+        if type(item[-1]) is not int or item[-1] < 1:
+            raise PayloadError("a request's epoch is an integer of at least 1")
+        request.epoch = item[-1]
+    return request
 
 
 def encode_reply(reply: Reply) -> tuple[list[Any], Reply | None]:
@@ -223,6 +237,8 @@ def encode_reply(reply: Reply) -> tuple[list[Any], Reply | None]:
         reply.leader,
         reply.term,
     ]
+    if reply.table:
+        item.append(reply.table)
     return item, rest
 
 
@@ -250,6 +266,12 @@ def _size(result: Any) -> int:  # noqa: ANN401 - any result value
 
 def decode_reply(item: Any) -> Reply:  # noqa: ANN401 - from the wire
     """Return the reply in a REPLY item; raises PayloadError for a malformed one."""
+    if type(item) is list and len(item) == 9 and type(item[8]) is bytes:
+        try:
+            unpack_table(item[8])
+        except ValueError as error:
+            raise PayloadError(f"a reply's slot table is malformed: {error}") from error
+        return decode_reply(item[:8])._replace(table=item[8])
     if type(item) is not list or len(item) != 8:
         raise PayloadError("a reply is an array of eight")
     ticket, attempt, status, start, results, is_last, leader, term = item
@@ -260,4 +282,4 @@ def decode_reply(item: Any) -> Reply:  # noqa: ANN401 - from the wire
         raise PayloadError(f"a reply has the unknown status {status}")
     if type(results) is not list or type(is_last) is not bool:
         raise PayloadError("a reply's results are an array, followed by a boolean")
-    return Reply(ticket, attempt, ReplyStatus(status), start, results, is_last, leader, term)
+    return Reply(ticket, attempt, ReplyStatus(status), start, results, is_last, leader, term, b"")

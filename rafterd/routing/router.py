@@ -38,6 +38,7 @@ from rafter_kv.front_end.reply_slot import Replies, deliver
 from rafter_kv.machine.batch import Batch
 from rafter_kv.machine.steps import FINISH, step_of
 from rafter_kv.script_requests import has_scripts
+from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel
 from rafterd.engine.environment import Buggify, never
 from rafterd.engine.interfaces import RoundScheduler
@@ -123,6 +124,12 @@ class Router:
         }
         # By group and lane.
         self._lanes: dict[tuple[int, int], Route] = {}
+        self._lane_epochs: dict[int, int] = {}
+        # For the `Rerouter`: the epoch of its table, a table to install, and batches to reroute.
+        self.epoch = 0
+        self.newer_table: SlotTable | None = None
+        self.refused: list[OutboundBatch] = []
+        self.is_draining = False
         self._dirty: list[Route] = []
         # Groups with commands that wait or are under way, and some that had them lately.
         self._busy: list[Route] = []
@@ -143,6 +150,30 @@ class Router:
         for (of_group, _), route in self._lanes.items():
             if of_group == group:
                 route.set_members(members, self._node)
+
+    def has_group(self, group: int) -> bool:
+        """Tell whether commands may be submitted to a group."""
+        return group in self._routes
+
+    def learn(self, table: SlotTable) -> None:
+        """Keep a slot table for the next round, if it is the newest."""
+        newer = self.newer_table
+        if table.epoch > (self.epoch if newer is None else newer.epoch):
+            self.newer_table = table
+            self.scheduler.schedule()
+
+    def end_drain(self, groups: set[int]) -> bool:
+        """Move the routes of groups to the current epoch, if all of them are idle; tell if so."""
+        routes = [self._routes[group] for group in groups]
+        self.is_draining = any(route.outstanding or route.commands for route in routes)
+        if not self.is_draining:
+            for route in routes:
+                route.epoch = self.epoch
+        return not self.is_draining
+
+    def begin_lane(self, lane: int) -> None:
+        """Take note that the next transaction on a lane goes by the current slot table."""
+        self._lane_epochs[lane] = self.epoch
 
     # From connections -------------------------------------------------------------------------
 
@@ -210,6 +241,7 @@ class Router:
             members = self._routes[group].members
             route = Route(group, members, self._node, self._new_session())
             self._lanes[group, lane] = route
+        route.epoch = self._lane_epochs.get(lane, 0)
         return route
 
     def close_lanes(self, lanes: set[int]) -> None:
@@ -357,6 +389,7 @@ class Router:
             return
         target = (node, shard_of_group(route.group, shards))
         request = Request(outbound.batch, outbound.ticket, outbound.attempt + 1, None)
+        request.epoch = outbound.epoch
         if target == (self._node, self._shard):
             service = self._services.get(route.group)
             if service is None:  # the leader that others name ended with the process before
@@ -458,7 +491,18 @@ class Router:
                 for index, result in enumerate(results)
             ]
             self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.poisoned)
+        if reply.table:
+            self._note_moved(outbound, results, reply.table)
         self._finish(outbound, results)
+
+    def _note_moved(self, outbound: OutboundBatch, results: list[Any], table: bytes) -> None:
+        """Leave refused commands to the `Rerouter`. A transaction on a lane restarts by itself."""
+        self.learn(unpack_table(table))
+        if outbound.route is self._routes[outbound.route.group]:
+            outbound.moved = [at for at, result in enumerate(results) if result == MOVED]
+            if outbound.moved:
+                self.refused.append(outbound)
+                self.is_draining = True
 
     def _piece_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
         """Wait anew for a reply that is on its way. The other groups do not wait for its end."""
@@ -500,7 +544,13 @@ class Router:
         else:
             poison_overtaken(route.outstanding, outbound)
             route.outstanding.remove(outbound)
-        deliver(outbound.slots, outbound.positions, results)
+        if not outbound.moved:
+            deliver(outbound.slots, outbound.positions, results)
+        else:
+            for at in sorted({*range(len(results))} - {*outbound.moved}):
+                deliver((outbound.slots[at],), (outbound.positions[at],), (results[at],))
+        if self.is_draining:
+            self.scheduler.schedule()
         if route.commands and not route.is_dirty:
             self._mark(route)
 
@@ -579,6 +629,8 @@ class Router:
         is_removed = self._shared.is_removed
         # The others do not speak to a node that has left.
         timeout_seconds = 0.0 if is_removed else self._request_timeout_seconds
+        if self.is_draining:
+            self.scheduler.schedule()
         busy = self._busy
         self._busy = []
         for route in busy:

@@ -34,7 +34,10 @@ BATCHES_MAX: Final = 256
 
 
 class ScriptService(ScriptHooks):
-    """The scripts and workspaces of one group. `owns_slot` is None if it has all slots."""
+    """The scripts and workspaces of one group.
+
+    `owns_slot` is for the slots that it was founded with, and None if these are all.
+    """
 
     def __init__(
         self,
@@ -65,10 +68,11 @@ class ScriptService(ScriptHooks):
         base = AppliedState(self._machine.databases)
         overlay = Overlay(base, now_ms, self._new_number(), fiber)
         overlay.let_go = self._slices.let_go
+        table = self._machine.migration.table
         return Evaluator(
             self._environment,
             overlay,
-            owns_slot=self._owns_slot,
+            owns_slot=self._owns_slot if table is None else table.owner_test(self._replica.group),
             claim=claim,
             ahead_ms=self._service.time.ahead_ms,
             is_full=not self._service.may_grow,

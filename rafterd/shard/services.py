@@ -10,6 +10,7 @@ from typing import Any
 
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import Slices
+from rafter_kv.slot_table import SlotTable
 from rafter_storage.replica_marks import ReplicaMarks
 from rafter_transport.payload import Channel
 from rafterd.boot import ShardBoot
@@ -254,6 +255,7 @@ class ShardServices:
 
     def _make_front(self, slices: Slices) -> ClientFront:
         host = self.host
+        host.rerouter.listeners.append(self._table_changed)
         return ClientFront(
             config=self._config,
             places=self.places,
@@ -261,6 +263,7 @@ class ShardServices:
             shared=self._shared,
             registry=host.registry,
             router=host.router,
+            rerouter=host.rerouter,
             slices=slices,
             messages=self._messages,
             tracked_keys=self._messages.tracked_keys,
@@ -392,6 +395,14 @@ class ShardServices:
         """Follow replicas that are to be elsewhere."""
         self._data_groups.follow(groups)
         self._keeper.places_changed(groups)
+
+    def _table_changed(self, table: SlotTable) -> None:
+        """Follow a new slot table, which may name groups that this shard's map still lacks."""
+        self._shared.add_groups(table.groups[-1])
+        for group in table.groups:
+            self.host.router.add_group(group, tuple(self.host.registry.nodes()))
+        self.front.use_table(table)
+        self.host.key_waits.table_changed()
 
     def _forget_group(self, replica: Replica) -> None:
         """Count a group no more that has left this shard."""

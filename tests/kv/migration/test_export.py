@@ -19,7 +19,7 @@ def test_the_target_gets_exactly_what_random_commands_leave_during_the_copy(
     for commands in random_lists(3, 20):
         move = Move(chance.choice([HALF, range(16384)]))
         begin, database = chance.randrange(1 + len(commands) // 2), 0
-        for at, command in enumerate([*commands, [b"DBSIZE"]]):
+        for at, command in enumerate([*commands, (b"DBSIZE",)]):
             if at == begin:
                 move.begin(follows_all=follows_all)
             name = name_of(command)
