@@ -73,6 +73,7 @@ WITHOUT_TWIN: dict[str, str] = {
     "rafter_transport/public.py": "a list of names; test_package.py imports them",
     "rafterd/public.py": "a list of names; test_package.py imports them",
     "rafterd/words.py": "names without behaviour; test_shared.py uses them",
+    "rafterd/migration/step_sender.py": "the driver's alone; test_service.py counts its lanes",
     "rafterd/routing/group_answers.py": "a base; test_group_service.py has its one subclass",
     "rafterd/routing/script_hooks.py": "an interface; test_script_service.py has its one subclass",
     "rafterd/shard/data_groups.py": "test_group_keeping.py has real groups that come and go",

@@ -497,10 +497,10 @@ class Router:
 
     def _note_moved(self, outbound: OutboundBatch, results: list[Any], table: bytes) -> None:
         """Leave refused commands to the `Rerouter`. A transaction on a lane restarts by itself."""
-        self.learn(unpack_table(table))
-        if outbound.route is self._routes[outbound.route.group]:
-            outbound.moved = [at for at, result in enumerate(results) if result == MOVED]
-            if outbound.moved:
+        if MOVED in results:
+            self.learn(unpack_table(table))
+            if outbound.route is self._routes[outbound.route.group]:
+                outbound.moved = [at for at, result in enumerate(results) if result == MOVED]
                 self.refused.append(outbound)
                 self.is_draining = True
 

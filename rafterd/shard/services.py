@@ -398,7 +398,6 @@ class ShardServices:
 
     def _table_changed(self, table: SlotTable) -> None:
         """Follow a new slot table, which may name groups that this shard's map still lacks."""
-        self._shared.add_groups(table.groups[-1])
         for group in table.groups:
             self.host.router.add_group(group, tuple(self.host.registry.nodes()))
         self.front.use_table(table)

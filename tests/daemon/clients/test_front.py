@@ -14,6 +14,7 @@ from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.front_end.tracked_keys import TrackedKeys
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.resp.marked_values import LongReply
+from rafter_kv.slot_table import founding_table
 from rafter_kv.slots import SLOT_COUNT, slot_of
 from rafter_transport import Registry
 from rafterd.clients.front import CONNECTING_SECONDS, ClientFront, client_limits
@@ -24,6 +25,7 @@ from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
 from rafterd.leaders.moves import LeaderMoves
+from rafterd.routing.rerouter import Rerouter
 from rafterd.routing.router import Router
 from rafterd.shared import SharedState
 from rafterd.words import Counter, GroupState, GroupWord
@@ -94,6 +96,7 @@ class Bench:
             shared=self.shared,
             registry=self.registry,
             router=self.router,
+            rerouter=Rerouter(self.router, founding_table(4)),
             slices=Slices(lambda _: None, lambda _: None),
             status=status,
             map_requests=map_requests,

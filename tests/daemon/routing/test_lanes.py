@@ -20,6 +20,9 @@ class FakeRouter:
         self.steps: list[tuple[int, int, list[list[bytes]], Replies]] = []
         self.closed: list[set[int]] = []
 
+    def begin_lane(self, lane: int) -> None:
+        pass
+
     def submit_on_lane(self, *step: Any) -> None:
         self.steps.append(step)
 

@@ -45,6 +45,9 @@ class Shard:
         services: Any = {1: self.service}
         self.unfinished = UnfinishedTransactions(self.lanes, services)
 
+    def begin_lane(self, lane: int) -> None:
+        pass
+
     def submit_on_lane(
         self, _lane: int, group: int, commands: list[list[bytes]], slot: Replies
     ) -> None:
