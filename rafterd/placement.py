@@ -10,11 +10,13 @@ twice, also if a node gives a group away and gets it again.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 SYSTEM_GROUP = 0
 """The group that replicates the cluster map. It has a replica on each node, and no slots."""
+GROWN_GROUPS_MAX: Final = 1024
+"""Groups can be created at run time until the cluster has this many."""
 
 
 _NODE_BITS: Final = 16
@@ -72,3 +74,17 @@ def group_members(group: int, nodes: Iterable[int], replication: int) -> tuple[i
         raise ValueError(f"replication {replication} is impossible with {len(ring)} nodes")
     first = group % len(ring)
     return tuple(ring[(first + step) % len(ring)] for step in range(replication))
+
+
+def members_across_zones(group: int, zones: Mapping[int, str], replication: int) -> list[int]:
+    """Do as `group_members` for nodes with zones: use each zone once before any is used again.
+
+    A node without a zone is a zone of its own. Returns all nodes if there are too few.
+    """
+    ring = group_members(group, zones, len(zones)) if zones else ()
+    used: dict[str | int, int] = {}
+    ranks: dict[int, int] = {}
+    for node in ring:
+        zone = zones[node] or node
+        ranks[node] = used[zone] = used.get(zone, 0) + 1
+    return sorted(ring, key=ranks.__getitem__)[:replication]

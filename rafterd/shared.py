@@ -15,6 +15,7 @@ words are not ordered against each other: values that belong together are packed
 | the feature level of the cluster (`feature_level`), the nodes (`add_node`) | shard 0 |
 | whether this node was removed from the cluster (`is_removed`) | shard 0 |
 | what CONFIG SET has changed (`settings_words`) | the shard that executes the command |
+| which groups exist (`add_groups`) | any shard: each byte only ever changes from 0 to 1 |
 | all words of a dead shard (`clear_shard`) | the supervisor |
 """
 
@@ -28,7 +29,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from rafter_core.membership import MEMBERS_MAX
-from rafterd.placement import shard_of_group
+from rafterd.placement import GROWN_GROUPS_MAX, shard_of_group
 from rafterd.shared_text import SharedText
 from rafterd.words import Counter, GroupWord
 
@@ -51,13 +52,15 @@ NODE_ID_MAX: Final = (1 << 16) - 1
 class SharedState:
     """The shared words of one node. All words are 0 at first.
 
-    Create it before the fork. Groups have the numbers 0 to `groups`; 0 is the system group. Do not
-    use it after `close`.
+    Create it before the fork. Groups have the numbers 0 to `groups`; 0 is the system group. There
+    are words for groups up to `capacity`, which cost nothing until used. Do not use it after
+    `close`.
 
     It also has the process id, the start time and the run id that the node reports in INFO.
     """
 
     __slots__ = (
+        "_exists_at",
         "_groups_base",
         "_heard_base",
         "_level_at",
@@ -69,7 +72,7 @@ class SharedState:
         "_removed_at",
         "_statistics_base",
         "_words",
-        "groups",
+        "capacity",
         "process_id",
         "run_id",
         "shards",
@@ -84,23 +87,36 @@ class SharedState:
         self.started_seconds = time.monotonic()
         self.run_id = secrets.token_hex(20)
         self.shards = shards
-        self.groups = groups
+        self.capacity = capacity = max(groups, GROWN_GROUPS_MAX)
         self.user_text = SharedText()
         """The list of users, since the first shard has read it."""
         self._groups_base = shards * COUNTER_WORDS
-        self._peers_base = self._groups_base + (groups + 1) * GROUP_WORDS
+        self._peers_base = self._groups_base + (capacity + 1) * GROUP_WORDS
         self._heard_base = self._peers_base + shards * NODES_MAX * PEER_WORDS
-        self._loads_base = self._heard_base + groups + 1
-        self._statistics_base = self._loads_base + (groups + 1) * LOAD_WORDS
+        self._loads_base = self._heard_base + capacity + 1
+        self._statistics_base = self._loads_base + (capacity + 1) * LOAD_WORDS
         self._origins_base = self._statistics_base + shards * STATISTICS_WORDS
         self._level_at = self._origins_base + shards * (COUNTER_WORDS + STATISTICS_WORDS)
         # Pages without a write take no memory.
         self._removed_at = self._level_at + 1 + SETTINGS_WORDS
         self._nodes_base = self._removed_at + 1
-        self._map = mmap.mmap(-1, (self._nodes_base + NODES_MAX) * WORD_BYTES)
+        self._exists_at = (self._nodes_base + NODES_MAX) * WORD_BYTES
+        self._map = mmap.mmap(-1, self._exists_at + (capacity // WORD_BYTES + 1) * WORD_BYTES)
+        self.add_groups(groups)
         self._words = memoryview(self._map).cast("Q")
         for node in nodes:
             self.add_node(node)
+
+    @property
+    def groups(self) -> int:
+        """The number of data groups that any shard knows of. It may grow at any moment."""
+        return self._map.find(b"\0", self._exists_at) - self._exists_at
+
+    def add_groups(self, count: int) -> None:
+        """Record that at least so many data groups exist. Raises IndexError above `capacity`."""
+        if count > self.capacity:
+            raise IndexError(f"group {count} of {self.capacity}")
+        self._map[self._exists_at : self._exists_at + count] = b"\1" * count
 
     @property
     def nodes(self) -> list[int]:
@@ -209,7 +225,8 @@ class SharedState:
 
     def of_groups(self, word: int) -> list[int]:
         """Return one word of all groups, from group 0 on."""
-        return self._words[self._groups_base + word : self._peers_base : GROUP_WORDS].tolist()
+        end = self._groups_base + (self.groups + 1) * GROUP_WORDS
+        return self._words[self._groups_base + word : end : GROUP_WORDS].tolist()
 
     def heard_route(self, group: int) -> tuple[int, int]:
         """Return (leader node, term), as nodes with a replica report them; 0: no leader."""
@@ -277,18 +294,18 @@ class SharedState:
         return shard
 
     def _group_at(self, group: int, word: GroupWord) -> int:
-        if not 0 <= group <= self.groups:
-            raise IndexError(f"group {group} of {self.groups}")
+        if not 0 <= group <= self.capacity:
+            raise IndexError(f"group {group} of {self.capacity}")
         return self._groups_base + group * GROUP_WORDS + word
 
     def _heard_at(self, group: int) -> int:
-        if not 0 <= group <= self.groups:
-            raise IndexError(f"group {group} of {self.groups}")
+        if not 0 <= group <= self.capacity:
+            raise IndexError(f"group {group} of {self.capacity}")
         return self._heard_base + group
 
     def _load_at(self, group: int) -> int:
-        if not 0 <= group <= self.groups:
-            raise IndexError(f"group {group} of {self.groups}")
+        if not 0 <= group <= self.capacity:
+            raise IndexError(f"group {group} of {self.capacity}")
         return self._loads_base + group * LOAD_WORDS
 
 

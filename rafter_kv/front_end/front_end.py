@@ -451,6 +451,9 @@ class FrontEnd(Groups, Protocol):
     ) -> None:
         """Change the nodes of the cluster: see `rafter_kv.server_commands.nodes`."""
 
+    def request_resharding(self, arguments: list[bytes], slot: ReplySlot, position: int) -> None:
+        """Fill the position with the reply to RAFTER.RESHARD with these arguments."""
+
     def request_leader(self, group: int, node: int, slot: ReplySlot, position: int) -> None:
         """Have a group led by a node, and fill the position with +OK once it is, or an error."""
 

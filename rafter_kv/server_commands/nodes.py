@@ -1,4 +1,4 @@
-"""RAFTER.NODE: nodes that join and leave the cluster, and how many replicas the groups have."""
+"""RAFTER.NODE and RAFTER.RESHARD: changes of the cluster's nodes, replicas and groups."""
 
 from __future__ import annotations
 
@@ -36,6 +36,12 @@ def _change(connection: ClientConnection, command: list[bytes]) -> Result:
     return PENDING
 
 
+def _reshard(connection: ClientConnection, command: list[bytes]) -> Result:
+    slot = connection.own_slot()
+    connection.front_end.request_resharding(command[1:], slot, connection.current_position)
+    return PENDING
+
+
 def _subcommand(name: str, summary: str) -> CommandSpec:
     return local(f"RAFTER.NODE|{name}", 3, _change, summary, since="7.2.4", flags=_ADMIN)
 
@@ -54,5 +60,14 @@ SPECS: Final[tuple[CommandSpec, ...]] = (
             _subcommand("REPLICATION", "Lets each group have this many replicas."),
         ),
         since="7.2.4",
+    ),
+    local(
+        "RAFTER.RESHARD",
+        -2,
+        _reshard,
+        "Moves slots between groups, or returns the progress of that.",
+        since="7.2.4",
+        flags=_ADMIN,
+        differs="See [operations](operations.md).",
     ),
 )

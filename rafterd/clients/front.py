@@ -141,6 +141,7 @@ class ClientFront:
         self.request_status = status.request
         self.request_replacement = map_requests.replace
         self.request_node_change = node_requests.request
+        self.request_resharding = map_requests.reshard
         self.request_leader = leader_moves.request
         self.request_part = part_requests.request
         self._config = config

@@ -161,7 +161,7 @@ def _raft(config: Config, shared: SharedState, shard: int) -> dict[str, object]:
         "shards": shared.shards,
         "nodes": len(config.nodes),
         "feature_level": shared.feature_level,
-        "groups": config.cluster.groups,
+        "groups": shared.groups,
         "groups_local": len(local_groups),
         "groups_serving": sum(states[group] == GroupState.SERVING for group in local_groups),
         "groups_led": sum(routes[group] >> TERM_BITS == config.node.id for group in local_groups),

@@ -13,13 +13,14 @@ import msgspec
 
 from rafter_core import NO_NODE
 from rafter_kv.resp.reply_encoding import encode
-from rafter_kv.slots import slot_ranges
+from rafter_kv.slot_table import SlotTable
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.registry import NodeInfo, Registry
 from rafterd import __version__
 from rafterd.cluster_map.layout import AS_FOUNDED, LayoutRecord
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Replacement
+from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
 from rafterd.placement import SYSTEM_GROUP, shard_of_group
 from rafterd.shared import TERM_BITS, TERM_MASK, SharedState
@@ -50,6 +51,10 @@ class MapView(Protocol):
     def layout(self) -> LayoutRecord:
         """The layout of the cluster."""
 
+    @property
+    def sharding(self) -> Sharding:
+        """The slot table and the resharding in progress."""
+
     def replacements(self) -> Sequence[Replacement]:
         """Return the replacements in progress."""
 
@@ -73,7 +78,7 @@ def local_report(shared: SharedState) -> list[Any]:
         ]
         for shard in range(shared.shards)
     ]
-    # Word by word, since there may be thousands of groups.
+    # Word by word, since there may be thousands of groups. More may be created meanwhile.
     words = (
         GroupWord.ROUTE, GroupWord.COMMIT, GroupWord.APPLIED, GroupWord.LAST_INDEX, GroupWord.KEYS,
         GroupWord.STATE,
@@ -81,7 +86,7 @@ def local_report(shared: SharedState) -> list[Any]:
     groups = [
         [group, route >> TERM_BITS, route & TERM_MASK, commit, applied, last_index, keys, state]
         for group, (route, commit, applied, last_index, keys, state) in enumerate(
-            zip(*map(shared.of_groups, words), strict=True)
+            zip(*map(shared.of_groups, words), strict=False)
         )
         if state and group != SYSTEM_GROUP
     ]
@@ -118,7 +123,9 @@ def status_reply(
     cluster. The loads of groups are those that this node knows.
     """
     layout = cluster_map.layout.layout()
-    places_of_groups = yield from _count_replicas(config, places)
+    sharding = cluster_map.sharding
+    table = sharding.slot_table(config.cluster.groups)
+    places_of_groups = yield from _count_replicas(places)
     replacing = {item.node: item for item in cluster_map.replacements()}
     nodes, shards = [], []
     for node in registry.nodes():
@@ -139,17 +146,21 @@ def status_reply(
     return {
         b"nodes": nodes,
         b"shards": shards,
-        b"groups": (yield from _group_rows(config, places, reports, shared)),
+        b"groups": (yield from _group_rows(table, places, reports, shared)),
         b"feature_level": shared.feature_level,
         b"replication": layout.replication or config.cluster.replication,
         b"balanced": int(layout != AS_FOUNDED),
+        b"slot_table": table.pack(),
+        b"sharding": sharding.mode.name.lower().encode(),
+        b"resharding": int(sharding.is_running),
+        b"resharding_error": sharding.error.encode(),
     }
 
 
-def _count_replicas(config: Config, places: Places) -> Generator[int, None, Counts[int]]:
+def _count_replicas(places: Places) -> Generator[int, None, Counts[int]]:
     """Return how many data groups are to have a replica on each node."""
     counts = Counts[int]()
-    for group in range(1, config.cluster.groups + 1):
+    for group in range(1, places.count + 1):
         counts.update(places.members(group))
         yield STEPS_OF_ROW
     return counts
@@ -170,7 +181,7 @@ def _node_row(info: NodeInfo, report: list[Any] | None) -> dict[bytes, Any]:
 
 
 def _group_rows(
-    config: Config, places: Places, reports: Mapping[int, list[Any]], shared: SharedState
+    table: SlotTable, places: Places, reports: Mapping[int, list[Any]], shared: SharedState
 ) -> Generator[int, None, list[dict[bytes, Any]]]:
     replicas: dict[int, dict[int, dict[str, int]]] = {}
     for node, report in reports.items():
@@ -180,8 +191,12 @@ def _group_rows(
             yield STEPS_OF_ROW
     moving = {item.group for item in places.unsettled}
     rows = []
-    for group, first, last in slot_ranges(config.cluster.groups):
-        found = _group_row(places, group, f"{first}-{last}", replicas.get(group, {}))
+    slots: dict[int, list[str]] = {}
+    for group, first, last in table.ranges:
+        slots.setdefault(group, []).append(f"{first}-{last}")
+        yield STEPS_OF_ROW
+    for group in range(1, max(places.count, table.groups[-1]) + 1):
+        found = _group_row(places, group, ",".join(slots.get(group, ())), replicas.get(group, {}))
         found[b"moving"] = int(group in moving)
         found |= zip(_LOAD_FIELDS, shared.load(group), strict=True)
         rows.append(found)

@@ -20,10 +20,14 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, Protocol
 
+from msgspec.structs import replace
+
+from rafter_kv.slot_table import MIGRATIONS_LEVEL
 from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import NodeInfo
 from rafterd.cluster_map.messages import Publication, publication_of
 from rafterd.cluster_map.records import MapState, Phase
+from rafterd.cluster_map.sharding import Sharding
 
 
 class MapExchanger(Protocol):
@@ -84,6 +88,18 @@ class MapDistribution:
             self._queue_for_local_shards()
         self._send()
 
+    def publish_sharding(self, sharding: Sharding) -> None:
+        """Publish this part of a committed map, if it is newer. Only shard 0 calls this.
+
+        The map published at the start may have a version that is never committed, and yet lack
+        committed changes of this part.
+        """
+        if sharding.version > self.publication.sharding.version and self._has_map.is_set():
+            level = max(self.publication.feature_level, MIGRATIONS_LEVEL)
+            self._use(replace(self.publication, feature_level=level, sharding=sharding))
+            self._queue_for_local_shards()
+            self._send()
+
     def subscribe(self) -> None:
         """Ask the other nodes for each newer map: the system group brings none here any more."""
         self._is_subscribed = True
@@ -123,6 +139,7 @@ class MapDistribution:
             self._use(publication)
             self._queue_for_local_shards()
             self._send()
+        self.publish_sharding(publication.sharding)
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Send the map to a shard whose link has come up."""
@@ -145,6 +162,9 @@ class MapDistribution:
             self._send()
 
     def _use(self, publication: Publication) -> None:
+        if publication.sharding.version < self.publication.sharding.version:
+            # Shard 0 has restarted, and does not know yet all that is committed.
+            publication = replace(publication, sharding=self.publication.sharding)
         self.publication = publication
         self._exchanger.raise_feature_level(publication.feature_level)
         given_up = {

@@ -74,9 +74,8 @@ def groups_on(state: MapState, node: int) -> list[int]:
 
 def replication_of(state: MapState) -> int:
     """Return how many replicas each data group is to have."""
-    return state.layout.replication or max(
-        (len(record.members) for record in state.groups.values()), default=1
-    )
+    first = next(iter(state.groups.values()), None)
+    return state.layout.replication or (1 if first is None else len(first.members))
 
 
 def serving_nodes(state: MapState) -> list[int]:

@@ -100,7 +100,7 @@ class LoadExchange:
     def receive(self, node: int, items: list[Any]) -> None:
         """Store the loads that a node has sent; see `GroupNews.receive`. Raises PayloadError."""
         for group, *load in self._news.receive(node, items):
-            if 1 <= group <= self._shared.groups:
+            if 1 <= group <= self._shared.capacity:
                 self._store(node, group, Load(*load))
 
     def _measured_groups(self) -> set[int]:

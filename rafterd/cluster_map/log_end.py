@@ -9,6 +9,7 @@ from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError
 from rafter_storage.group_log import GroupLog
 from rafterd.cluster_map.layout import AS_FOUNDED
+from rafterd.cluster_map.layout_changes import LAYOUT_LEVEL
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.records import MapState, NodeRecord
 from rafterd.placement import SYSTEM_GROUP
@@ -24,29 +25,33 @@ def map_at_log_end(state: MapState, log: GroupLog, applied: int, commit: int) ->
 
     A node that starts knows only that the entries up to `commit` are committed. A later entry may
     be committed too, and may exclude an incarnation that this node must then refuse. So all entries
-    count, with two exceptions: an entry behind `commit` does not admit another incarnation of a
-    node, and does not raise the feature level. Each node keeps the first incarnation that is found
-    from `commit` on.
+    count, with exceptions: an entry behind `commit` does not admit another incarnation of a node,
+    raise the feature level, create a group or move slots. Each node keeps the first incarnation
+    that is found from `commit` on.
     """
     machine = ClusterMapMachine(state)
-    level = state.feature_level
+    committed = state
     first: dict[int, NodeRecord] = {}
     _keep_first(first, state)
     for entry in _entries(log, applied + 1):
         machine.update([Update(entry.index, entry.payload, None)])
         if entry.index <= commit:
             first.clear()
-            level = machine.state.feature_level
+            committed = machine.state
         _keep_first(first, machine.state)
+    level = committed.feature_level
     if machine.state.layout != AS_FOUNDED:
         # Its changes are proposed only when the level is committed.
-        level = machine.state.feature_level
+        level = max(level, LAYOUT_LEVEL)
     nodes = dict(machine.state.nodes)
     nodes |= {
         node: record for node, record in first.items()
         if node in nodes and record.incarnation != nodes[node].incarnation
     }  # fmt: skip
-    return machine.state._replace(nodes=nodes, feature_level=level)
+    groups = committed.groups or machine.state.groups
+    return machine.state._replace(
+        nodes=nodes, groups=groups, feature_level=level, sharding=committed.sharding
+    )
 
 
 def _keep_first(first: dict[int, NodeRecord], state: MapState) -> None:

@@ -12,6 +12,7 @@ import msgspec
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.state_machine import Update
+from rafterd.cluster_map.layout import LayoutCommand
 from rafterd.cluster_map.layout_changes import change_layout, groups_on, placement_of
 from rafterd.cluster_map.records import (
     Command,
@@ -28,6 +29,7 @@ from rafterd.cluster_map.records import (
     unpack_command,
     unpack_image,
 )
+from rafterd.cluster_map.sharding_changes import change_sharding
 from rafterd.placement import SYSTEM_GROUP, node_of
 
 Record = TypeVar("Record")
@@ -103,7 +105,9 @@ def apply_command(state: MapState, command: Command) -> MapState | str:
         return state._replace(feature_level=max(state.feature_level, command.level))
     if isinstance(command, ReplacementProgress):
         return _record_progress(state, command)
-    return change_layout(state, command)
+    if isinstance(command, LayoutCommand):
+        return change_layout(state, command)
+    return change_sharding(state, command)
 
 
 def _create_map(state: MapState, command: CreateMap) -> MapState | str:

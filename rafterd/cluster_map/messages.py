@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from rafter_core import DecodeError
 from rafterd.cluster_map.layout import (
+    Group,
     GroupReport,
     LayoutCommand,
     LayoutRecord,
@@ -24,7 +25,15 @@ from rafterd.cluster_map.records import (
     Replacement,
     ReplacementProgress,
 )
+from rafterd.cluster_map.sharding import (
+    NEVER_RESHARDED,
+    MigrationProgress,
+    OperatorCommand,
+    Sharding,
+)
 from rafterd.config.schema import GROUPS_MAX, NODES_MAX
+
+Row = dict[bytes, int | bytes]
 
 
 class Publication(
@@ -33,6 +42,7 @@ class Publication(
     """What shards need of the map. Shard 0 sends it to the other shards of its node.
 
     Shard 0 also sends them to shard 0 of each node that connects. `to_wire` gives the form to send.
+    `sharding` is always committed, even while the rest is not.
     """
 
     version: Uint64
@@ -40,14 +50,17 @@ class Publication(
     replacements: Annotated[list[Replacement], Meta(max_length=NODES_MAX)] = []
     feature_level: RaisedLevel = 0
     layout: LayoutRecord = LayoutRecord()
+    sharding: Sharding = NEVER_RESHARDED
 
     def to_wire(self) -> object:
         """Return the item to post. At level 0 it has the form that old versions know."""
         fields = ["map", self.version, self.nodes, self.replacements]
         if self.feature_level:
             fields.append(self.feature_level)
-        if self.layout != LayoutRecord():
+        if self.layout != LayoutRecord() or self.sharding.version:
             fields.append(self.layout)
+        if self.sharding.version:
+            fields.append(self.sharding)
         return fields
 
 
@@ -85,9 +98,38 @@ class ReplaceReply(
     refusal: Annotated[str, Meta(max_length=1024)] | None
 
 
-Message = (
-    Publication | ReplacementProgress | GroupReport | ReplaceRequest | ChangeRequest | ReplaceReply
-)
+class ShardingQuery(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="query"
+):
+    """Ask for the migrations that would make so many even groups; with 0, for the present state."""
+
+    groups: Group = 0
+
+
+class ReshardRequest(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="reshard"
+):
+    """RAFTER.RESHARD, for the leader of the system group. Needs feature level 2.
+
+    A `QueryReply` answers a query that succeeds, and a `ReplaceReply` everything else.
+    """
+
+    number: Uint64
+    command: OperatorCommand | ShardingQuery
+
+
+class QueryReply(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="answer"
+):
+    """Reply to a `ShardingQuery`, with what the client gets."""
+
+    number: Uint64
+    answer: Row | list[Row]
+
+
+Request = ReplaceRequest | ChangeRequest | ReshardRequest
+Report = ReplacementProgress | GroupReport | MigrationProgress
+Message = Publication | Report | Request | ReplaceReply | QueryReply
 
 
 def message_from_wire(item: object) -> Message:
@@ -117,7 +159,7 @@ class MessageReader:
     def read(self, item: object) -> Message:
         """Do as `message_from_wire`. Raises DecodeError."""
         match item:
-            case ["map", _, _, _, _, [_, _, list(rows), *_]] if len(rows) <= GROUPS_MAX:
+            case ["map", _, _, _, _, [_, _, list(rows), *_], *_] if len(rows) <= GROUPS_MAX:
                 return self._read_map([*item], rows)
         return message_from_wire(item)
 
@@ -151,5 +193,10 @@ def publication_of(state: MapState) -> Publication:
     """Return the message that publishes a map."""
     nodes, replacements = list(state.nodes.values()), list(state.replacements.values())
     return Publication(
-        state.version, nodes, replacements, state.feature_level, state.layout.record()
+        state.version,
+        nodes,
+        replacements,
+        state.feature_level,
+        state.layout.record(),
+        state.sharding,
     )

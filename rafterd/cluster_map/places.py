@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from rafterd.cluster_map.layout import LayoutRecord, Placement
 from rafterd.config.schema import Config
 from rafterd.placement import group_members, node_of, replica_on
@@ -11,7 +13,8 @@ class Places:
     """The places of all data groups: those of the founders, and those that the map has changed.
 
     `unsettled` are the placements that the members of their groups do not match yet. `version` is
-    that of the map.
+    that of the map. The groups are 1 to `count`; `created` are the founding members of those that
+    were created at run time.
     """
 
     def __init__(self, config: Config) -> None:
@@ -22,6 +25,17 @@ class Places:
         self._moved: dict[int, Placement] = {}
         self.unsettled: list[Placement] = []
         self.version = 0
+        self.count = config.cluster.groups
+        self.created: Sequence[Sequence[int]] = ()
+
+    def take_created(self, created: Sequence[Sequence[int]]) -> range:
+        """Take the groups that a committed map has created; return those that are new."""
+        first = self.count + 1
+        for members in created[len(self.created) :]:
+            self.count += 1
+            self._founded[self.count] = tuple(members)
+            self.created = created
+        return range(first, self.count + 1)
 
     def take(self, layout: LayoutRecord, version: int) -> list[int]:
         """Take the layout of a newer map; return the groups whose places have changed."""
@@ -31,7 +45,7 @@ class Places:
         changed = [
             group
             for group, item in moved.items()
-            if known.get(group) is not item and known.get(group) != item
+            if known.get(group) is not item and known.get(group) != item and group <= self.count
         ]
         self._moved = moved
         self.version = version
@@ -39,7 +53,12 @@ class Places:
         return changed
 
     def members(self, group: int) -> tuple[int, ...]:
-        """Return the nodes that are to have a replica of a group, preferred leader first."""
+        """Return the nodes that are to have a replica of a group, preferred leader first.
+
+        There are none for a group that a slot table names before this shard's map does.
+        """
+        if group > self.count:
+            return ()
         placement = self._moved.get(group)
         if placement is not None:
             return tuple(map(node_of, placement.replicas))
@@ -62,7 +81,8 @@ class Places:
 
     def preferred_leader(self, group: int) -> int:
         """Return the preferred leader of a group; 0 without `raft.first_leader` = "spread"."""
-        return self.members(group)[0] if self._config.raft.first_leader == "spread" else 0
+        members = self.members(group)
+        return members[0] if members and self._config.raft.first_leader == "spread" else 0
 
     def replica_on(self, group: int, node: int) -> int:
         """Return the id in raft of the replica that a node has to have, 0 for none.

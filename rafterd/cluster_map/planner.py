@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from rafter_core.slices import STEPS_PER_SLICE
@@ -16,6 +16,7 @@ from rafterd.cluster_map.layout_changes import (
     serving_nodes,
 )
 from rafterd.cluster_map.records import MapState
+from rafterd.cluster_map.sharding_changes import unused_groups
 from rafterd.placement import generation_of, node_of
 
 MOVES_MAX: Final = 2
@@ -31,6 +32,7 @@ class _Basis(NamedTuple):
     replication: int
     lost: frozenset[int]
     replaced: frozenset[int]
+    sharding_version: int
 
 
 class Planner:
@@ -113,9 +115,7 @@ class Planner:
         )
 
     def _begin(self, state: MapState, basis: _Basis, moving: frozenset[int]) -> None:
-        fixed = {*moving, *basis.replaced}
-        members, loads = _members(state, basis.lost, fixed), self._loads(basis.zones)
-        self._plan = planned_moves(members, basis.zones, basis.replication, fixed, loads)
+        self._plan = _plan(state, basis, {*moving, *basis.replaced}, self._loads(basis.zones))
         self._basis, self._planned, self._next = basis, state, None
 
     def _next_move(self, state: MapState, basis: _Basis) -> Move | None:
@@ -152,14 +152,25 @@ def _basis_of(state: MapState, lost: frozenset[int]) -> _Basis:
         if state.nodes[node].incarnation and node not in lost
     }
     replaced = (group for item in state.replacements.values() for group in item.pending)
-    return _Basis(zones, replication_of(state), lost, frozenset(replaced))
+    return _Basis(zones, replication_of(state), lost, frozenset(replaced), state.sharding.version)
+
+
+def _plan(state: MapState, basis: _Basis, fixed: set[int], loads: Mapping[int, Load]) -> Steps:
+    """Spread the groups with slots, then the others: these are no counterweight to the first."""
+    unused = unused_groups(state)
+    used = (group for group in state.groups if group not in unused)
+    members = _members(state, used, basis.lost, fixed)
+    yield from planned_moves(members, basis.zones, basis.replication, fixed, loads)
+    if unused:
+        members = _members(state, sorted(unused), basis.lost, fixed)
+        yield from planned_moves(members, basis.zones, basis.replication, fixed, {})
 
 
 def _members(
-    state: MapState, lost: frozenset[int], fixed: set[int]
+    state: MapState, groups: Iterable[int], lost: frozenset[int], fixed: set[int]
 ) -> Iterator[tuple[int, list[int]]]:
     """Yield the nodes of each group; add the groups to `fixed` that cannot change their members."""
-    for group in state.groups:
+    for group in groups:
         placement = placement_of(state, group)
         if _lacks_majority(placement, lost):
             fixed.add(group)

@@ -27,6 +27,7 @@ from rafterd.cluster_map.layout import (
     NodeId,
     Uint64,
 )
+from rafterd.cluster_map.sharding import NEVER_RESHARDED, Sharding, ShardingCommand, Slot
 from rafterd.config.schema import GROUPS_MAX, NODES_MAX, Config
 
 FORMAT: Literal[1] = 1
@@ -34,7 +35,6 @@ SNAPSHOT_NAME: Literal["rafter-map"] = "rafter-map"
 
 Port = Annotated[int, Meta(ge=0, le=65535)]
 Host = Annotated[str, Meta(max_length=255)]
-Slot = Annotated[int, Meta(ge=0, le=16383)]
 RaisedLevel = Annotated[int, Meta(ge=1, le=FEATURE_LEVEL)]
 """A higher level is that of a later version, whose commands this one cannot apply."""
 
@@ -69,7 +69,10 @@ class NodeRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fi
 
 
 class GroupRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """One data group: its slots, both ends included, and its members, preferred leader first."""
+    """One data group as it was founded: its slots, and its members, preferred leader first.
+
+    Both ends of the range are included. It is empty for a group that was created later.
+    """
 
     group: Group
     first_slot: Slot
@@ -149,7 +152,15 @@ class ReplacementProgress(
     groups: Annotated[list[Group], Meta(max_length=GROUPS_MAX + 1)]
 
 
-Command = CreateMap | UpdateNode | ReplaceNode | ReplacementProgress | RaiseLevel | LayoutCommand
+Command = (
+    CreateMap
+    | UpdateNode
+    | ReplaceNode
+    | ReplacementProgress
+    | RaiseLevel
+    | LayoutCommand
+    | ShardingCommand
+)
 
 
 class MapState(NamedTuple):
@@ -165,12 +176,13 @@ class MapState(NamedTuple):
     replacements: Mapping[int, Replacement] = {}
     feature_level: int = 0
     layout: Layout = AS_FOUNDED
+    sharding: Sharding = NEVER_RESHARDED
 
 
 class _Image(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """The encoded form of a snapshot of the map.
 
-    At level 0 it has no field for the level, and as the cluster was founded none for the layout.
+    Trailing fields that have their default are left out, since older versions do not know them.
     """
 
     name: Literal["rafter-map"]
@@ -181,6 +193,7 @@ class _Image(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     replacements: list[Replacement]
     feature_level: RaisedLevel = 0
     layout: LayoutRecord = LayoutRecord()
+    sharding: Sharding = NEVER_RESHARDED
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -207,9 +220,11 @@ def unpack_command(payload: bytes) -> Command:
 def pack_image(state: MapState) -> bytes:
     """Encode a map as a snapshot. Equal maps have equal snapshots."""
     later: list[object] = [state.feature_level] if state.feature_level else []
-    if state.layout != AS_FOUNDED:
+    if state.layout != AS_FOUNDED or state.sharding.version:
         assert later, "the layout does not change at level 0"
         later.append(state.layout.record())
+    if state.sharding.version:
+        later.append(state.sharding)
     image = (
         SNAPSHOT_NAME,
         FORMAT,
@@ -232,7 +247,13 @@ def unpack_image(data: bytes) -> MapState:
     groups = {record.group: record for record in image.groups}
     replacements = {item.node: item for item in image.replacements}
     return MapState(
-        image.version, nodes, groups, replacements, image.feature_level, image.layout.layout()
+        image.version,
+        nodes,
+        groups,
+        replacements,
+        image.feature_level,
+        image.layout.layout(),
+        image.sharding,
     )
 
 

@@ -8,20 +8,29 @@ node.
 import logging
 import secrets
 from collections.abc import Callable
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, cast
 
 from rafter_core.log_event import LogEvent
 from rafter_kv.front_end.reply_slot import ReplySlot, deliver
 from rafter_kv.results import Result
+from rafter_kv.slot_table import MIGRATIONS_LEVEL
 from rafter_transport.payload import Channel
 from rafterd.cluster_map.layout import LayoutCommand
 from rafterd.cluster_map.messages import (
     ChangeRequest,
     Message,
     Publication,
+    QueryReply,
     ReplaceReply,
     ReplaceRequest,
+    Request,
+    ReshardRequest,
+    ShardingQuery,
 )
+from rafterd.cluster_map.reshard_requests import parse_reshard
+from rafterd.cluster_map.resharder import Resharder
+from rafterd.cluster_map.sharding import MigrationProgress
+from rafterd.cluster_map.sharding_changes import NOT_UPGRADED
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.placement import SYSTEM_GROUP
 from rafterd.shared import SharedState
@@ -47,7 +56,7 @@ class MessageSender(Protocol):
 
 
 class _PendingRequest(NamedTuple):
-    request: ReplaceRequest | ChangeRequest
+    request: Request
     slot: ReplySlot
     position: int
     reply: Result
@@ -58,7 +67,7 @@ class MapRequests:
     """Sends a shard's requests to the system group; in shard 0, also answers those of others.
 
     Call it on the shard's event loop. In shard 0, `system` is the service of the system group, or
-    None while this shard does not run it.
+    None while this shard does not run it, and `resharder` belongs to it.
     """
 
     def __init__(
@@ -74,6 +83,7 @@ class MapRequests:
         random_bits: Callable[[int], int] = secrets.randbits,
     ) -> None:
         self.system: SystemGroup | None = None
+        self.resharder: Resharder | None = None
         self._node = node
         self._shard = shard
         self._shared = shared
@@ -110,9 +120,18 @@ class MapRequests:
         """
         self._request(lambda number: ChangeRequest(number, command), slot, position, reply)
 
+    def reshard(self, arguments: list[bytes], slot: ReplySlot, position: int) -> None:
+        """Execute RAFTER.RESHARD, and fill `slot.replies[position]` with the reply."""
+        try:
+            command = parse_reshard(arguments)
+        except ValueError as error:
+            self._deliver(slot, position, f"-ERR {error}")
+            return
+        self._request(lambda number: ReshardRequest(number, command), slot, position, "+OK")
+
     def _request(
         self,
-        make_request: Callable[[int], ReplaceRequest | ChangeRequest],
+        make_request: Callable[[int], Request],
         slot: ReplySlot,
         position: int,
         reply: Result,
@@ -129,24 +148,28 @@ class MapRequests:
         pending = self._pending.get(number)
         if pending is None:
             return
+        # An older leader cannot read the request. A new cluster reaches the level in a moment.
+        is_early = (
+            isinstance(pending.request, ReshardRequest)
+            and self._publication().feature_level < MIGRATIONS_LEVEL
+        )
         if not attempts_left:
-            self._finish(number, UNKNOWN_OUTCOME)
+            self._finish(number, f"-ERR {NOT_UPGRADED}" if is_early else UNKNOWN_OUTCOME)
             return
-        self.send_to_leader(pending.request)
+        if not is_early:
+            self.send_to_leader(pending.request)
         self._call_later(ATTEMPT_SECONDS, self._attempt, number, attempts_left - 1)
 
     def send_to_leader(self, message: Message) -> None:
         """Send a message to the leader of the system group. Without a leader, it is lost."""
         leader, _ = self._shared.newest_route(SYSTEM_GROUP)
-        if (leader, 0) == (self._node, self._shard):
-            self.receive(self._node, self._shard, message)
-        elif leader:
+        if leader:
             self._send(leader, 0, message)
 
-    def _finish(self, number: int, error: str) -> None:
+    def _finish(self, number: int, reply: Result) -> None:
         pending = self._pending.pop(number, None)
         if pending is not None:
-            self._deliver(pending.slot, pending.position, error or pending.reply)
+            self._deliver(pending.slot, pending.position, pending.reply if reply is None else reply)
 
     def _deliver(self, slot: ReplySlot, position: int, reply: Result) -> None:
         deliver((slot,), (position,), (reply,))
@@ -157,32 +180,41 @@ class MapRequests:
     def receive(self, node: int, shard: int, message: Message) -> None:
         """Handle a message from a shard, which may be this shard itself."""
         if isinstance(message, ReplaceReply):
-            self._finish(message.number, f"-ERR {message.refusal}" if message.refusal else "")
+            self._finish(message.number, f"-ERR {message.refusal}" if message.refusal else None)
+        elif isinstance(message, QueryReply):
+            self._finish(message.number, cast("Result", message.answer))
         elif self.system is None:
             logger.debug(LogEvent("system group is not here", message=message))
-        elif isinstance(message, ReplaceRequest | ChangeRequest):
+        elif isinstance(message, Request):
             self._handle_request(self.system, node, shard, message)
+        elif isinstance(message, MigrationProgress):
+            if self.resharder is not None:
+                self.resharder.take_report(message)
         elif not isinstance(message, Publication):
             self.system.report(message)
 
-    def _handle_request(
-        self, system: SystemGroup, node: int, shard: int, request: ReplaceRequest | ChangeRequest
-    ) -> None:
+    def _handle_request(self, system: SystemGroup, node: int, shard: int, request: Request) -> None:
         def answer(refusal: str | None) -> None:
-            reply = ReplaceReply(request.number, refusal)
-            if (node, shard) == (self._node, self._shard):
-                self.receive(node, shard, reply)
-            else:
-                self._send(node, shard, reply)
+            self._send(node, shard, ReplaceReply(request.number, refusal))
 
-        if isinstance(request, ChangeRequest):
+        if isinstance(request, ReplaceRequest):
+            refusal = system.replace(request.node, request.incarnation, answer)
+            if refusal is not None:
+                answer(refusal)
+        elif not isinstance(request.command, ShardingQuery):
             system.change_layout(request.command, answer)
-            return
-        refusal = system.replace(request.node, request.incarnation, answer)
-        if refusal is not None:
-            answer(refusal)
+        elif self.resharder is not None and (state := system.current_map()) is not None:
+            count = request.command.groups
+            found = self.resharder.plan(state, count) if count else self.resharder.describe(state)
+            if isinstance(found, str):
+                answer(found)
+            elif found is not None:
+                self._send(node, shard, QueryReply(request.number, found))
 
     def _send(self, node: int, shard: int, message: Message) -> None:
+        if (node, shard) == (self._node, self._shard):
+            self.receive(node, shard, message)
+            return
         # A post to a shard without a link starts to dial it. The message is lost, but the
         # requesting shard repeats its request, so it gets another reply.
         if self._sender.post(node, shard, Channel.CLUSTER_MAP, message):

@@ -28,6 +28,7 @@ from rafterd.cluster_map.records import (
     pack_command,
     record_from_hello,
 )
+from rafterd.cluster_map.sharding import OperatorCommand
 from rafterd.config.schema import Config
 from rafterd.engine.replica import Proposal, Replica, ReplicaListener
 
@@ -117,6 +118,7 @@ class SystemGroup(ReplicaListener):
             logger.info(LogEvent("map changed", version=state.version))
             self._distribution.publish(state, is_committed=True)
             self._published = state
+        self._distribution.publish_sharding(state.sharding)
         if not self._is_ready:
             return
         self._distribution.inform(self._outsiders(state))
@@ -137,7 +139,9 @@ class SystemGroup(ReplicaListener):
         if self._is_ready and apply_command(state, progress) != state:
             self._propose(progress)
 
-    def change_layout(self, command: LayoutCommand, on_applied: OnApplied) -> None:
+    def change_layout(
+        self, command: LayoutCommand | OperatorCommand, on_applied: OnApplied
+    ) -> None:
         """As the leader, propose a change that an operator has asked for; see `replace`."""
         if self._is_ready:
             self._propose(command, on_applied)
@@ -154,6 +158,12 @@ class SystemGroup(ReplicaListener):
         if self._is_ready:
             self._propose(ReplaceNode(node, incarnation), on_applied)
         return None
+
+    def current_map(self) -> MapState | None:
+        """As the leader, return the map with all changes acknowledged so far; otherwise None."""
+        replica = self._replica
+        is_current = replica.is_leader and replica.applied.term == replica.node.term
+        return self._machine.state if is_current else None
 
     @property
     def _is_ready(self) -> bool:

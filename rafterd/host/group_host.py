@@ -103,7 +103,7 @@ class GroupHost(EngineOwner):
             self._submit, self.engine.slices, check_commands, config.peer.node_bytes_max
         )
         self.leadership = self._make_leadership()
-        self.snapshots = self._make_snapshots(len(neighbours))
+        self.snapshots = self._make_snapshots(self._shared.capacity + 1)
         self.router = self._make_router(members)
         self.rerouter = Rerouter(self.router, founding_table(config.cluster.groups))
         self.buggify = environment.buggify
@@ -117,7 +117,7 @@ class GroupHost(EngineOwner):
         self._reply_sender = ReplySender(self.exchanger, self.router, self.engine)
         self.key_waits = self._make_key_waits()
         self._watch = self._make_watch(neighbours)
-        self._first_election = self._make_first_election()
+        self.first_election = self._make_first_election()
         self._waves = Waves(self.router, self.engine, loop.time)
         self.groups = self._make_groups()
 
@@ -301,7 +301,7 @@ class GroupHost(EngineOwner):
         """
         await self.exchanger.start(host, port)
         self.snapshots.start()
-        self._first_election.begin()
+        self.first_election.begin()
 
     def tick(self) -> None:
         """Advance the groups and the repetition of commands by one tick of raft."""
@@ -318,7 +318,7 @@ class GroupHost(EngineOwner):
         if self._reply_sender.send_waiting():
             self.engine.schedule()
         if may_lead:
-            self._first_election.tick()
+            self.first_election.tick()
 
     def look_at_clock(self) -> None:
         """Notice a clock that leapt. Some times a second."""

@@ -82,6 +82,12 @@ class Groups:
 
     # Opening ----------------------------------------------------------------------------------
 
+    def introduce(self, group: int, founding: Membership) -> None:
+        """Prepare for `open` a group that the host was not built with. Raises StorageError."""
+        self._snapshot_store.open([group])
+        self._router.add_group(group, nodes_of(founding.nodes))
+        self._watch_members(group, nodes_of(founding.nodes))
+
     def open(
         self,
         group: int,
@@ -123,9 +129,7 @@ class Groups:
         """
         if group in self._engine.replicas or group in self._opening or group in self._closing:
             raise ValueError(f"group {group} is open already, or about to be")
-        self._snapshot_store.open([group])
-        self._router.add_group(group, nodes_of(founding.nodes))
-        self._watch_members(group, nodes_of(founding.nodes))
+        self.introduce(group, founding)
         recovering = self._loop.run_in_executor(
             None, self.recover, group, make_machine, founding, own_id
         )

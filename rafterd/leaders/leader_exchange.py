@@ -10,6 +10,7 @@ report is deleted: a group that has lost its majority must not seem to have a le
 """
 
 from collections.abc import Callable
+from itertools import zip_longest
 from typing import Any
 
 from rafter_transport.payload import PayloadError
@@ -45,7 +46,7 @@ class LeaderExchange:
         """Send the leaders that have changed. Call it ten times a second."""
         routes = self._shared.of_groups(GroupWord.ROUTE)
         if routes != self._routes:
-            pairs = enumerate(zip(routes, self._routes, strict=True))
+            pairs = enumerate(zip_longest(routes, self._routes, fillvalue=0))
             changed = [group for group, (new, old) in pairs if new != old]
             self._routes = routes
             self._news.add(changed)
@@ -68,7 +69,8 @@ class LeaderExchange:
         for group, leader, term in self._news.receive(node, items):
             if leader > NODE_ID_MAX or term > TERM_MASK:
                 raise PayloadError(f"leader {leader} in term {term} is out of range")
-            if group <= self._shared.groups:
+            # The news of a group may come before the map that creates it.
+            if group <= self._shared.capacity:
                 reports = self._reports.setdefault(group, {})
                 reports[node] = term, leader
                 self._publish(group, reports)

@@ -26,20 +26,18 @@ class TakeoverRequester(Protocol):
 class LeaderMoves:
     """The moves that the clients of one shard have requested. Call it on the shard's event loop.
 
-    The groups have the numbers from 1 to `groups`; `members(group)` are the nodes with a replica.
+    `members(group)` are the nodes with a replica.
     """
 
     def __init__(
         self,
         *,
-        groups: int,
         members: Callable[[int], Iterable[int]],
         shared: SharedState,
         leadership: TakeoverRequester,
         call_later: Callable[..., Any],
         schedule: Callable[[], None],
     ) -> None:
-        self._groups = groups
         self._members = members
         self._shared = shared
         self._leadership = leadership
@@ -57,8 +55,8 @@ class LeaderMoves:
         self._poll(group, node, slot, position, False, POLLS_MAX)
 
     def _refusal(self, group: int, node: int) -> str:
-        if not 1 <= group <= self._groups:
-            return f"-ERR there is no group {group}: they are 1 to {self._groups}"
+        if not 1 <= group <= self._shared.groups:
+            return f"-ERR there is no group {group}: they are 1 to {self._shared.groups}"
         members = sorted(self._members(group))
         if node not in members:
             return f"-ERR node {node} has no replica of group {group}: nodes {members} have"

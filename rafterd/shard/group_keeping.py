@@ -33,9 +33,9 @@ Run = Callable[..., Awaitable[Any]]
 class GroupKeeper:
     """Opens and closes the data groups of one shard. On its event loop.
 
-    `groups` are those that this shard has if its node has them. `open_now(group, own_id)` opens one
-    while the shard starts, `open_beside` while others are served. `forget` is told of a replica
-    that was closed.
+    `groups` are those that this shard has if they exist and its node has them, ascending.
+    `open_now(group, own_id)` opens one while the shard starts, `open_beside` while others are
+    served. `forget` is told of a replica that was closed.
     """
 
     def __init__(
@@ -72,6 +72,8 @@ class GroupKeeper:
         """
         stored = {*self._host.store.groups()}
         for group in self._groups:
+            if group > self._places.count:
+                break
             mark = self._marks.find(group)
             wanted = self._wanted(group, mark)
             if wanted and wanted == _held(mark, self._node):

@@ -26,6 +26,8 @@ from rafterd.cluster_map.planner import Planner
 from rafterd.cluster_map.records import MapState, Replacement
 from rafterd.cluster_map.replacing import NodeReplacer
 from rafterd.cluster_map.requests import MapRequests
+from rafterd.cluster_map.resharder import Resharder
+from rafterd.cluster_map.sharding import Sharding
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.cluster_map.system_members import SystemMembers
 from rafterd.engine.engine import Engine
@@ -64,6 +66,7 @@ class ShardMap:
         call_later: Callable[..., Any],
         random_bits: Callable[[int], int],
         on_places_changed: Callable[[list[int]], None],
+        on_groups_created: Callable[[range], None],
         loads: Callable[[Collection[int]], Mapping[int, Load]],
     ) -> None:
         """Build the services. `loads` returns what each group asks of its nodes, in shard 0."""
@@ -95,6 +98,7 @@ class ShardMap:
         self._places = places
         self._layout: LayoutRecord | None = None
         self._on_places_changed = on_places_changed
+        self._on_groups_created = on_groups_created
         self._hand_over = hand_over
         self._now_seconds = now_seconds
         self._loads = loads
@@ -117,11 +121,14 @@ class ShardMap:
 
     # The system group -------------------------------------------------------------------------
 
-    def start_system_group(self, made: RecoveredReplica[ClusterMapMachine]) -> SystemGroup:
+    def start_system_group(
+        self, made: RecoveredReplica[ClusterMapMachine], resharder: Resharder
+    ) -> SystemGroup:
         """In shard 0, start the service of the system group. The shard then has a map."""
         members = SystemMembers(made.replica, self._hand_over)
         away_seconds = self._boot.config.cluster.away_seconds
         planner = Planner(away_seconds, self._now_seconds, self._loads)
+        self.requests.resharder = resharder
         self._system = self.requests.system = SystemGroup(
             config=self._boot.config,
             replica=made.replica,
@@ -132,7 +139,9 @@ class ShardMap:
             mark=self._engine.mark,
             is_disk_full=lambda: self._engine.is_disk_full,
             next_layout_change=lambda state, present: (
-                members.look(state) or planner.next_change(state, present)
+                members.look(state)
+                or resharder.next_change(state)
+                or planner.next_change(state, present)
             ),
         )
         return self._system
@@ -156,7 +165,7 @@ class ShardMap:
         self._take_layout()
 
     def _take_layout(self) -> None:
-        """Notice that groups are to have their replicas elsewhere."""
+        """Notice new groups, and that groups are to have their replicas elsewhere."""
         layout = self._distribution.publication.layout
         if layout is not self._layout:
             for record in self._distribution.publication.nodes if self._boot.shard == 0 else ():
@@ -165,6 +174,9 @@ class ShardMap:
             changed = self._places.take(layout, self._distribution.publication.version)
             if changed:
                 self._on_places_changed(changed)
+        created = self._places.take_created(self.sharding.created)
+        if created:
+            self._on_groups_created(created)
 
     def _replica_on(self, group: int, node: int) -> int:
         return node if group == SYSTEM_GROUP else self._places.replica_on(group, node)
@@ -180,6 +192,7 @@ class ShardMap:
         self._take_layout()
         if self._system is not None:
             self._system.tick()
+            self._take_layout()
         if self._boot.shard == 0:
             self._publish_feature_level()
         rejecting = self._exchanger.nodes_rejecting_us()
@@ -282,6 +295,11 @@ class ShardMap:
     def layout(self) -> LayoutRecord:
         """The layout of the cluster in this shard's copy of the map."""
         return self._distribution.publication.layout
+
+    @property
+    def sharding(self) -> Sharding:
+        """The newest committed slot table and migration that this shard knows."""
+        return self._distribution.publication.sharding
 
     def replacements(self) -> list[Replacement]:
         """Return the replacements in this shard's copy of the map."""

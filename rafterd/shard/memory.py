@@ -61,6 +61,7 @@ class ShardMemory:
         self._data_bytes = 0
         self._full_until: dict[int, float] = {}
         self._full_nodes: frozenset[int] = frozenset()
+        self._told: set[int] = set()
 
     def count(self, group: int, used_bytes: int) -> None:
         """Record the current size of a group's data."""
@@ -78,7 +79,9 @@ class ShardMemory:
         full = {node for node, until in self._full_until.items() if until > now_seconds}
         if self._is_full():
             full.add(self._node)
-        if full != self._full_nodes:
+        # A group may also be opened while a node is full.
+        if full != self._full_nodes or (full and self._services.keys() != self._told):
+            self._told = {*self._services}
             self._full_nodes = frozenset(full)
             for group, service in self._services.items():
                 service.may_grow = self._full_nodes.isdisjoint(self._members(group))

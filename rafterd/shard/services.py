@@ -23,6 +23,7 @@ from rafterd.clients.part_requests import PartRequests
 from rafterd.cluster_map.load_exchange import LoadExchange
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.places import Places
+from rafterd.cluster_map.resharder import EvenAdvisor, Resharder
 from rafterd.engine.environment import Environment
 from rafterd.engine.replica import Replica
 from rafterd.host.events import GroupEvent, GroupStopped, LeaderChanged
@@ -73,7 +74,7 @@ class ShardServices:
         self._deadlines = GroupDeadlines()
         self._map: ShardMap
         self.places = places = Places(config)
-        owned = groups_of_shard(boot.shard, config.node.shards, config.cluster.groups)
+        owned = groups_of_shard(boot.shard, config.node.shards, shared.capacity)
         groups = range(1, config.cluster.groups + 1)
         surroundings = Surroundings(
             config=config,
@@ -131,15 +132,22 @@ class ShardServices:
 
     def _open_system_group(self) -> None:
         founding = initial_membership(self._config, SYSTEM_GROUP)
+        resharder = Resharder(
+            EvenAdvisor(),
+            is_automatic=False,
+            present=self.exchanger.present_hellos,
+            lead=self.host.leadership.request_takeover,
+            now_seconds=self._loop.time,
+        )
+        start = partial(self._map.start_system_group, resharder=resharder)
         with contextlib.suppress(Unservable):  # `tell` hears of it
-            self.host.groups.open(
-                SYSTEM_GROUP, ClusterMapMachine, founding, self._map.start_system_group
-            )
+            self.host.groups.open(SYSTEM_GROUP, ClusterMapMachine, founding, start)
 
     def _neighbours(self, owned: range, stored: Iterable[int]) -> dict[int, tuple[int, ...]]:
         """Return the groups that may have a replica here, with their founding members."""
         config, own = self._config, self._config.node.id
-        found = {group: initial_membership(config, group).nodes for group in owned}
+        founded = [group for group in owned if group <= config.cluster.groups]
+        found = {group: initial_membership(config, group).nodes for group in founded}
         found = {group: nodes for group, nodes in found.items() if own in nodes or group in stored}
         if self._boot.shard == 0:
             found[SYSTEM_GROUP] = initial_membership(config, SYSTEM_GROUP).nodes
@@ -170,6 +178,7 @@ class ShardServices:
             call_later=self._loop.call_later,
             random_bits=environment.random_bits,
             on_places_changed=self._places_changed,
+            on_groups_created=self._groups_created,
             loads=(lambda _: {}) if loads is None else loads.loads,
         )
 
@@ -271,7 +280,6 @@ class ShardServices:
             map_requests=self._map.requests,
             node_requests=self._map.node_requests,
             leader_moves=LeaderMoves(
-                groups=self._config.cluster.groups,
                 members=self.places.members,
                 shared=self._shared,
                 leadership=host.leadership,
@@ -381,7 +389,7 @@ class ShardServices:
         if not isinstance(event, GroupStopped):
             return
         group = event.group
-        members = initial_membership(self._config, group).nodes
+        members = initial_membership(self._config, group, self.places.created).nodes
         advice = repair_advice(self._config.node.id, members)
         logger.error(
             LogEvent("group out of service", group=group, error=event.reason, advice=advice)
@@ -402,6 +410,19 @@ class ShardServices:
             self.host.router.add_group(group, tuple(self.host.registry.nodes()))
         self.front.use_table(table)
         self.host.key_waits.table_changed()
+
+    def _groups_created(self, groups: range) -> None:
+        """Route commands to new groups, and open the replicas that belong here."""
+        places = self.places
+        self._shared.add_groups(places.count)
+        for group in groups:
+            self.host.router.add_group(group, places.members(group))
+        self._data_groups.follow([*groups])
+        self._keeper.places_changed(
+            group
+            for group in groups
+            if places.own_replica(group) or places.placement(group).version
+        )
 
     def _forget_group(self, replica: Replica) -> None:
         """Count a group no more that has left this shard."""

@@ -1,5 +1,6 @@
 """What a shard needs at its start: its log, its hello, and the first membership of its groups."""
 
+from collections.abc import Sequence
 from pathlib import Path
 
 from rafter_core import Membership
@@ -14,8 +15,15 @@ from rafterd.config.schema import Config
 from rafterd.placement import SYSTEM_GROUP
 
 
-def initial_membership(config: Config, group: int) -> Membership:
-    """Return the membership with which a group starts. Later changes are in its log."""
+def initial_membership(
+    config: Config, group: int, created: Sequence[Sequence[int]] = ()
+) -> Membership:
+    """Return the membership with which a group starts. Later changes are in its log.
+
+    `created` are the founding members of the groups created at run time, from the committed map.
+    """
+    if group > config.cluster.groups:
+        return Membership(tuple(sorted(created[group - config.cluster.groups - 1])))
     if group != SYSTEM_GROUP:
         return Membership(tuple(sorted(config.members(group))))
     nodes = config.founders

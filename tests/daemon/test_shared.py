@@ -150,7 +150,7 @@ def test_a_shard_outside_the_map_is_refused(shard: int) -> None:
         SharedState(2, 3).get(shard, Counter.PID)
 
 
-@pytest.mark.parametrize("group", [-1, 4])
+@pytest.mark.parametrize("group", [-1, 1025])
 def test_a_group_outside_the_map_is_refused(group: int) -> None:
     with pytest.raises(IndexError):
         SharedState(2, 3).get_group(group, GroupWord.ROUTE)
@@ -167,3 +167,17 @@ def test_a_closed_map_is_gone() -> None:
     shared.close()
     with pytest.raises(ValueError, match="released"):
         shared.get(0, Counter.PID)
+
+
+def test_only_groups_that_exist_are_listed_and_their_number_never_shrinks() -> None:
+    shared = SharedState(1, 1)
+    shared.set_group(3, GroupWord.KEYS, 7)
+    assert shared.of_groups(GroupWord.KEYS) == [0, 0]
+    shared.add_groups(3)
+    shared.add_groups(2)
+    assert shared.of_groups(GroupWord.KEYS) == [0, 0, 0, 7]
+    shared.add_groups(shared.capacity)
+    shared.clear_shard(0)
+    assert shared.groups == 1024
+    with pytest.raises(IndexError):
+        shared.add_groups(1025)

@@ -371,6 +371,9 @@ class FakeFrontEnd:
     ) -> None:
         deliver((slot,), (position,), (f"+{action} {argument}",))
 
+    def request_resharding(self, arguments: list[bytes], slot: ReplySlot, position: int) -> None:
+        deliver((slot,), (position,), (b" ".join(arguments),))
+
     def request_leader(self, group: int, node: int, slot: ReplySlot, position: int) -> None:
         result = OK if node <= NODES else f"-ERR node {node} has no replica of group {group}"
         asyncio.get_running_loop().call_soon(fill, slot, position, result)

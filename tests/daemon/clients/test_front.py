@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -78,9 +79,10 @@ class Bench:
             now_seconds=lambda: 0.0,
             scheduler=self.scheduler,
         )
+        self.turns: list[Callable[[], None]] = []
         status = StatusGatherer(
             config, self.shared, self.registry, NoLinks(), lambda *_: None, self.scheduler.schedule,
-            MapView(), Places(config), Slices(lambda _: None, lambda _: None),
+            MapView(), Places(config), Slices(self.turns.append, lambda _: None),
         )  # fmt: skip
         map_requests = MapRequests(
             node=1, shard=shard, shared=self.shared, sender=NoLinks(),
@@ -102,7 +104,6 @@ class Bench:
             map_requests=map_requests,
             node_requests=NodeRequests(config, map_requests, lambda: Publication(0, [])),
             leader_moves=LeaderMoves(
-                groups=4,
                 members=config.members,
                 shared=self.shared,
                 leadership=Alone(),
@@ -289,6 +290,8 @@ def test_commands_and_status_go_to_router_and_gatherer(bench: Bench) -> None:
     front.submit(group, [b"GET", b"key"], False, slot, 0)
     assert not bench.router.is_idle
     front.request_status(slot, 1)
+    while bench.turns:
+        bench.turns.pop()()
     assert isinstance(slot.replies[1], LongReply)
     assert slot.waiting == 1
 

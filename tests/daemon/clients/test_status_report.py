@@ -21,6 +21,7 @@ from rafterd.clients.status_report import (
 from rafterd.cluster_map.layout import AS_FOUNDED, Layout
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
+from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
 from rafterd.placement import SYSTEM_GROUP
 from rafterd.shared import SharedState
@@ -47,6 +48,7 @@ class MapView:
     ) -> None:
         self._replacements = replacements
         self.layout = layout.record()
+        self.sharding = Sharding()
 
     def replacements(self) -> Sequence[Replacement]:
         return self._replacements

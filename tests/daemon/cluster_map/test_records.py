@@ -32,6 +32,7 @@ from rafterd.cluster_map.records import (
     unpack_command,
     unpack_image,
 )
+from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.loading import load_config
 from tests.transport.support import make_hello
 
@@ -88,6 +89,7 @@ states = st.builds(
     ).map(lambda found: {item.node: item for item in found}),
     feature_level=st.integers(1, FEATURE_LEVEL),
     layout=st.sampled_from((AS_FOUNDED, LAYOUT)),
+    sharding=st.sampled_from((Sharding(), Sharding(9, created=[[2, 1]]))),
 )
 
 
@@ -106,7 +108,7 @@ def test_a_command_is_the_same_after_encoding_and_decoding(command: Command) -> 
 @given(states)
 def test_a_map_is_the_same_after_encoding_and_decoding(state: MapState) -> None:
     assert unpack_image(pack_image(state)) == state
-    oldest = state._replace(feature_level=0, layout=AS_FOUNDED)
+    oldest = state._replace(feature_level=0, layout=AS_FOUNDED, sharding=Sharding())
     assert unpack_image(pack_image(oldest)) == oldest
 
 

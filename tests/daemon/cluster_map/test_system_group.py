@@ -13,16 +13,20 @@ from rafter_core import Entry, EntryKind, HardState, Membership, MemoryStorage, 
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport import Hello, NodeInfo
 from rafterd.cluster_map.distribution import MapDistribution
+from rafterd.cluster_map.layout import LabelNode
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.records import (
+    Command,
     MapState,
     NodeRecord,
     Phase,
+    RaiseLevel,
     ReplacementProgress,
     UpdateNode,
     create_map_command,
     pack_command,
 )
+from rafterd.cluster_map.sharding import CreateGroups, Mode, SetAutomatic
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
@@ -315,3 +319,31 @@ def test_the_committed_map_replaces_entries_that_were_never_committed() -> None:
     )
     bench.system.tick()
     assert bench.world.taken[-1][1] == other.record.info()
+
+
+def log_of(*commands: Command) -> list[bytes]:
+    return [CREATE_MAP, *map(pack_command, (UpdateNode(record_of_node(1)), *commands))]
+
+
+def test_an_uncommitted_entry_creates_no_group() -> None:
+    bench = Bench(log_of(RaiseLevel(2), CreateGroups(3, [[1]])), commit=3)
+    bench.settle()
+    assert bench.distribution.publication.sharding.created == []
+    bench.lead()
+    bench.settle()
+    assert bench.distribution.publication.sharding.created == [[1]]
+
+
+def test_an_uncommitted_entry_does_not_raise_the_level_of_a_cluster_that_has_grown() -> None:
+    bench = Bench(log_of(RaiseLevel(1), LabelNode(1, "a"), RaiseLevel(2)), commit=4)
+    assert bench.world.feature_level == 1
+
+
+def test_committed_sharding_is_published_although_a_later_entry_never_commits() -> None:
+    entries = log_of(RaiseLevel(2), SetAutomatic(), LabelNode(1, "a"))
+    bench, further = Bench(entries, commit=3), Bench(entries, commit=4)
+    further.pump()
+    bench.machine.state = further.machine.state
+    bench.system.tick()
+    publication = bench.distribution.publication
+    assert (publication.version, publication.sharding.mode) == (5, Mode.AUTO)

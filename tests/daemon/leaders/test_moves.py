@@ -26,7 +26,6 @@ class Bench:
         self.timers: list[Callable[[], None]] = []
         config = make_config(directory, nodes=3, groups=2, cluster__replication=2)
         self.moves = LeaderMoves(
-            groups=2,
             members=config.members,
             shared=self.shared,
             leadership=self,

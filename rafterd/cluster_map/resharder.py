@@ -1,0 +1,280 @@
+"""Decides the next step of a resharding. For the leader of the system group, in shard 0.
+
+Everything that must survive a change of leader is in the map: the goal and the running migration.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
+from typing import Final, Protocol
+
+from rafter_core.log_event import LogEvent
+from rafter_kv.slot_table import MIGRATIONS_LEVEL, SlotTable
+from rafterd.cluster_map.layout import PlaceGroup
+from rafterd.cluster_map.layout_changes import placement_of, replication_of
+from rafterd.cluster_map.machine import apply_command
+from rafterd.cluster_map.messages import Row
+from rafterd.cluster_map.records import Command, MapState
+from rafterd.cluster_map.sharding import (
+    TEXT_LENGTH_MAX,
+    CreateGroups,
+    EndGoal,
+    Goal,
+    MigrationProgress,
+    Mode,
+    MoveSlots,
+    SetAutomatic,
+    SpreadSlots,
+    StartMigration,
+)
+from rafterd.cluster_map.sharding_changes import goal_refusal, possible_founders, table_of
+from rafterd.placement import members_across_zones, node_of
+from rafterd.sharding.moves import Move, even_plan, is_even
+from rafterd.sharding.room import NoRoomError
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+GROUPS_AHEAD: Final = 16
+"""How many groups are created at a time. They elect their leaders during earlier migrations."""
+DECISION_SECONDS: Final = 30.0
+"""An automatic decision is dropped if its target is not ready within this time."""
+
+Members = Callable[[int], Sequence[int]]
+
+
+class MoveAdvisor(Protocol):
+    """The part of the sharding policy that `Resharder` uses.
+
+    Each method returns None while it waits for figures from the nodes.
+    """
+
+    def fit(self, table: SlotTable, move: Move, members: Members) -> Move | None:
+        """Return as much of a move as there is room for. Raises NoRoomError."""
+
+    def next_even(self, table: SlotTable, count: int, members: Members) -> Move | None:
+        """Return the next move toward even groups, if one is known. Raises NoRoomError."""
+
+    def plan_even(self, table: SlotTable, count: int, members: Members) -> list[Move] | None:
+        """Return all moves toward even groups. Raises NoRoomError."""
+
+    def next_automatic(
+        self, table: SlotTable, members: Members, zones: Mapping[int, str]
+    ) -> Move | None:
+        """Return a move that the load calls for, once."""
+
+
+class EvenAdvisor:
+    """A `MoveAdvisor` that goes by the slot table alone."""
+
+    def fit(self, _table: SlotTable, move: Move, _members: Members) -> Move | None:
+        """Return the whole move."""
+        return move
+
+    def next_even(self, table: SlotTable, count: int, _members: Members) -> Move | None:
+        """Return the first move of the plan."""
+        return even_plan(table, count)[0]
+
+    def plan_even(self, table: SlotTable, count: int, _members: Members) -> list[Move] | None:
+        """Return the plan."""
+        return even_plan(table, count)
+
+    def next_automatic(
+        self, _table: SlotTable, _members: Members, _zones: Mapping[int, str]
+    ) -> Move | None:
+        """Move nothing."""
+        return None
+
+
+class Resharder:
+    """Turns the goal, the policy's decisions and the reports of migrations into commands.
+
+    With `is_automatic`, a cluster that nobody has resharded becomes automatic. `present` returns
+    the connected nodes. `lead(node, group)` asks a node to take over a group.
+    """
+
+    def __init__(
+        self,
+        advisor: MoveAdvisor,
+        *,
+        is_automatic: bool,
+        present: Callable[[], Collection[int]],
+        lead: Callable[[int, int], object],
+        now_seconds: Callable[[], float],
+    ) -> None:
+        self._advisor = advisor
+        self._is_automatic = is_automatic
+        self._present = present
+        self._lead = lead
+        self._now_seconds = now_seconds
+        self._report = MigrationProgress(0)
+        self._waiting = ""
+        # An automatic move whose target is being prepared, its number, and its deadline.
+        self._decision: tuple[Move, int, float] | None = None
+
+    def take_report(self, report: MigrationProgress) -> None:
+        """Remember the progress of a migration, unless a later stage is already known."""
+        self._report = max(
+            report, self._report, key=lambda each: (each.number, each.is_over, each.is_committed)
+        )
+
+    def next_change(self, state: MapState) -> Command | None:
+        """Return the next command, if any. Call it several times a second with the current map."""
+        sharding = state.sharding
+        self._waiting = ""
+        if state.feature_level < MIGRATIONS_LEVEL:
+            return None
+        if sharding.migration is not None:
+            return None if apply_command(state, self._report) is state else self._report
+        if sharding.goal is not None:
+            try:
+                return self._toward(state, sharding.goal)
+            except NoRoomError as error:
+                return EndGoal(str(error)[:TEXT_LENGTH_MAX])
+        if sharding.mode is Mode.AUTO:
+            return self._automatic(state)
+        return SetAutomatic() if sharding.mode is Mode.FOUNDED and self._is_automatic else None
+
+    def describe(self, state: MapState) -> Row:
+        """Return the reply to RAFTER.RESHARD STATE."""
+        sharding, table = state.sharding, table_of(state)
+        goal, report = sharding.goal, self._report
+        number = source = target = slots = 0
+        if sharding.migration is not None:
+            source, target, before, after, _ = sharding.migration.unpack()
+            slots = after.group_by_slot.count(target) - before.group_by_slot.count(target)
+            number = sharding.number
+        if report.number != number:
+            report = MigrationProgress(number)
+        return {
+            b"mode": sharding.mode.name.lower().encode(),
+            b"wanted_groups": goal.groups if isinstance(goal, SpreadSlots) else 0,
+            b"running": int(sharding.is_running),
+            b"epoch": table.epoch,
+            b"table": table.pack(),
+            b"groups": len(state.groups),
+            b"active_groups": len(table.groups),
+            b"migration": number,
+            b"source": source,
+            b"target": target,
+            b"slots": slots,
+            b"percent": report.percent,
+            b"copied_bytes": report.copied_bytes,
+            b"waiting": (report.error or self._waiting).encode(),
+            b"error": sharding.error.encode(),
+            b"completed": sharding.completed,
+            b"aborted": sharding.aborted,
+        }
+
+    def plan(self, state: MapState, count: int) -> list[Row] | str | None:
+        """Return the migrations that would make so many even groups, or why that is refused.
+
+        Returns None while figures from the nodes are awaited.
+        """
+        refusal = goal_refusal(state, SpreadSlots(count))
+        if refusal:
+            return refusal
+        try:
+            moves = self._advisor.plan_even(table_of(state), count, partial(self._members, state))
+        except NoRoomError as error:
+            return str(error)[:TEXT_LENGTH_MAX]
+        if moves is None:
+            return None
+        return [
+            {
+                b"source": move.source,
+                b"target": move.target,
+                b"slots": len(move.slots),
+                b"data_bytes": move.size_bytes,
+            }
+            for move in moves
+        ]
+
+    def _toward(self, state: MapState, goal: Goal) -> Command | None:
+        table, members = table_of(state), partial(self._members, state)
+        if isinstance(goal, MoveSlots):
+            whole = _next_explicit(table, goal)
+            if whole is None:
+                return EndGoal()
+            move, last_group = self._advisor.fit(table, whole, members), goal.target
+        elif is_even(table, goal.groups):
+            return EndGoal()
+        else:
+            move, last_group = self._advisor.next_even(table, goal.groups, members), goal.groups
+        return None if move is None else self._step(state, move, last_group)
+
+    def _automatic(self, state: MapState) -> Command | None:
+        number, now_seconds = state.sharding.number, self._now_seconds()
+        decision = self._decision
+        if decision is None or decision[1] != number or decision[2] < now_seconds:
+            members = partial(self._members, state)
+            move = self._advisor.next_automatic(table_of(state), members, self._zones(state))
+            if move is None:
+                return None
+            decision = self._decision = move, number, now_seconds + DECISION_SECONDS
+        command = self._step(state, decision[0])
+        if command is not None and isinstance(apply_command(state, command), str):
+            self._decision = None  # the nodes have changed since the decision
+            return None
+        return command
+
+    def _step(self, state: MapState, move: Move, last_group: int = 0) -> Command | None:
+        """Create and place the target of a move, then start its migration."""
+        source, target, number = move.source, move.target, state.sharding.number
+        if target not in state.groups:
+            return self._create(state, move, max(target, last_group))
+        if move.nodes:
+            if {*move.nodes} != {*self._members(state, target)}:
+                return PlaceGroup(target, [*move.nodes])
+            if not placement_of(state, target).is_settled:
+                return None
+            self._lead(move.nodes[0], target)
+        logger.info(
+            LogEvent(
+                "migration starts",
+                number=number, source=source, target=target, slots=len(move.slots),
+            )
+        )  # fmt: skip
+        after = table_of(state).with_moved(number, move.slots, target)
+        return StartMigration(source, target, after.pack())
+
+    def _create(self, state: MapState, move: Move, last_group: int) -> CreateGroups | None:
+        first, replication = len(state.groups) + 1, replication_of(state)
+        members = [
+            [*(move.nodes if move.nodes and group == move.target else self._members(state, group))]
+            for group in range(first, last_group + 1)[:GROUPS_AHEAD]
+        ]
+        present = {*self._present()}
+        for nodes in members:
+            if len(nodes) < replication or 2 * len(present.intersection(nodes)) <= len(nodes):
+                self._waiting = (
+                    f"a new group needs {replication} nodes that are not being drained or "
+                    "replaced, and a majority of them up"
+                )
+                return None
+        return CreateGroups(first, members)
+
+    def _members(self, state: MapState, group: int) -> Sequence[int]:
+        """Return the nodes of a group, or those that it would be created on."""
+        if group in state.groups:
+            return [*map(node_of, placement_of(state, group).replicas)]
+        return members_across_zones(group, self._zones(state), replication_of(state))
+
+    def _zones(self, state: MapState) -> dict[int, str]:
+        """Return the nodes for new groups with their zones: connected ones, if there are enough."""
+        possible, present = possible_founders(state), self._present()
+        nodes = [node for node in possible if node in present]
+        if len(nodes) < replication_of(state):
+            nodes = possible
+        return {node: state.layout.plan(node).zone for node in nodes}
+
+
+def _next_explicit(table: SlotTable, goal: MoveSlots) -> Move | None:
+    """Return the move from the first group that still owns slots of the goal."""
+    owners = table.group_by_slot
+    slots = [slot for first, last in goal.ranges for slot in range(first, last + 1)]
+    source = next((owners[slot] for slot in slots if owners[slot] != goal.target), 0)
+    if not source:
+        return None
+    return Move(source, goal.target, tuple(slot for slot in slots if owners[slot] == source))

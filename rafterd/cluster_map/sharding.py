@@ -1,0 +1,159 @@
+"""The part of the cluster's map that assigns slots to groups, and the commands that change it.
+
+All of it belongs to feature level 2. Slot tables are stored as `SlotTable.pack` returns them.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta
+
+from rafter_kv.slot_table import Migration, SlotTable, founding_table, unpack_table
+from rafter_kv.slots import SLOT_COUNT
+from rafterd.cluster_map.layout import Group, NodeId, Uint64
+from rafterd.config.schema import NODES_MAX
+from rafterd.placement import GROWN_GROUPS_MAX
+
+TEXT_LENGTH_MAX: Final = 1024
+
+Slot = Annotated[int, Meta(ge=0, lt=SLOT_COUNT)]
+Text = Annotated[str, Meta(max_length=TEXT_LENGTH_MAX)]
+PackedTable = Annotated[bytes, Meta(max_length=16 * SLOT_COUNT)]
+Founders = Annotated[
+    list[Annotated[list[NodeId], Meta(min_length=1, max_length=NODES_MAX)]],
+    Meta(max_length=GROWN_GROUPS_MAX),
+]
+"""The founding members of consecutive groups, each with its preferred leader first."""
+
+
+class Mode(IntEnum):
+    """Who decides on migrations. The numbers are on disk."""
+
+    FOUNDED = 0
+    FIXED = 1
+    AUTO = 2
+
+
+class _Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    pass
+
+
+class SpreadSlots(_Record, frozen=True, tag="spread"):
+    """Spread the slots evenly over so many groups, and keep that layout."""
+
+    groups: Group
+
+
+class MoveSlots(_Record, frozen=True, tag="move"):
+    """Move ranges of slots, both ends included, to a group, and keep that layout."""
+
+    target: Group
+    ranges: Annotated[list[tuple[Slot, Slot]], Meta(max_length=SLOT_COUNT)]
+
+
+Goal = SpreadSlots | MoveSlots
+
+
+class SetAutomatic(_Record, frozen=True, tag="auto"):
+    """Let the sharding policy decide from now on."""
+
+
+class CancelResharding(_Record, frozen=True, tag="cancel"):
+    """Give up the goal, and abort the running migration unless it has committed."""
+
+
+class EndGoal(_Record, frozen=True, tag="ended"):
+    """Record that the goal is reached, or why it cannot be."""
+
+    error: Text = ""
+
+
+class CreateGroups(_Record, frozen=True, tag="groups"):
+    """Create groups without slots, with numbers from `first` on."""
+
+    first: Group
+    members: Founders
+
+
+class StartMigration(_Record, frozen=True, tag="migrate"):
+    """Start the migration that makes the table `after`."""
+
+    source: Group
+    target: Group
+    after: PackedTable
+
+
+class MigrationProgress(_Record, frozen=True, tag="migrated"):
+    """A `MigrationReport`, as a message and as a command."""
+
+    number: Uint64
+    percent: Uint64 = 0
+    copied_bytes: Uint64 = 0
+    is_committed: bool = False
+    is_over: bool = False
+    error: Text = ""
+
+
+class ForceTable(_Record, frozen=True, tag="table"):
+    """Set the table, and drop the goal and the migration. Only for offline recovery."""
+
+    table: PackedTable
+
+
+OperatorCommand = Goal | SetAutomatic | CancelResharding
+ShardingCommand = (
+    OperatorCommand | EndGoal | CreateGroups | StartMigration | MigrationProgress | ForceTable
+)
+
+
+class MigrationRecord(_Record, frozen=True):
+    """The stored form of a `Migration`. `is_for_goal`: it is a step toward the present goal."""
+
+    source: Group
+    target: Group
+    before: PackedTable
+    after: PackedTable
+    is_cancelled: bool = False
+    is_for_goal: bool = False
+
+    def unpack(self) -> Migration:
+        """Return the migration."""
+        before, after = unpack_table(self.before), unpack_table(self.after)
+        return Migration(self.source, self.target, before, after, self.is_cancelled)
+
+
+class Sharding(_Record, frozen=True):
+    """The slot table, the groups created since the founding, and the resharding in progress.
+
+    `version` is that of the map that last changed this record. `table` is empty until a migration
+    commits. Entries of `created` never change. `error` says why the last goal or automatic
+    migration failed. `number` is that of the running migration, or else of the next one. The last
+    three fields count the migrations that are over.
+    """
+
+    version: Uint64 = 0
+    mode: Mode = Mode.FOUNDED
+    table: PackedTable = b""
+    created: Founders = []
+    goal: Goal | None = None
+    migration: MigrationRecord | None = None
+    number: Uint64 = 1
+    error: Text = ""
+    completed: Uint64 = 0
+    aborted: Uint64 = 0
+    moved_bytes: Uint64 = 0
+
+    @property
+    def is_running(self) -> bool:
+        """Whether slots are moving, or are about to."""
+        return self.goal is not None or self.migration is not None
+
+    def slot_table(self, founding_groups: int) -> SlotTable:
+        """Return the table, for a cluster that was founded with so many groups."""
+        return unpack_table(self.table) if self.table else founding_table(founding_groups)
+
+
+NEVER_RESHARDED: Final = Sharding()
