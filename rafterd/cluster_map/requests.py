@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, Protocol, cast
 from rafter_core.log_event import LogEvent
 from rafter_kv.front_end.reply_slot import ReplySlot, deliver
 from rafter_kv.results import Result
-from rafter_kv.slot_table import MIGRATIONS_LEVEL
+from rafter_kv.slot_table import MIGRATIONS_LEVEL, MigrationReport
 from rafter_transport.payload import Channel
 from rafterd.cluster_map.layout import LayoutCommand
 from rafterd.cluster_map.messages import (
@@ -29,7 +29,7 @@ from rafterd.cluster_map.messages import (
 )
 from rafterd.cluster_map.reshard_requests import parse_reshard
 from rafterd.cluster_map.resharder import Resharder
-from rafterd.cluster_map.sharding import MigrationProgress
+from rafterd.cluster_map.sharding import TEXT_LENGTH_MAX, MigrationProgress
 from rafterd.cluster_map.sharding_changes import NOT_UPGRADED
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.placement import SYSTEM_GROUP
@@ -159,6 +159,11 @@ class MapRequests:
         if not is_early:
             self.send_to_leader(pending.request)
         self._call_later(ATTEMPT_SECONDS, self._attempt, number, attempts_left - 1)
+
+    def report_migration(self, report: MigrationReport) -> None:
+        """Send the progress of a migration to the leader of the system group. It may be lost."""
+        report = report._replace(error=report.error[:TEXT_LENGTH_MAX])
+        self.send_to_leader(MigrationProgress(*report))
 
     def send_to_leader(self, message: Message) -> None:
         """Send a message to the leader of the system group. Without a leader, it is lost."""

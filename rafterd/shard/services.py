@@ -32,6 +32,7 @@ from rafterd.host.interfaces import Surroundings
 from rafterd.host.replica_making import Unservable
 from rafterd.leaders.leader_exchange import LeaderExchange
 from rafterd.leaders.moves import LeaderMoves
+from rafterd.migration.service import MigrationService
 from rafterd.placement import SYSTEM_GROUP, groups_of_shard
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.shard.data_groups import DataGroups
@@ -96,15 +97,14 @@ class ShardServices:
         self.exchanger = self.host.exchanger
         self._load_exchange = self._make_load_exchange() if boot.shard == 0 else None
         self._map = self._make_map(environment)
+        self._migrations = MigrationService(self.host, self._map.requests.report_migration)
         # Not the slices of the engine: many client commands must not delay the groups.
         slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
         self._status = self._make_status(slices)
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
         self._memory = self._make_memory()
         self._group_metrics = GroupMetrics(
-            engine=self.engine,
-            counters=self._counters,
-            memory=self._memory,
+            engine=self.engine, counters=self._counters, memory=self._memory
         )
         self._messages = self._make_messages(slices)
         self._images = self._make_images()
@@ -319,6 +319,7 @@ class ShardServices:
         """
         await self._map.wait_for_map()
         self._keeper.open_present()
+        self._follow_sharding()
         peer = self._config.peer
         await self.host.start(peer.host, peer.shard_port(self._boot.shard))
 
@@ -406,6 +407,7 @@ class ShardServices:
 
     def _table_changed(self, table: SlotTable) -> None:
         """Follow a new slot table, which may name groups that this shard's map still lacks."""
+        self._shared.add_groups(table.groups[-1])
         for group in table.groups:
             self.host.router.add_group(group, tuple(self.host.registry.nodes()))
         self.front.use_table(table)
@@ -444,10 +446,19 @@ class ShardServices:
         """Advance raft and the retries of the router by one tick."""
         try:
             self._map.tick()
+            self._follow_sharding()
             self.host.tick()
             self._messages.tick()
         except Exception as error:  # noqa: BLE001 - a broken invariant stops the shard
             self.host.on_fatal(error)
+
+    def _follow_sharding(self) -> None:
+        """Route by the committed slot table, and take part in the committed migration."""
+        sharding = self._map.sharding
+        if sharding.version:
+            self.host.rerouter.learn(sharding.slot_table(self._config.cluster.groups))
+            migration = sharding.migration
+            self._migrations.poll(None if migration is None else migration.unpack())
 
     def expire_due_keys(self) -> None:
         """Remove expired keys in the groups that this shard leads."""
@@ -538,6 +549,7 @@ class ShardServices:
         """Close connections, links and the log. All acknowledged writes are already durable."""
         self._listeners.close()
         self.front.slices.close()
+        self._migrations.close()
         await self._keeper.close()
         self._images.close()
         self._archive_parts.close()
