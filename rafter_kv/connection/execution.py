@@ -131,6 +131,7 @@ class Execution(CommandSource):
         super().__init__(connection.answers_for_shard)
         self.protocol = connection.protocol
         self.is_transaction = True
+        self.listed_slots = connection.listed_slots
         self._connection = connection
         self._is_alone = is_alone
         self._commands = commands

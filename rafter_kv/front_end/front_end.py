@@ -17,7 +17,7 @@ from rafter_kv.front_end.command_watch import CommandWatch, WatchSettings
 from rafter_kv.front_end.key_waiter import KeyWaiter
 from rafter_kv.front_end.message_hub import Subscriber
 from rafter_kv.front_end.reply_slot import SilentSlot
-from rafter_kv.front_end.scan_walks import Slots, slots_of_groups
+from rafter_kv.front_end.scan_walks import slots_of_groups
 from rafter_kv.front_end.topology import own_groups
 from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, User
 from rafter_kv.front_end.user_list import UserList
@@ -98,8 +98,6 @@ class ClientConnection(Subscriber):
         "last_seconds",
         "library_name",
         "library_version",
-        "listed_epoch",
-        "listed_slots",
         "local_address",
         "must_log_in",
         "name",
@@ -145,15 +143,12 @@ class ClientConnection(Subscriber):
         self.is_held = False  # later commands wait, mostly for the present one
         self.is_reading_paused = False
         self.unanswered_commands = 0  # their replies have not been handed to the transport
-        self.listed_epoch = 0
-        self.listed_slots: Slots = ()
         self.note_topology()
 
     def note_topology(self) -> None:
         """Record the slots that a cluster client expects at this shard's port from now on."""
         if self.answers_for_shard:
             table = self.front_end.table
-            self.listed_epoch = table.epoch
             self.listed_slots = slots_of_groups(table, own_groups(self.front_end.cluster_view()))
 
     @property

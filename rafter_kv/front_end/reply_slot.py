@@ -16,6 +16,7 @@ from typing import Final, TypeAlias
 from mypy_extensions import mypyc_attr
 
 from rafter_kv.front_end.key_waiter import KeyWaiter
+from rafter_kv.front_end.scan_walks import Slots
 from rafter_kv.front_end.slow_log import shortened
 from rafter_kv.resp.marked_values import encoded
 from rafter_kv.results import OK, Result, is_error
@@ -38,12 +39,14 @@ class CommandSource:
     stands for a transaction: each command asks its groups once, whatever they answer.
     """
 
-    __slots__ = ("answers_for_shard", "is_checked", "is_transaction", "protocol")
+    __slots__ = ("answers_for_shard", "is_checked", "is_transaction", "listed_slots", "protocol")
 
     def __init__(self, answers_for_shard: bool) -> None:
         self.answers_for_shard = answers_for_shard
         self.is_checked = False
         self.is_transaction = False
+        self.listed_slots: Slots = ()
+        """On a shard's port: the slots that a cluster client probably expects there."""
         self.protocol = 2
 
     def slot_completed(self, slot: ReplySlot) -> None:

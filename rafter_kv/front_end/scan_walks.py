@@ -22,6 +22,7 @@ WALKS_MAX: Final = 16
 
 Slots: TypeAlias = tuple[tuple[int, int], ...]
 """Disjoint ranges in ascending order, each as its first and last slot."""
+ALL_SLOTS: Final[Slots] = ((0, SLOT_COUNT - 1),)
 Pass: TypeAlias = tuple[int, Slots]
 """The number that cursors have during a pass, and its slots."""
 
@@ -57,7 +58,7 @@ class ScanWalks:
         ]
         self._whole: Pass = (
             (2 * groups_count - 1 if groups_count > 1 else 0),
-            ((0, SLOT_COUNT - 1),),
+            ALL_SLOTS,
         )
         self._of_shard: dict[int, list[Pass]] = {}
 

@@ -26,7 +26,8 @@ from rafter_kv.front_end.reply_slot import (
     deliver,
     joined_error,
 )
-from rafter_kv.front_end.topology import groups_in_doubt, own_groups
+from rafter_kv.front_end.scan_walks import ALL_SLOTS
+from rafter_kv.front_end.topology import ClusterView, groups_in_doubt, own_groups
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.several_groups.large_commands import list_keys
 from rafter_kv.several_groups.scanning import scan
@@ -59,12 +60,22 @@ def ask_groups(
     view = front_end.cluster_view()
     in_doubt = groups_in_doubt(view)
     if not in_doubt or slot.connection.is_transaction:
-        return _ask(front_end, spec, command, slot, position, own_groups(view))
+        return _ask(front_end, spec, command, slot, position, _of_shard(view, slot))
     slot.connection.hold()
     election = _WaitForLeaders(front_end, spec, command, slot, position, len(in_doubt))
     for part, group in enumerate(in_doubt):
         front_end.submit(group, [b"DBSIZE"], False, election, part)
     return 0
+
+
+def _of_shard(view: ClusterView, slot: ReplySlot) -> list[int]:
+    """Return the groups that a shard's port answers for.
+
+    A client that takes this shard for the only primary asks no other, even after a leader change.
+    """
+    if len(view.groups) == 1 and slot.connection.listed_slots == ALL_SLOTS:
+        return [view.groups[0].group]
+    return own_groups(view)
 
 
 class _WaitForLeaders(Replies):
@@ -102,7 +113,7 @@ class _WaitForLeaders(Replies):
         if error is not None:
             deliver((slot,), (position,), (error,))
         else:
-            groups = own_groups(front_end.cluster_view())
+            groups = _of_shard(front_end.cluster_view(), slot)
             if _ask(front_end, self._spec, self._command, slot, position, groups):
                 deliver((slot,), (position,), (slot.replies[position],))
             elif _is_transaction(self._spec, slot) or self._spec.name == b"KEYS":
@@ -118,7 +129,7 @@ def _ask_again(
     front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
 ) -> None:
     is_own = slot.connection.answers_for_shard
-    groups = own_groups(front_end.cluster_view()) if is_own else front_end.groups
+    groups = _of_shard(front_end.cluster_view(), slot) if is_own else front_end.groups
     if groups:
         _gather(front_end, spec, command, slot, position, groups)
     else:

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.long_replies import PORTION_VALUES, VALUES_MAX
 from rafter_kv.data_commands.slot_scan import Round, ScanCall, parse_scan
-from rafter_kv.front_end.front_end import ClientConnection
 from rafter_kv.front_end.reply_slot import deliver
 from rafter_kv.resp.long_array import LongArray
 from rafter_kv.results import PORTION, Result
@@ -17,7 +16,6 @@ from rafter_kv.server_commands.slot_walk import Rounds
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
     from rafter_kv.front_end.reply_slot import ReplySlot
-    from rafter_kv.front_end.scan_walks import Slots
 
 GROUPS_A_CALL_MAX: Final = 64
 """Passes that one SCAN completes, one after the other; all of them may be empty."""
@@ -71,10 +69,7 @@ def scan(
     """
     walks, table, source = front_end.scan_walks, front_end.table, slot.connection
     if source.answers_for_shard:
-        expected: Slots = ()
-        if isinstance(source, ClientConnection) and source.listed_epoch != table.epoch:
-            expected = source.listed_slots
-        begin = partial(walks.begin_for_shard, table, groups, expected)
+        begin = partial(walks.begin_for_shard, table, groups, source.listed_slots)
         call = parse_scan(command, begin, walks.resume_for_shard)
     else:
         call = parse_scan(command, partial(walks.begin, table), walks.resume)

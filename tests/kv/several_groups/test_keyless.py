@@ -111,3 +111,16 @@ def test_what_comes_behind_a_command_that_waits_takes_effect_behind_it(
         client.send(request(b"FLUSHALL") + request(b"SET", key, b"v") + request(b"QUIT"))
         assert client.rest() == b"+OK\r\n+OK\r\n+OK\r\n"
         assert sum(front_end.keyspaces[group].key_count for group in OWN) == 1
+
+
+def test_the_former_leader_of_the_only_group_still_answers_for_it_on_older_connections(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    front_end.move(range(16384), 2)
+    with redis.Redis(port=shard.port) as older, redis.Redis(port=shard.port) as newer:
+        older.ping()
+        front_end.leaders[2] = 3
+        assert newer.dbsize() == 0
+        assert older.dbsize() == len(older.keys()) == len(older.scan()[1]) == GROUPS
+        assert older.flushall()
+    assert front_end.keyspaces[2].key_count == 0
