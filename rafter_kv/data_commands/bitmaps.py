@@ -2,6 +2,7 @@
 
 from collections.abc import Generator, Iterator
 from typing import Final
+from zlib import adler32
 
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
@@ -18,6 +19,7 @@ from rafter_kv.results import (
     joining,
 )
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Text
+from rafter_kv.values.long_string import BLOCK_BYTES
 
 _STEP_BYTES: Final = 8192
 """Bytes that are made one integer: longer integers are no faster."""
@@ -25,6 +27,11 @@ _PART_STEPS: Final = 32
 """What it takes to make one, and to look at it, in steps of `rafter_core.slices`."""
 _AT_ONCE_BYTES: Final = 1 << 19
 _ZEROS: Final = bytes(_STEP_BYTES)
+_ZERO_BLOCK: Final = bytes(BLOCK_BYTES)
+_BIT_COUNTS: Final = bytes([byte.bit_count() for byte in range(256)])
+_SUMMED_BYTES: Final = 4096
+"""The low half of Adler-32 is the sum of the bytes modulo 65,521, which so many counts stay below.
+Up to 5 KiB, zlib also keeps the interpreter lock."""
 _ALL_ONES: Final = int.from_bytes(b"\xff" * _STEP_BYTES, "big")
 
 
@@ -83,18 +90,31 @@ def bitcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         begin, end = _bits_between(len(value), first, last, _unit(arguments, 4))
     else:
         return SYNTAX_ERROR
-    numbers = _numbers(value, begin, end)
-    if end - begin > 8 * _AT_ONCE_BYTES:
-        return LongCommand(_count_in_slices(numbers))
-    return sum(part.bit_count() for _, _, part in numbers)
+    if begin >= end:
+        return 0
+    counting = _count_in_slices(value, begin, end)
+    return LongCommand(counting) if end - begin > 8 * _AT_ONCE_BYTES else finish(counting)
 
 
-def _count_in_slices(numbers: Iterator[tuple[int, int, int]]) -> Generator[int, None, Result]:
-    count = 0
-    for _, _, part in numbers:
-        count += part.bit_count()
+def _count_in_slices(value: Text, begin: int, end: int) -> Generator[int, None, Result]:
+    """Count the set bits from `begin` up to `end`: those of whole bytes, less those outside."""
+    first, stop = begin >> 3, (end + 7) >> 3
+    count = -_BIT_COUNTS[part_of(value, first, first + 1)[0] >> 8 - (begin & 7)]
+    count -= _BIT_COUNTS[part_of(value, stop - 1, stop)[0] & (1 << 8 * stop - end) - 1]
+    for at in range(first, stop, BLOCK_BYTES):
+        count += _count_bits(part_of(value, at, min(at + BLOCK_BYTES, stop)))
         yield _PART_STEPS
     return count
+
+
+def _count_bits(block: bytes) -> int:
+    """Return the number of set bits, twice as fast as by way of an integer."""
+    if block == _ZERO_BLOCK:
+        return 0
+    counts, total = memoryview(bytearray(block).translate(_BIT_COUNTS)), 0
+    for at in range(0, len(block), _SUMMED_BYTES):
+        total += adler32(counts[at : at + _SUMMED_BYTES], 0) & 0xFFFF
+    return total
 
 
 def bitpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:

@@ -11,8 +11,8 @@ _HEXADECIMAL: Final = re.compile(
 )
 _NAMED: Final = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
 _NOT_ZERO: Final = re.compile(rb"[+-]?(?:0[xX][0.]*[1-9a-fA-F]|[0.]*[1-9])")
-_DIGITS_MAX: Final = 300
-"""No number of so many digits is too large."""
+DIGITS_MAX: Final = 300
+"""No number of so many digits is too large, or too small."""
 _SPACES: Final = b" \t\n\v\f\r"
 
 
@@ -21,7 +21,7 @@ def parse_double(text: bytes) -> float | None:
 
     Numbers that are too large, or so small that zero would be left, are none either; nor is NaN.
     """
-    if len(text) <= _DIGITS_MAX and text.isdigit():
+    if len(text) <= DIGITS_MAX and text.isdigit():
         return float(text)
     value = _read(text)
     if value is None:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
-from typing import Final, NamedTuple
+from itertools import chain
+from typing import Any, Final, TypeAlias
 
-from rafter_core.slices import STEPS_PER_SLICE, freeing
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Division, Routing
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.doubles import parse_double
@@ -36,25 +37,21 @@ from rafter_kv.results import (
     Result,
 )
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.values.long_sort import sort_in_slices
+from rafter_kv.values.long_sort import Selection
 from rafter_kv.values.sorted_set import Entry, SortedSet
 
 _METRES: Final = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 """Unit -> its length."""
-_STEPS_PER_PLACE: Final = 8
-"""It takes so much longer to tell whether a place is in a shape than to read a member."""
-_PARTS_AT_ONCE_MAX: Final = 64
+_EXACT_PLACES_PER_SLICE: Final = 16
+"""Distances that are equal on all machines take much longer."""
+_PAGE_ENTRIES: Final = 1024
 _PLACES_AT_ONCE_MAX: Final = 128
 
+_Found: TypeAlias = tuple[Any, ...]
+"""Distance, position among those found, and entry: so equally far members keep their order.
 
-class _Found(NamedTuple):
-    """A member that a search has found."""
-
-    distance: float
-    """In metres; rough if nobody asks for it."""
-    member: bytes
-    score: float
-    place: Place
+The distance is in metres, negated for DESC, and rough if nobody asks for it. Compiled code would
+copy a tuple of fixed types at each use."""
 
 
 def _parse_unit(text: bytes) -> float:
@@ -85,14 +82,17 @@ def _parse_length(text: bytes, name: str) -> float:
 
 def _length_text(metres: float, unit: float) -> bytes:
     """Return a length in a unit, with four digits behind the point."""
-    whole, fraction = divmod(round(metres / unit * 10_000), 10_000)
-    return b"%d.%04d" % (whole, fraction)
+    digits = b"%05d" % round(metres / unit * 10_000)
+    return b".".join((digits[:-4], digits[-4:]))
 
 
 def _coordinates(place: Place) -> Result:
     """Return a place in the digits that Redis writes: those of the double, to the 17th decimal."""
-    texts = (f"{value:.17f}".rstrip("0").rstrip(".") for value in place)
-    return [[NUMBER, text.encode()] for text in texts]
+    return [_degrees(place.longitude), _degrees(place.latitude)]
+
+
+def _degrees(value: float) -> Result:
+    return [NUMBER, (b"%.17f" % value).rstrip(b"0").rstrip(b".")]
 
 
 def _first_place(arguments: Arguments) -> int:
@@ -287,24 +287,24 @@ class _Search:
         order = self._order or (b"ASC" if self._count and not is_any else b"")
         shape = self._shape()
         shape.is_rough = not (order or self.stores_distance or b"WITHDIST" in self._flags)
-        parts: list[list[_Found]] = []
+        parts: list[list[_Found]] = [[]]
         count = 0
-        for found in _found_in(members, shape):
-            parts.append(found)
+        for entries in _entries_near(members, shape):
+            found = _found_in(entries, shape, count, -1.0 if order == b"DESC" else 1.0)
+            if is_any:
+                del found[self._count - count :]  # only the first are sorted
+            if len(parts[-1]) + len(found) > STEPS_PER_SLICE:
+                parts.append([])
+            parts[-1] += found
             count += len(found)
-            if is_any and count >= self._count:
-                del found[len(found) - (count - self._count) :]  # only the first are sorted
+            if is_any and count == self._count:
                 break
-            yield STEPS_PER_SLICE
-        if 0 < self._count < count <= NUMBERS_MAX and not is_any:
-            return (yield from _first_by_distance(parts, order == b"DESC", self._count))
-        if order:
-            parts = yield from _by_distance(parts, order == b"DESC")
-        if not self._count:
+            yield len(entries) // 2 if shape.functions is QUICK else STEPS_PER_SLICE
+        if not order:
             return parts
-        first = _first_of(parts, self._count)
-        yield from freeing(parts)
-        return first
+        if 0 < self._count < count <= NUMBERS_MAX:
+            return (yield from _first_as_in_redis(parts, self._count))
+        return (yield from _first_by_distance(parts, min(self._count or count, count)))
 
     def _shape(self) -> Shape:
         center, functions = self._center, self._functions
@@ -318,88 +318,82 @@ class _Search:
         """Return what a command that stores nothing says of places."""
         flags = self._flags - {b"ANY"}
         if not flags:
-            return [each.member for each in found]
+            return [each[2][1] for each in found]
+        has_distance, has_hash = b"WITHDIST" in flags, b"WITHHASH" in flags
+        has_place = b"WITHCOORD" in flags
         result: list[Result] = []
         for each in found:
-            item: list[Result] = [each.member]
-            if b"WITHDIST" in flags:
-                item.append(_length_text(each.distance, self.unit))
-            if b"WITHHASH" in flags:
-                item.append(int(each.score))
-            if b"WITHCOORD" in flags:
-                item.append(_coordinates(each.place))
+            entry: Entry = each[2]
+            item: list[Result] = [entry[1]]
+            if has_distance:
+                item.append(_length_text(abs(each[0]), self.unit))
+            if has_hash:
+                item.append(int(entry[0]))
+            if has_place:
+                item.append(_coordinates(place_of(entry[0])))
             result.append(item)
         return result
 
-
-def _found_in(members: SortedSet, shape: Shape) -> Iterator[list[_Found]]:
-    """Yield what is in a shape, in lists that are short or empty."""
-    for entries in slices_of(_entries_near(members, shape), _STEPS_PER_PLACE):
-        found: list[_Found] = []
-        for score, member in entries:
-            place = place_of(score)
-            length = shape.distance_inside(place)
-            if length is not None:
-                found.append(_Found(length, member, score, place))
-        yield found
+    def entries(self, found: list[_Found]) -> list[Entry]:
+        """Return what a command stores of places."""
+        if self.stores_distance:
+            return [(abs(each[0]) / self.unit, each[2][1]) for each in found]
+        return [each[2] for each in found]
 
 
-def _entries_near(members: SortedSet, shape: Shape) -> Iterator[Entry]:
+def _found_in(
+    entries: list[tuple[Any, ...]], shape: Shape, position: int, sign: float
+) -> list[_Found]:
+    """Return the entries that are in a shape, numbered from `position` on."""
+    found: list[_Found] = []
+    for entry in entries:
+        length = shape.distance_inside(place_of(entry[0]))
+        if length is not None:
+            found.append((sign * length, position + len(found), entry))
+    return found
+
+
+def _entries_near(members: SortedSet, shape: Shape) -> Iterator[list[Any]]:
+    """Yield the entries in the cells around a shape, in lists that take a slice each."""
     order = members.order()
+    size = STEPS_PER_SLICE if shape.functions is QUICK else _EXACT_PLACES_PER_SLICE
     for cell in shape.cells():
         low, high = cell.scores()
-        first = order.position((float(low), b""))
-        yield from members.between(first, order.position((float(high), b"")), is_reverse=False)
-
-
-def _by_distance(
-    parts: list[list[_Found]], is_descending: bool
-) -> Generator[int, None, list[list[_Found]]]:
-    """Sort by the distance alone: equal ones keep their order, in either direction."""
-    place = 0
-    keyed: list[list[tuple[float, int, _Found]]] = [[]]
-    for found in taken(parts):
-        if len(keyed[-1]) >= STEPS_PER_SLICE:
-            keyed.append([])
-        for each in found:
-            place += 1
-            length = -each.distance if is_descending else each.distance
-            keyed[-1].append((length, place, each))
-        yield len(found)
-    ordered = yield from sort_in_slices(keyed)
-    result: list[list[_Found]] = []
-    for items in taken(ordered):
-        result += slices_of([each for _, _, each in items], _STEPS_PER_PLACE)
-        yield len(items)
-    return result
+        end = order.position((float(high), b""))
+        for first in range(order.position((float(low), b"")), end, _PAGE_ENTRIES):
+            page = order.between(first, min(first + _PAGE_ENTRIES, end))
+            for at in range(0, len(page), size):
+                yield page[at : at + size]
 
 
 def _first_by_distance(
-    parts: list[list[_Found]], is_descending: bool, count: int
+    parts: list[list[_Found]], count: int
 ) -> Generator[int, None, list[list[_Found]]]:
-    """Return the `count` nearest or farthest; among equal ones, those that Redis returns."""
-    found: list[_Found] = []
-    lengths: list[float] = []
-    for part in taken(parts):
-        found += part
-        lengths += [-each.distance if is_descending else each.distance for each in part]
-        yield len(part)
-    indexes = yield from smallest(lengths, count)
-    first = [*slices_of([found[index] for index in indexes], _STEPS_PER_PLACE)]
-    while found:
-        del found[-STEPS_PER_SLICE:]
-        yield STEPS_PER_SLICE
-    return first
-
-
-def _first_of(parts: list[list[_Found]], count: int) -> list[list[_Found]]:
+    """Return the first `count` by distance; among equal ones, those that were found first."""
+    selection = Selection(count, False)
+    for found in taken(parts):
+        selection.add(found)
+        yield len(found) // 4
+    ordered = yield from selection.ordered()
     first: list[list[_Found]] = []
-    for found in parts:
-        first.append(found[:count])
-        count -= len(first[-1])
-        if not count:
-            break
+    for found in taken(ordered):
+        first += slices_of(found[:count])
+        count = max(0, count - len(found))
+        yield len(found) // 4
     return first
+
+
+def _first_as_in_redis(
+    parts: list[list[_Found]], count: int
+) -> Generator[int, None, list[list[_Found]]]:
+    """Return the first `count` by distance; among equal ones, those that Redis returns."""
+    found = [*chain.from_iterable(parts)]
+    nearest = yield from _first_by_distance(parts, count + 1)
+    first = [*chain.from_iterable(nearest)]
+    if len({each[0] for each in first}) < len(first):  # otherwise every sort gives the same
+        indexes = yield from smallest([each[0] for each in found], count)
+        first = [found[index] for index in indexes]
+    return [*slices_of(first[:count])]
 
 
 def search(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -415,7 +409,7 @@ def search(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 def _reply(wanted: _Search) -> Generator[int, None, Result]:
     parts = yield from wanted.run()
-    if len(parts) > _PARTS_AT_ONCE_MAX or sum(map(len, parts)) > _PLACES_AT_ONCE_MAX:
+    if sum(map(len, parts)) > _PLACES_AT_ONCE_MAX:
         return Portions("", map(wanted.reply, taken(parts)), None)
     return [each for found in parts for each in wanted.reply(found)]
 
@@ -433,15 +427,7 @@ def search_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> R
 
 def _gather(wanted: _Search) -> Generator[int, None, SortedSet]:
     parts = yield from wanted.run()
-    return (
-        yield from gather(
-            [
-                (each.distance / wanted.unit if wanted.stores_distance else each.score, each.member)
-                for each in found
-            ]
-            for found in taken(parts)
-        )
-    )
+    return (yield from gather(map(wanted.entries, taken(parts))))
 
 
 def _radius_keys(arguments: Arguments) -> list[int]:

@@ -20,6 +20,8 @@ _MAP_HALF: Final = 20037726.37
 _DEGREE: Final = math.pi / 180.0
 _SURELY_MORE: Final = 1.000001
 """What quick functions find to be this many times the limit is beyond it on all machines."""
+_QUICK: Final = QUICK
+"""Compiled code looks an imported name up at each use, but not a constant."""
 
 _AROUND: Final = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
 """The neighbours of a cell, east and north, in the order in which they are looked through."""
@@ -27,14 +29,23 @@ _AROUND: Final = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-
 
 def distance(one: Place, other: Place, functions: Trigonometry) -> float:
     """Return the distance between two places in metres."""
-    across = functions.sin((other.longitude * _DEGREE - one.longitude * _DEGREE) / 2)
+    across = _sin(functions, (other.longitude * _DEGREE - one.longitude * _DEGREE) / 2)
     if not across:
         return _distance_north(one, other)
     low, high = one.latitude * _DEGREE, other.latitude * _DEGREE
-    along = functions.sin((high - low) / 2)
-    chord = along * along + functions.cos(low) * functions.cos(high) * across * across
+    along = _sin(functions, (high - low) / 2)
+    chord = along * along + _cos(functions, low) * _cos(functions, high) * across * across
     # Rounding can make it more than 1 for opposite places.
     return 2.0 * EARTH_RADIUS * functions.asin(math.sqrt(min(chord, 1.0)))
+
+
+def _sin(functions: Trigonometry, angle: float) -> float:
+    # Compiled code calls C's function directly where it is named.
+    return math.sin(angle) if functions is _QUICK else functions.sin(angle)
+
+
+def _cos(functions: Trigonometry, angle: float) -> float:
+    return math.cos(angle) if functions is _QUICK else functions.cos(angle)
 
 
 def _distance_north(one: Place, other: Place) -> float:
@@ -61,8 +72,8 @@ class Shape:
 
         Nearly, too, if it is clearly below the limit and the shape is rough.
         """
-        length = distance(one, other, QUICK)
-        if self.functions is QUICK or length > limit * _SURELY_MORE:
+        length = distance(one, other, _QUICK)
+        if self.functions is _QUICK or length > limit * _SURELY_MORE:
             return length
         if self.is_rough and length * _SURELY_MORE < limit:
             return length
@@ -99,14 +110,14 @@ class Shape:
         box = own.box()
         yield own
         # On a map of few cells, those to the west are those to the east.
-        last: Cell | None = None
+        last = (-1, -1)
         for east, north in _AROUND:
             if bounds is not None and steps > 1 and _is_needless(bounds, box, east, north):
                 continue
             cell = own.neighbor(east, north)
-            if cell != last:
+            if (cell.longitude, cell.latitude) != last:
                 yield cell
-            last = cell
+            last = cell.longitude, cell.latitude
 
     def _bounds(self) -> Box:
         """Return the box around the shape, which may reach beyond the map."""
@@ -167,11 +178,20 @@ class Circle(Shape):
         """See `Shape`."""
         return self._radius
 
-    half_height = half_width
-    reach = half_width
+    @property
+    def half_height(self) -> float:
+        """See `Shape`."""
+        return self._radius
+
+    @property
+    def reach(self) -> float:
+        """See `Shape`."""
+        return self._radius
 
     def distance_inside(self, place: Place) -> float | None:
         """See `Shape`."""
+        if _distance_north(place, self.center) > self._radius * _SURELY_MORE:
+            return None
         length = self.distance_up_to(self.center, place, self._radius)
         return None if length > self._radius else length
 

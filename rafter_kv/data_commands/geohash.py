@@ -4,7 +4,7 @@ Latitude and longitude are divided into 2**26 steps each, and their bits interle
 are near each other often have scores that are, and a square of the map is a range of scores.
 """
 
-from typing import Final, NamedTuple
+from typing import Final
 
 LONGITUDE_MAX: Final = 180.0
 LATITUDE_MAX: Final = 85.05112878
@@ -14,30 +14,39 @@ STEPS_MAX: Final = 26
 
 _ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
 _TEXT_DIGITS: Final = 10
-_STEPS: Final = 1 << STEPS_MAX
+_STEPS: Final = 2.0**STEPS_MAX
 _MASK: Final = (1 << 64) - 1
 
 
-class Place(NamedTuple):
+class Place:
     """A point, in degrees."""
 
-    longitude: float
-    latitude: float
+    __slots__ = ("latitude", "longitude")
+
+    def __init__(self, longitude: float, latitude: float) -> None:
+        self.longitude = longitude
+        self.latitude = latitude
 
 
-class Box(NamedTuple):
+class Box:
     """A part of the map between two corners."""
 
-    low: Place
-    high: Place
+    __slots__ = ("high", "low")
+
+    def __init__(self, low: Place, high: Place) -> None:
+        self.low = low
+        self.high = high
 
 
-class Cell(NamedTuple):
+class Cell:
     """One of 2**steps * 2**steps equal squares of the map."""
 
-    longitude: int
-    latitude: int
-    steps: int
+    __slots__ = ("latitude", "longitude", "steps")
+
+    def __init__(self, longitude: int, latitude: int, steps: int) -> None:
+        self.longitude = longitude
+        self.latitude = latitude
+        self.steps = steps
 
     def neighbor(self, east: int, north: int) -> "Cell":
         """Return the cell one step away; behind an edge the opposite one follows."""
@@ -83,10 +92,21 @@ def score_of(place: Place) -> float:
 
 def place_of(score: float) -> Place:
     """Return the middle of what a score stands for. Any score is some place."""
-    bits = f"{_bits(score):064b}"
+    bits = _bits(score)
     return Place(
-        _middle(int(bits[::2], 2), LONGITUDE_MAX), _middle(int(bits[1::2], 2), LATITUDE_MAX)
+        _middle(_even_bits(bits >> 1), LONGITUDE_MAX), _middle(_even_bits(bits), LATITUDE_MAX)
     )
+
+
+def _even_bits(bits: int) -> int:
+    """Return bits 0, 2, … 62 side by side. Below 2**62, compiled code needs no objects for that."""
+    highest = bits >> 62 & 1
+    bits &= 0x1555555555555555
+    bits = (bits | bits >> 1) & 0x3333333333333333
+    bits = (bits | bits >> 2) & 0x0F0F0F0F0F0F0F0F
+    bits = (bits | bits >> 4) & 0x00FF00FF00FF00FF
+    bits = (bits | bits >> 8) & 0x0000FFFF0000FFFF
+    return (bits | bits >> 16) & 0xFFFFFFFF | highest << 31
 
 
 def geohash_text(place: Place) -> bytes:
@@ -104,14 +124,16 @@ def _interleaved(latitude: int, longitude: int) -> int:
 
 def _bits(score: float) -> int:
     """Return a score as an unsigned integer of 64 bits, as x86 does even where C does not say."""
-    if -(2.0**63) <= score < 2.0**64:
+    if 0.0 <= score < 2.0**64:
+        return int(score)
+    if -(2.0**63) <= score < 0.0:
         return int(score) & _MASK
     return 0 if score > 0 else 1 << 63
 
 
 def _middle(step: int, limit: float) -> float:
     """Return the middle of one of the smallest steps from -limit to limit, as `Cell.box` has it."""
-    low = step / _STEPS * (2 * limit) - limit
-    high = (step + 1) / _STEPS * (2 * limit) - limit
+    low = float(step) / _STEPS * (2 * limit) - limit
+    high = float(step + 1) / _STEPS * (2 * limit) - limit
     middle = (low + high) / 2
     return middle if middle < limit else limit  # noqa: FURB136 - searches spend their time here

@@ -23,7 +23,7 @@ from rafter_kv.values.registers import (
 )
 from rafter_kv.values.sparse_registers import REGISTERS, CorruptError
 
-_VALUE_STEPS: Final = 512
+_VALUE_STEPS: Final = 128
 """What it takes to look at all registers of a value, in steps of `rafter_core.slices`."""
 _RUN_BYTES_PER_STEP: Final = 16
 _DENSE_ELEMENTS_PER_SLICE: Final = 32
@@ -39,8 +39,8 @@ def _checked(value: bytes | None) -> bytes | None:
 def _union(values: list[bytes]) -> Generator[int, None, bytes]:
     """Return the registers of what all of them hold. Raises CorruptError."""
     union = bytes(REGISTERS)
-    for value in values:
-        union = larger(union, registers_of(value))
+    for at, value in enumerate(values):
+        union = larger(union, registers_of(value)) if at else registers_of(value)
         yield _VALUE_STEPS
     return union
 

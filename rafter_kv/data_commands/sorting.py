@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
-from itertools import islice
+from contextlib import suppress
+from itertools import chain, islice
 from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.doubles import parse_double
+from rafter_kv.data_commands.doubles import DIGITS_MAX, parse_double
 from rafter_kv.data_commands.expansion import check_expansion
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, slices_of, taken
+from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, begin, slices_of, taken
 from rafter_kv.data_commands.rows import GROW, MOVABLE, READ, Row
 from rafter_kv.data_commands.sorted_set_encoding import convert
 from rafter_kv.results import (
@@ -21,7 +22,6 @@ from rafter_kv.results import (
     WRONG_TYPE,
     Arguments,
     CommandError,
-    LongCommand,
     Portions,
     Result,
     kept_bytes,
@@ -30,13 +30,18 @@ from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
-from rafter_kv.values.long_sort import sort_in_slices
+from rafter_kv.values.long_sort import Selection
 from rafter_kv.values.long_string import LongString
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 
 _NOT_DOUBLES: Final = "-ERR One or more scores can't be converted into double"
-_LOOKUPS_AT_ONCE_MAX: Final = 1 << 16
+_PART_ELEMENTS: Final = 256
+_ELEMENTS_PER_STEP: Final = 2
+_BYTES_PER_STEP: Final = 1024
+_DIGITS_PER_STEP: Final = 32
+_COMPARED_BYTES_MAX: Final = 16 << 10
+"""With longer strings, a few thousand comparisons take too long for one slice."""
 _SPACES: Final = b" \t\n\v\f\r"
 _WORDS_BEHIND: Final = {b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1}
 
@@ -44,9 +49,10 @@ _WORDS_BEHIND: Final = {b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1}
 class _Pattern:
     """What BY or GET looks up for an element: `prefix*suffix`, or `prefix*suffix->field`."""
 
-    __slots__ = ("_field", "_has_star", "_is_element", "_joined", "_prefix", "_suffix")
+    __slots__ = ("_field", "_has_star", "_is_element", "_joined", "_prefix", "_suffix", "length")
 
     def __init__(self, text: bytes, joined: dict[bytes, bytes]) -> None:
+        self.length = len(text)
         self._joined = joined
         self._is_element = text == b"#"
         self._prefix, star, suffix = text.partition(b"*")
@@ -155,44 +161,78 @@ def sort(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         # So that equal sets give equal lists.
         options.sorts = options.is_alpha = True
         options.by = None
-    begin = min(options.first, len(value))
-    end = len(value) if options.count < 0 else min(begin + options.count, len(value))
+    return begin(_sort(keyspace, value, options, now_ms))
+
+
+def _sort(
+    keyspace: KeySpace, value: Collection, options: _Options, now_ms: int
+) -> Generator[int, None, Result]:
+    start = min(options.first, len(value))
+    end = len(value) if options.count < 0 else min(start + options.count, len(value))
+    count = (end - start) * max(1, len(options.gets))
+    check_expansion((end - start) * len(options.gets) * ITEM_BYTES)
     # The members of a set before LIMIT are passed one by one.
-    first = 0 if options.sorts or isinstance(value, SetValue) else begin
-    lookups = (end - begin) * len(options.gets)
-    check_expansion(lookups * ITEM_BYTES)
-    visited = len(value) if options.sorts else end - first
-    if visited > MEMBERS_AT_ONCE_MAX or lookups > _LOOKUPS_AT_ONCE_MAX:
-        return LongCommand(_sort_in_slices(keyspace, value, options, (first, begin, end), now_ms))
+    passed = 0 if options.sorts or isinstance(value, SetValue) else start
     if options.sorts:
-        elements = _in_order(value, 0, len(value), False)
-        elements = _sorted(keyspace, elements, options, now_ms)[begin:end]
+        parts = yield from _sorted(keyspace, value, options, end, now_ms)
     else:
-        elements = _in_order(value, begin, end, options.is_descending)
-    found: list[bytes | None] = [*elements]
-    if options.gets:
-        found = [
-            pattern.look_up(keyspace, element, now_ms)
-            for element in elements
-            for pattern in options.gets
-        ]
-    if options.destination is None:
-        return [*found]
-    if options.gets:
-        check_expansion(kept_bytes(found))
-    if found:
-        keyspace.put(options.destination, ListValue([element or b"" for element in found]))
+        parts = _parts_in_order(value, passed, end, options.is_descending)
+    found: list[list[Any]] = []
+    stored_bytes = 0
+    for part in parts:
+        elements = part[max(start - passed, 0) : max(end - passed, 0)]
+        passed += len(part)
+        yield 1 + len(part) // _ELEMENTS_PER_STEP
+        if not options.gets:
+            found.append(elements)
+            continue
+        for values in _look_up(keyspace, options.gets, elements, now_ms):
+            found.append(values)
+            if options.destination is not None:
+                stored_bytes += kept_bytes(values)
+                check_expansion(stored_bytes)
+            yield STEPS_PER_SLICE
+    if options.destination is not None:
+        return (yield from _store(keyspace, options.destination, found))
+    if count > MEMBERS_AT_ONCE_MAX:
+        return Portions("", taken(found), None)
+    return [*chain.from_iterable(found)]
+
+
+def _store(keyspace: KeySpace, key: bytes, parts: list[list[Any]]) -> Generator[int, None, Result]:
+    stored = ListValue()
+    for elements in taken(parts):
+        for element in elements:
+            stored.push(element or b"", at_left=False)
+        yield 1 + len(elements) // _ELEMENTS_PER_STEP
+    if len(stored):
+        keyspace.put(key, stored)
     else:
-        keyspace.remove(options.destination)
-    return len(found)
+        keyspace.remove(key)
+    return len(stored)
+
+
+def _look_up(
+    keyspace: KeySpace, patterns: list[_Pattern], elements: list[bytes], now_ms: int
+) -> Iterator[list[Any]]:
+    """Yield what each pattern leads to for each element, in lists that take a slice each."""
+    values: list[Any] = []
+    steps = 0
+    for element in elements:
+        for pattern in patterns:
+            value = pattern.look_up(keyspace, element, now_ms)
+            values.append(value)
+            size_bytes = pattern.length + len(element) + (0 if value is None else len(value))
+            steps += 1 + size_bytes // _BYTES_PER_STEP
+            if steps >= STEPS_PER_SLICE:
+                yield values
+                values, steps = [], 0
+    if values:
+        yield values
 
 
 def _in_order(value: Collection, begin: int, end: int, is_descending: bool) -> list[bytes]:
-    """Return members from `begin` to before `end` in their own order; sets have one direction."""
-    if begin >= end:
-        return []
-    if isinstance(value, SetValue):
-        return [*islice(value.table.members(), begin, end)]
+    """Return the members of a list or a sorted set from `begin` to before `end`."""
     if is_descending:
         begin, end = len(value) - end, len(value) - begin
     if isinstance(value, ListValue):
@@ -205,116 +245,77 @@ def _in_order(value: Collection, begin: int, end: int, is_descending: bool) -> l
     return elements
 
 
-def _sorted(
-    keyspace: KeySpace, elements: list[bytes], options: _Options, now_ms: int
-) -> list[bytes]:
-    """Sort by numbers, or as text; by what BY leads to if it is given. Raises CommandError."""
-    by, is_descending = options.by, options.is_descending
-    if by is None and options.is_alpha:
-        return sorted(elements, reverse=is_descending)
-    weights = elements if by is None else [by.look_up(keyspace, each, now_ms) for each in elements]
-    if options.is_alpha:
-        # Nothing comes before all text. Elements of equal weight stay in their order.
-        texts = [(weight is not None, weight or b"") for weight in weights]
-        places = sorted(range(len(elements)), key=texts.__getitem__, reverse=is_descending)
-        return [elements[place] for place in places]
-    scores = [0.0 if weight is None else _score(weight) for weight in weights]
-    return [
-        element for _, element in sorted(zip(scores, elements, strict=True), reverse=is_descending)
-    ]
-
-
-def _sort_in_slices(
-    keyspace: KeySpace,
-    value: Collection,
-    options: _Options,
-    positions: tuple[int, int, int],
-    now_ms: int,
-) -> Generator[int, None, Result]:
-    """Do what `sort` does with a value: go through it from `first`, and take `begin` to `end`."""
-    first, begin, end = positions
-    parts = _parts_in_order(value, first, end, options.is_descending)
-    if options.sorts:
-        parts = _parts_in_order(value, 0, len(value), False)
-        parts = yield from _sorted_in_slices(keyspace, parts, options, now_ms)
-    found: list[list[Any]] = []
-    passed, stored_bytes = first, 0
-    for part in parts:
-        elements: list[Any] = part[max(begin - passed, 0) : max(end - passed, 0)]
-        passed += len(part)
-        if not options.gets:
-            found.append(elements)
-            yield len(part) + len(elements)
-            continue
-        yield len(part)
-        for values in slices_of(
-            pattern.look_up(keyspace, element, now_ms)
-            for element in elements
-            for pattern in options.gets
-        ):
-            found.append(values)
-            if options.destination is not None:
-                stored_bytes += kept_bytes(values)
-                check_expansion(stored_bytes)
-            yield len(values)
-    if options.destination is None:
-        return Portions("", taken(found), None)
-    stored = ListValue()
-    for elements in taken(found):
-        for element in elements:
-            stored.push(element or b"", at_left=False)
-        yield len(elements)
-    if len(stored):
-        keyspace.put(options.destination, stored)
-    else:
-        keyspace.remove(options.destination)
-    return len(stored)
-
-
 def _parts_in_order(
-    value: Collection, begin: int, end: int, is_descending: bool
+    value: Collection, start: int, end: int, is_descending: bool
 ) -> Iterator[list[bytes]]:
-    """Yield what `_in_order` returns in short lists."""
+    """Yield the members from `start` to before `end` in short lists. Sets have one direction."""
     if isinstance(value, SetValue):
-        yield from slices_of(islice(value.table.members(), begin, end))
+        yield from slices_of(islice(value.table.members(), start, end))
     else:
-        for first in range(begin, end, STEPS_PER_SLICE):
-            yield _in_order(value, first, min(first + STEPS_PER_SLICE, end), is_descending)
+        for first in range(start, end, _PART_ELEMENTS):
+            yield _in_order(value, first, min(first + _PART_ELEMENTS, end), is_descending)
 
 
-def _sorted_in_slices(
-    keyspace: KeySpace, parts: Iterator[list[bytes]], options: _Options, now_ms: int
+def _sorted(
+    keyspace: KeySpace, value: Collection, options: _Options, count: int, now_ms: int
 ) -> Generator[int, None, Iterator[list[bytes]]]:
-    """Do as `_sorted`; the result comes in short lists."""
+    """Return at least the first `count` elements, in short lists. Raises CommandError."""
     by, is_descending = options.by, options.is_descending
-    keyed: list[list[Any]] = []
-    place = 0
-    for elements in parts:
-        if by is None and options.is_alpha:
-            keyed.append(elements)
-            yield len(elements)
-            continue
-        weights = (
-            elements if by is None else [by.look_up(keyspace, each, now_ms) for each in elements]
-        )
-        items: list[Any] = []
-        for element, weight in zip(elements, weights, strict=True):
-            if options.is_alpha:
-                # Elements of equal weight stay in their order, in either direction.
-                place += -1 if is_descending else 1
-                items.append((weight is not None, weight or b"", place, element))
-            else:
-                items.append((0.0 if weight is None else _score(weight), element))
-        keyed.append(items)
-        yield len(items)
-    ordered = yield from sort_in_slices(keyed)
-    if is_descending:
-        ordered.reverse()
-        for items in ordered:
-            items.reverse()
-    if by is None and options.is_alpha:
-        return taken(ordered)
-    return ([item[-1] for item in items] for items in taken(ordered))
+    is_plain = by is None and options.is_alpha
+    selection = Selection(count, is_descending)
+    place, direction = 0, -1 if is_descending else 1
+    for elements in _parts_in_order(value, 0, len(value), False):
+        weights: list[Any] = elements
+        longest = _longest(elements)
+        if by is not None:
+            weights = []
+            for values in _look_up(keyspace, [by], elements, now_ms):
+                weights += values
+                yield STEPS_PER_SLICE
+            longest = max(longest, _longest(weights))
+        items: list[Any] = elements
+        if not options.is_alpha:
+            scores = yield from _scores(weights, longest)
+            items = [*zip(scores, elements, strict=True)]
+        elif not is_plain:
+            # Nothing comes before all text. Equal weights keep their order, in either direction.
+            items = []
+            for at, weight in enumerate(weights):
+                place += direction
+                items.append((weight or b"", weight is not None, place, elements[at]))
+        if longest > _COMPARED_BYTES_MAX:
+            selection.compares_slowly = True
+        selection.add(items)
+        yield len(items) // 2
+    ordered = yield from selection.ordered()
+    return taken(ordered) if is_plain else map(_elements_of, taken(ordered))
+
+
+def _elements_of(items: list[tuple[Any, ...]]) -> list[bytes]:
+    return [item[-1] for item in items]
+
+
+def _longest(texts: list[Any]) -> int:
+    longest = 0
+    for text in texts:
+        if isinstance(text, bytes):
+            longest = max(longest, len(text))
+    return longest
+
+
+def _scores(weights: list[Any], longest: int) -> Generator[int, None, list[float]]:
+    """Return the number in each weight, and 0 for None. Raises CommandError."""
+    if longest <= DIGITS_MAX:
+        # Python reads plain decimals as C does. None, or a malformed one, takes the long way.
+        with suppress(TypeError, ValueError):
+            if not b"".join(weights).translate(None, b"0123456789.-"):
+                return [*map(float, weights)]
+    scores: list[float] = []
+    for weight in weights:
+        scores.append(0.0 if weight is None else _score(weight))
+        if weight is not None and len(weight) > DIGITS_MAX:
+            yield len(weight) // _DIGITS_PER_STEP
+    return scores
 
 
 def _score(text: bytes) -> float:

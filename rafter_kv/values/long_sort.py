@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Generator
+from heapq import heappop, heappush
 from itertools import chain
+from operator import itemgetter
 from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE
@@ -13,6 +15,69 @@ SORTED_AT_ONCE_MAX: Final = 512
 _BORDERS_MAX: Final = 64
 _SAMPLES_PER_BORDER: Final = 16
 _PART_ITEMS: Final = 512
+_SCORE: Final = itemgetter(0)
+_HEAP_STEPS: Final = 32
+
+
+class Selection:
+    """Takes items in short lists, and sorts at least the first `count`. Equal ones are alike.
+
+    If `count` is small, it drops the items that cannot be among them as they come.
+    """
+
+    __slots__ = ("_count", "_first", "_is_descending", "_parts", "compares_slowly")
+
+    def __init__(self, count: int, is_descending: bool) -> None:
+        self._count = count
+        self._is_descending = is_descending
+        self._first: list[Any] = []
+        self._parts: list[list[Any]] = []
+        self.compares_slowly = False
+        """Set it before adding items so large that a slice has time for only a few comparisons."""
+
+    def add(self, items: list[Any]) -> None:
+        """Take some hundred items."""
+        first = self._first
+        if self.compares_slowly or self._count > SORTED_AT_ONCE_MAX:
+            self._parts.append(items)
+            return
+        if first and len(first) == self._count:
+            last = first[-1]
+            if self._is_descending:
+                items = [item for item in items if item > last]
+            else:
+                items = [item for item in items if item < last]
+        if items:
+            self._first = sorted(first + items, reverse=self._is_descending)[: self._count]
+
+    def ordered(self) -> Generator[int, None, list[list[Any]]]:
+        """Return the sorted items in short lists. Call it once."""
+        parts = self._parts
+        if not parts:
+            return [self._first]
+        parts.append(self._first)
+        result = yield from (_heap_sort(parts) if self.compares_slowly else sort_in_slices(parts))
+        if self._is_descending:
+            result.reverse()
+            for items in result:
+                items.reverse()
+        return result
+
+
+def _heap_sort(parts: list[list[Any]]) -> Generator[int, None, list[list[Any]]]:
+    """Sort with a yield for each item."""
+    heap: list[Any] = []
+    while parts:
+        for item in parts.pop():
+            heappush(heap, item)
+            yield _HEAP_STEPS
+    result: list[list[Any]] = [[]]
+    while heap:
+        if len(result[-1]) == _PART_ITEMS:
+            result.append([])
+        result[-1].append(heappop(heap))
+        yield _HEAP_STEPS
+    return result
 
 
 def sort_in_slices(parts: list[list[Any]]) -> Generator[int, None, list[list[Any]]]:
@@ -22,22 +87,20 @@ def sort_in_slices(parts: list[list[Any]]) -> Generator[int, None, list[list[Any
     """
     count = sum(map(len, parts))
     if count <= SORTED_AT_ONCE_MAX:
-        items = sorted(chain.from_iterable(parts))
+        items = [*chain.from_iterable(parts)]
+        if items and _is_scored(items[0]):
+            items.sort(key=_SCORE)  # floats compare much faster than tuples; only ties are left
+        items.sort()
         yield STEPS_PER_SLICE
         return [items] if items else []
     borders = yield from _borders(parts, count)
     # By place: what is below the first border, equal to it, between it and the second, and so on.
     places: list[list[list[Any]]] = [[[]] for _ in range(2 * len(borders) + 1)]
+    scores = [border[0] for border in borders if _is_scored(border)]
     parts.reverse()
     while parts:
         part = parts.pop()
-        for item in part:
-            at = bisect_left(borders, item)
-            is_border = at < len(borders) and borders[at] == item
-            place = places[2 * at + is_border]
-            if len(place[-1]) >= _PART_ITEMS:
-                place.append([])
-            place[-1].append(item)
+        _distribute(part, borders, scores, places)
         yield len(part)
     result: list[list[Any]] = []
     for at, place in enumerate(places):
@@ -46,6 +109,39 @@ def sort_in_slices(parts: list[list[Any]]) -> Generator[int, None, list[list[Any
         else:
             result += yield from sort_in_slices(place)
     return result
+
+
+def _is_scored(item: object) -> bool:
+    """Tell whether an item, and so every other, is a tuple that begins with a float."""
+    return isinstance(item, tuple) and isinstance(item[0], float)
+
+
+def _distribute(
+    items: list[Any], borders: list[Any], scores: list[float], places: list[list[list[Any]]]
+) -> None:
+    """Append each item to its place. `scores` are those of the borders, if they have any."""
+    for item in items:
+        number = _place_by_score(scores, item) if scores else -1
+        if number < 0:
+            at = bisect_left(borders, item)
+            number = 2 * at + 1 if at < len(borders) and borders[at] == item else 2 * at
+        place = places[number]
+        if len(place[-1]) >= _PART_ITEMS:
+            place.append([])
+        place[-1].append(item)
+
+
+def _place_by_score(scores: list[float], item: tuple[Any, ...]) -> int:
+    """Return the place of an item; -1 if it has the score of a border."""
+    score: float = item[0]
+    low, high = 0, len(scores)
+    while low < high:
+        middle = low + high >> 1
+        if scores[middle] < score:
+            low = middle + 1
+        else:
+            high = middle
+    return -1 if low < len(scores) and scores[low] == score else 2 * low
 
 
 def _borders(parts: list[list[Any]], count: int) -> Generator[int, None, list[Any]]:

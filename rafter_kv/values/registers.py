@@ -12,6 +12,7 @@ a value of Redis is good until the next element.
 import binascii
 import math
 from collections.abc import Generator
+from functools import lru_cache
 from typing import Final
 
 from rafter_kv.values.murmur import murmur_hash_64a
@@ -26,6 +27,8 @@ from rafter_kv.values.sparse_registers import (
 SPARSE_BYTES_MAX: Final = 3000
 """The default of Redis' `hll-sparse-max-bytes`. Part of the state machine."""
 _REGISTERS_PER_SLICE: Final = 256
+_CACHED_MAX: Final = 256
+"""Values whose estimates a process remembers. They take 3 MiB if they are dense."""
 _HEADER_BYTES: Final = 16
 _DENSE_BYTES: Final = _HEADER_BYTES + REGISTERS * 6 // 8
 _MAGIC: Final = b"HYLL"
@@ -38,6 +41,9 @@ EMPTY: Final = b"HYLL\x01\0\0\0" + bytes(7) + bytes([_STALE]) + ALL_ZERO
 _SEED: Final = 0xADC83B19
 _INDEX_BITS: Final = 14
 _COUNT_MAX: Final = 64 - _INDEX_BITS
+_EXACT_COUNT_MAX: Final = 52 - _INDEX_BITS
+"""With registers up to this, a double holds their sum exactly, in whatever order it is added."""
+_SCALE: Final = 1 << _EXACT_COUNT_MAX
 _ALPHA: Final = 0.721347520444481703680
 _TOO_MANY: Final = 1 << 63
 """More elements than a reply can tell."""
@@ -151,15 +157,34 @@ def count_of(value: bytes) -> int:
     """Return how many different elements were added to a valid one. Raises CorruptError."""
     if not value[_HEADER_BYTES - 1] & _STALE:
         return int.from_bytes(value[8:_HEADER_BYTES], "little")
+    return _cached_estimate(value)
+
+
+@lru_cache(_CACHED_MAX)
+def _cached_estimate(value: bytes) -> int:
+    """Stand in for the estimate that Redis keeps in the value. A string caches its own hash."""
     return estimate(registers_of(value))
+
+
+def _power_sum(registers: bytes) -> float:
+    """Return the sum of 2**-register for those above 0, rounded as Redis rounds it."""
+    scaled = 0
+    for at in range(len(registers)):
+        count = registers[at]
+        if count > _EXACT_COUNT_MAX:
+            break
+        scaled += _SCALE >> count & _SCALE - 1
+    else:
+        return scaled / _SCALE
+    total = REGISTERS * _tau(1 - registers.count(_COUNT_MAX + 1) / REGISTERS)
+    for count in range(_COUNT_MAX, 0, -1):
+        total = (total + registers.count(count)) * 0.5
+    return total
 
 
 def estimate(registers: bytes) -> int:
     """Estimate a number of elements, with the algorithm of Redis: Ertl, arXiv:1702.01284."""
-    total = REGISTERS * _tau(1 - registers.count(_COUNT_MAX + 1) / REGISTERS)
-    for count in range(_COUNT_MAX, 0, -1):
-        total = (total + registers.count(count)) * 0.5
-    total += REGISTERS * _sigma(registers.count(0) / REGISTERS)
+    total = _power_sum(registers) + REGISTERS * _sigma(registers.count(0) / REGISTERS)
     exact = _ALPHA * REGISTERS * REGISTERS / total if total else math.inf
     if exact >= _TOO_MANY:
         return -_TOO_MANY  # as in Redis: no elements lead here, but a string that was made up

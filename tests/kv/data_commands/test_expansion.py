@@ -110,3 +110,14 @@ LONG = b"a" * 60_000 + b"b"
 def test_a_slow_read_in_a_transaction_yields(write: bytes, read: bytes, expected: Any) -> None:
     assert len([*KeyValueMachine().update_in_slices(entry(write, read))]) > 40
     assert results_of(write, read)[-1] == expected
+
+
+@pytest.mark.parametrize(
+    "options",
+    [b"BY w*", b"BY w* ALPHA", b"GET w*", b"GET *" + b"x" * 140_000],
+    ids=["numbers", "texts", "values", "pattern"],
+)
+def test_sort_yields_between_long_strings(options: bytes) -> None:
+    lines = b"SET w1 " + b"0" * 140_000, b"RPUSH k" + b" 1" * 40, b"SORT k STORE j " + options
+    assert len([*KeyValueMachine().update_in_slices(entry(*lines))]) > 30
+    assert results_of(*lines)[-1] == 40

@@ -47,9 +47,9 @@ def test_a_cell_is_a_range_of_scores(place: Place, steps: int) -> None:
 
 def test_behind_an_edge_the_opposite_cell_follows() -> None:
     corner = Cell(3, 0, 2)
-    assert corner.neighbor(1, -1) == Cell(0, 3, 2)
-    assert corner.neighbor(-1, 0) == Cell(2, 0, 2)
-    assert corner.neighbor(0, 0) == corner
+    assert corner.neighbor(1, -1).scores() == Cell(0, 3, 2).scores()
+    assert corner.neighbor(-1, 0).scores() == Cell(2, 0, 2).scores()
+    assert corner.neighbor(0, 0).scores() == corner.scores()
 
 
 def test_the_text_is_that_of_other_programs() -> None:

@@ -5,10 +5,11 @@ from collections.abc import Callable
 import pytest
 
 from rafter_core.slices import STEPS_PER_TURN
-from rafter_kv.values.long_sort import SORTED_AT_ONCE_MAX, sort_in_slices
+from rafter_kv.results import finish
+from rafter_kv.values.long_sort import SORTED_AT_ONCE_MAX, Selection, sort_in_slices
 
 COUNT = 40_000
-Item = tuple[int, bytes] | int
+Item = tuple[float, bytes] | int
 
 
 @pytest.mark.parametrize(
@@ -16,6 +17,7 @@ Item = tuple[int, bytes] | int
     [
         lambda at: (at * 7919 % 1009, b"%d" % at),
         lambda at: at * 7919 % COUNT,
+        lambda at: (at * 7919 % 1009 / 2, b"%d" % (at % 7)),
         lambda at: at,
         lambda at: -at,
         lambda at: at % 3,
@@ -50,3 +52,25 @@ def test_equal_items_keep_their_order() -> None:
     except StopIteration as end:
         result = [each for part in end.value for each in part]
     assert list(map(id, result)) == list(map(id, sorted(items)))
+
+
+@pytest.mark.parametrize("count", [0, 1, 150, SORTED_AT_ONCE_MAX + 1])
+@pytest.mark.parametrize("is_descending", [False, True])
+@pytest.mark.parametrize("slow_from", [300, 1500])
+def test_a_selection_begins_as_the_sorted_items_do(
+    count: int, is_descending: bool, slow_from: int
+) -> None:
+    items = [at * 7919 % 401 for at in range(1500)]
+    selection = Selection(count, is_descending)
+    for at in range(0, len(items), 100):
+        selection.compares_slowly = at >= slow_from
+        selection.add(items[at : at + 100])
+    ordered = [item for part in finish(selection.ordered()) for item in part]
+    assert ordered[:count] == sorted(items, reverse=is_descending)[:count]
+
+
+def test_slow_comparisons_are_spread_over_many_slices() -> None:
+    selection = Selection(1, False)
+    selection.compares_slowly = True
+    selection.add([*range(100)])
+    assert len([*selection.ordered()]) >= 100

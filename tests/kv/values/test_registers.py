@@ -54,3 +54,9 @@ def test_an_estimate_is_off_by_a_few_percent_at_most() -> None:
             assert abs(count_of(value) - number) <= 0.03 * number
             assert len(value) <= SPARSE_BYTES_MAX or is_dense(value)
     assert estimate(bytes(REGISTERS)) == 0
+
+
+def test_the_estimate_doubles_with_each_step_of_all_registers() -> None:
+    for count in range(10, 45):
+        low, high = (estimate(bytes([each]) * REGISTERS) for each in (count, count + 1))
+        assert abs(high - 2 * low) <= 1
