@@ -91,6 +91,10 @@ class Counter(IntEnum):
     TRANSACTIONS = 76
     TRANSACTIONS_HOLDING = 77
     WAITING_FOR_KEYS = 78
+    KEYED_PER_SECOND = 79
+    """Commands on keys, including those in transactions and scripts; estimated from samples."""
+    CROSS_GROUP_PER_SECOND = 80
+    """Those of them whose command, transaction or script used several groups."""
 
 
 class GroupWord(IntEnum):

@@ -33,6 +33,7 @@ from rafter_kv.connection.routes import (
     find_route_before_login,
     find_route_while_subscribed,
 )
+from rafter_kv.connection.sampled_commands import sample_command
 from rafter_kv.connection.script_pipelines import submit_scripts
 from rafter_kv.connection.shown_commands import show_commands, show_waiting
 from rafter_kv.connection.tracked_commands import track
@@ -490,8 +491,7 @@ class RespConnection(FlowControl):
     def _dispatch(self, commands: list[list[bytes]], request_bytes: int) -> None:
         """Submit each command to its group, or answer it here; in order."""
         groups = self.groups
-        submit = groups.submit
-        group_by_slot = groups.group_by_slot
+        submit, group_by_slot = groups.submit, groups.group_by_slot
         get_route = self._get_route
         self.last_seconds = monotonic()
         self.last_name = commands[-1][0]
@@ -520,6 +520,7 @@ class RespConnection(FlowControl):
                 answered += 1
                 continue
             command[0] = name
+            sample_command(self._statistics.sampler, command)
             if key_position and (len(command) <= ARGUMENTS_PER_PART_MAX or spec.division is None):
                 if name is not slot.command:
                     slot.note(position, name)

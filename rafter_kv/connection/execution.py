@@ -15,6 +15,7 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.connection.sampled_commands import sample_transaction
 from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.connection.small_transactions import submit_small
 from rafter_kv.connection.tracked_commands import track
@@ -64,6 +65,7 @@ def execute_queued(connection: FlowControl) -> Result:
     commands = queued.commands
     if not commands and not watched:
         return []
+    sample_transaction(connection.front_end.clients.statistics.sampler, commands, watched)
     slot = connection.own_slot()
     connection.count_request(slot, queued.size_bytes)
     if connection.tracking is not None:

@@ -18,6 +18,7 @@ from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.relocation import parse_database
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import COMMAND_COST, size_of
+from rafter_kv.front_end.key_sampler import Sample
 from rafter_kv.front_end.user import User
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.results import (
@@ -178,6 +179,7 @@ class ScriptRun(ScriptCalls):
         self._written_bytes = 0
         self._is_read_only = False
         self._may_grow = False
+        self._sample: Sample | None = None
         self.is_killed = False
 
     @property
@@ -198,6 +200,8 @@ class ScriptRun(ScriptCalls):
         except CommandError as error:
             return error.line
         self._fiber.spend(4 * COMMAND_COST + len(command))
+        sampler = self._environment.front_end.clients.statistics.sampler
+        sample = self._sample = Sample() if sampler.is_due() else None
         running = self._environment.running
         running.append(self)
         try:
@@ -206,6 +210,9 @@ class ScriptRun(ScriptCalls):
             running.remove(self)
         if self.is_killed:
             raise killed(self._kind)
+        if sample is not None:
+            sample.add(keys, range(len(keys)), False)
+            sampler.keep(sample)
         return reply
 
     def _find_program(self, command: Arguments) -> tuple[Program, int]:
@@ -253,6 +260,8 @@ class ScriptRun(ScriptCalls):
         try:
             if name not in _CALLABLE:
                 return self._call_server(command)
+            if self._sample is not None:
+                self._sample.add(command, spec.key_positions(command), spec.is_write)
             if spec.is_write:
                 self._count_write(command)
                 # As in Redis, a script that has begun to write may finish.

@@ -9,6 +9,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from rafter_kv.front_end.key_sampler import KeySampler
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.results import is_error
 
@@ -72,6 +73,7 @@ class ClientStatistics:
         "errors",
         "reads",
         "reply_bytes",
+        "sampler",
         "watched_microseconds",
         "writes",
     )
@@ -82,6 +84,7 @@ class ClientStatistics:
         self.writes: i64 = 0
         self.reply_bytes: i64 = 0
         self.watched_microseconds: i64 = NEVER
+        self.sampler = KeySampler()
         self.commands: dict[bytes, CommandCount] = {}
         """By name, that of a subcommand with its container's: CLIENT|ID."""
         self.errors: dict[str, int] = {}

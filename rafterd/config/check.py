@@ -54,6 +54,7 @@ def check_config(config: Config) -> list[Problem]:
         *_check_ticks(config),
         *_check_sizes(config),
         *_check_snapshots(config),
+        *_check_sharding(config),
     ]
 
 
@@ -303,6 +304,13 @@ def _check_maxmemory(config: Config) -> Iterator[Problem]:
             node.maxmemory,
             '"off", a size such as "500mb" or "4gb", or a share of the memory such as "75%"',
         )
+
+
+def _check_sharding(config: Config) -> Iterator[Problem]:
+    merge_cpu, limit = config.sharding.merge_cpu, config.sharding.split_cpu / 2
+    if merge_cpu > limit:
+        allowed = f"at most half of sharding.split_cpu, so at most {limit}"
+        yield Problem("sharding.merge_cpu", merge_cpu, allowed, "merged groups would split again")
 
 
 def _check_ticks(config: Config) -> Iterator[Problem]:

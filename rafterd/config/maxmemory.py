@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from rafterd.config.schema import SHARD_BYTES, Config
+from rafterd.engine.resources import cgroups
 
 CGROUPS: Final = Path("/sys/fs/cgroup")
 OWN_CGROUP: Final = Path("/proc/self/cgroup")
@@ -49,23 +50,9 @@ def available_bytes(own: Path = OWN_CGROUP, root: Path = CGROUPS) -> int:
 
 
 def _cgroup_limits(own: Path, root: Path) -> Iterator[int]:
-    try:
-        lines = own.read_text().splitlines()
-    except OSError:
-        return
-    for line in lines:
-        _, controllers, path = line.split(":", 2)
-        if controllers == "":  # version 2
-            top, name = root, "memory.max"
-        elif "memory" in controllers.split(","):
-            top, name = root / "memory", "memory.limit_in_bytes"
-        else:
-            continue
-        # In a container the path may be that of the host; the cgroup of the container is `top`.
-        directory = top / path.lstrip("/")
-        for level in (directory, *directory.parents):
-            if level.is_relative_to(top):
-                yield from _read_limit(level / name)
+    for top, path in cgroups("memory", own, root):
+        name = "memory.max" if top == root else "memory.limit_in_bytes"
+        yield from _read_limit(top / path / name)
 
 
 def _read_limit(path: Path) -> Iterator[int]:

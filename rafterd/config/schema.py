@@ -279,6 +279,18 @@ class SnapshotSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     bytes_per_second: Annotated[int, Meta(ge=0, le=1 << 40)] = 0
 
 
+class ShardingSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """[sharding]: when groups split and merge automatically. See docs/sharding-policy.md."""
+
+    split_cpu: Annotated[float, Meta(ge=0.01, le=1)] = 0.8
+    split_seconds: Annotated[float, Meta(ge=1, le=3600)] = 30.0
+    free_cores_min: Annotated[float, Meta(ge=0, le=1024)] = 0.5
+    merge_cpu: Annotated[float, Meta(ge=0, le=1)] = 0.2
+    merge_seconds: Annotated[float, Meta(ge=1, le=31_536_000)] = 1800.0
+    cross_group_share: Annotated[float, Meta(ge=0, le=1)] = 0.1
+    group_bytes_max: Annotated[int, Meta(ge=1 << 20, le=1 << 40)] = 4 << 30
+
+
 class LogSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """[log]: the level and the format of the lines on standard error."""
 
@@ -298,6 +310,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     storage: StorageSection = StorageSection()
     snapshot: SnapshotSection = SnapshotSection()
     log: LogSection = LogSection()
+    sharding: ShardingSection = ShardingSection()
 
     @property
     def nodes(self) -> dict[int, Address]:

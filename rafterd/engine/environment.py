@@ -13,6 +13,7 @@ from typing import Protocol
 
 from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
 from rafterd.engine.flusher import Flusher, OnDone, make_flusher
+from rafterd.engine.resources import Resources, read_resources
 
 
 class MakeFlusher(Protocol):
@@ -51,3 +52,4 @@ class Environment:
     random_bits: Callable[[int], int] = secrets.randbits
     make_flusher: MakeFlusher = make_flusher
     buggify: Buggify = never
+    resources: Callable[[], Resources] = read_resources

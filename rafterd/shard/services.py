@@ -44,6 +44,7 @@ from rafterd.shard.memory import ShardMemory
 from rafterd.shard.peer_status import publish_peers
 from rafterd.shard.repair_advice import repair_advice
 from rafterd.shard.scripts import log_script
+from rafterd.shard.sharding import ShardSharding
 from rafterd.shard.startup import initial_membership, make_hello, open_log
 from rafterd.words import Counter
 
@@ -111,6 +112,7 @@ class ShardServices:
         self._archive_parts = self._make_archive_parts()
         self._part_requests = self._make_part_requests()
         self.front = self._make_front(slices)
+        self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._listeners = ClientListeners(boot, self.front, loop)
         self._data_groups = DataGroups(
             config=config,
@@ -361,6 +363,7 @@ class ShardServices:
         if self._load_exchange is not None:
             self._load_exchange.receive(node, items)
         self._memory.receive(node, items)
+        self._sharding.survey.receive(node, shard, items)
         self.front.watch.receive(node, shard, items)
         self._part_requests.receive(node, shard, items)
 
@@ -513,6 +516,7 @@ class ShardServices:
         self._memory.tell_leaders(self.engine.replicas.values())
         self._messages.housekeep()
         self._images.look()
+        self._sharding.survey.housekeep()
         self.host.housekeep()
 
     # The end ----------------------------------------------------------------------------------

@@ -228,6 +228,16 @@ SHARD_GAUGES = (
         Counter.WAITING_FOR_KEYS,
         "Batches that wait for keys that transactions hold in groups led here.",
     ),
+    ShardMetric(
+        "rafter_keyed_commands_per_second",
+        Counter.KEYED_PER_SECOND,
+        "Recent commands on keys, also in transactions and scripts; estimated from samples.",
+    ),
+    ShardMetric(
+        "rafter_cross_group_commands_per_second",
+        Counter.CROSS_GROUP_PER_SECOND,
+        "Recent commands in operations that used several groups; estimated from samples.",
+    ),
     ShardMetric("rafter_monitors", Counter.MONITORS, "Clients that see all commands (MONITOR)."),
     ShardMetric("rafter_channels", Counter.CHANNELS, "Channels with subscribers."),
     ShardMetric("rafter_patterns", Counter.PATTERNS, "Patterns of channels with subscribers."),

@@ -19,6 +19,7 @@ from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
 from rafterd.engine.environment import Environment
 from rafterd.engine.flusher import Flusher, OnDone
+from rafterd.engine.resources import Resources
 from rafterd.placement import shard_of_group
 from rafterd.recovery.recovery import open_recovery
 from rafterd.shared import SharedState
@@ -162,6 +163,7 @@ class SimNode:
             random_bits=self.world.random_bits,
             make_flusher=make_flusher,
             buggify=self._buggify,
+            resources=Resources,
         )
         shard = SimShard(
             self.world, boot, loop, environment, self.checks, self.message_faults, self._fatal,

@@ -185,6 +185,11 @@ def test_a_node_announces_where_the_others_dial_it() -> None:
     assert accepted().peer_address == ("127.0.0.1", 17379)
 
 
+def test_the_thresholds_for_splits_and_merges_must_be_apart() -> None:
+    assert "at most 0.15" in complaints(sharding__split_cpu="0.3")["sharding.merge_cpu"]
+    accepted(sharding__split_cpu="0.3", sharding__merge_cpu="0.15")
+
+
 @pytest.mark.parametrize(("heartbeat", "election"), [("6", "12"), ("1", "2")])
 def test_an_election_needs_more_than_two_heartbeats(heartbeat: str, election: str) -> None:
     settings = {"raft__heartbeat_ticks": heartbeat, "raft__election_timeout_ticks": election}

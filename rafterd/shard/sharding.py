@@ -1,0 +1,52 @@
+"""Builds the services of a shard that measure load and choose migrations."""
+
+from collections.abc import Callable
+
+from rafter_kv.front_end.front_end import FrontEnd
+from rafterd.boot import ShardBoot
+from rafterd.engine.environment import Environment
+from rafterd.host.group_host import GroupHost
+from rafterd.sharding.advisor import Advisor
+from rafterd.sharding.meter import Meter
+from rafterd.sharding.survey import Survey
+from rafterd.sharding.trends import SPLIT_ROUNDS
+
+
+class ShardSharding:
+    """Every shard takes part in the `survey`. Only shard 0 of a node consults its `advisor`."""
+
+    def __init__(
+        self,
+        boot: ShardBoot,
+        host: GroupHost,
+        front_end: FrontEnd,
+        environment: Environment,
+        now_seconds: Callable[[], float],
+    ) -> None:
+        config = self._config = boot.config
+        self._registry = host.registry
+        meter = Meter(
+            config=config,
+            shard=boot.shard,
+            shared=boot.shared,
+            environment=environment,
+            sampler=front_end.clients.statistics.sampler,
+            replicas=host.engine.replicas,
+            table=lambda: front_end.table,
+        )
+        self.survey = Survey(
+            place=(config.node.id, boot.shard),
+            meter=meter,
+            shared=boot.shared,
+            links=host.exchanger,
+            shards=self._shards,
+            schedule=host.engine.schedule,
+            now_seconds=now_seconds,
+            period_seconds=config.sharding.split_seconds / SPLIT_ROUNDS,
+        )
+        self.advisor = Advisor(config.sharding, self.survey, now_seconds)
+
+    def _shards(self) -> dict[int, int]:
+        registry, own = self._registry, self._config.node
+        known = {node: count for node in registry.nodes() if (count := registry.shard_count(node))}
+        return known | {own.id: own.shards}

@@ -1,0 +1,50 @@
+"""Finds the slots that hold much more data than others, from a bounded sample of keys."""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import chain, islice
+from typing import Final
+
+from rafter_kv.slots import slot_of
+from rafter_kv.state.databases import Databases
+
+KEYS_MAX: Final = 1024
+"""The size of the random sample. At most as many old keys are examined besides."""
+SHARE_MIN: Final = 1 / 64
+"""The part of its group's data from which a slot is large."""
+_HITS_MIN: Final = 8
+_KEY_BYTES_MAX: Final = 4096
+
+
+def large_slots(databases: Databases) -> dict[int, int]:
+    """Return the estimated bytes of the large slots of a group. Takes a few milliseconds.
+
+    Buckets are independent of slots, so the first buckets are a random sample, which reveals hash
+    tags with many keys. Large values tend to be old, so the oldest key of each bucket is examined
+    too. A large value that was created after many other keys may be missed.
+    """
+    keyspaces = [keyspace for _, keyspace in databases.numbered() if keyspace.used_bytes > 0]
+    total_bytes = sum(keyspace.used_bytes for keyspace in keyspaces)
+    least_bytes = total_bytes * SHARE_MIN
+    found: Counter[int] = Counter()
+    for keyspace in keyspaces:
+        count = KEYS_MAX * keyspace.used_bytes // total_bytes
+        sample = {*islice(chain.from_iterable(keyspace.buckets), count)}
+        oldest = islice((next(iter(bucket)) for bucket in keyspace.buckets if bucket), count)
+        small: dict[int, list[int]] = {}
+        for key in sample.union(oldest):
+            if len(key) > _KEY_BYTES_MAX:
+                continue
+            size_bytes = keyspace.bytes_of(key, 0) or 0
+            if size_bytes >= least_bytes:
+                found[slot_of(key)] += size_bytes
+            elif key in sample:
+                small.setdefault(slot_of(key), []).append(size_bytes)
+        keys = sum(map(len, keyspace.buckets))
+        for slot, sizes in small.items():
+            scale = keys / len(sample) if len(sizes) >= _HITS_MIN else 1
+            found[slot] += round(sum(sizes) * scale)
+    return {
+        slot: min(size, total_bytes) for slot, size in sorted(found.items()) if size >= least_bytes
+    }
