@@ -173,6 +173,10 @@ class CommandSpec:
 
     def keys(self, arguments: Arguments) -> list[bytes]:
         """Return the keys of a command whose arity was found right, in their order."""
+        first = self.first_key
+        last = self.last_key if self.last_key >= 0 else len(arguments) + self.last_key
+        if first and self.find_keys is None and first == last:
+            return [arguments[first]]
         return [arguments[position] for position in self.key_positions(arguments)]
 
     @property

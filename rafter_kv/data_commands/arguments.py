@@ -6,7 +6,6 @@ arguments[0] and an arity that was checked. A user's mistake is a result, never 
 exception out of an operation is a bug and stops the shard.
 """
 
-import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -15,7 +14,9 @@ from rafter_kv.results import NOT_AN_INTEGER, Arguments, invalid_expire
 INTEGER_MAX: Final = (1 << 63) - 1
 INTEGER_MIN: Final = -(1 << 63)
 
-_INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
+_LENGTH_MAX: Final = 20
+_MINUS: Final = 45
+_ZERO: Final = 48
 
 _UNIT_MILLISECONDS: Final = {b"EX": 1000, b"EXAT": 1000, b"PX": 1, b"PXAT": 1}
 
@@ -25,10 +26,21 @@ def parse_integer(text: bytes) -> int | None:
 
     No sign "+", no leading zeros, no spaces, no "-0" (Redis's string2ll).
     """
-    if not _INTEGER.fullmatch(text):
+    length = len(text)
+    if not 0 < length <= _LENGTH_MAX:
         return None
-    value = int(text)
-    return value if INTEGER_MIN <= value <= INTEGER_MAX else None
+    first = 1 if length > 1 and text[0] == _MINUS else 0
+    if length > 1 and text[first] == _ZERO:
+        return None
+    value = 0
+    for at in range(first, length):
+        digit = text[at] - _ZERO
+        if not 0 <= digit <= 9:
+            return None
+        value = (value << 3) + (value << 1) + digit  # mypyc multiplies only small numbers natively
+    if first:
+        value = -value
+    return value if length < _LENGTH_MAX - 1 or INTEGER_MIN <= value <= INTEGER_MAX else None
 
 
 VALUE_CONDITIONS: Final = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")

@@ -39,6 +39,8 @@ def parse_bound(text: bytes) -> float | None:
     Here Redis is generous: nothing is 0, spaces may lead, what is too large is infinite, and a
     zero byte ends the text.
     """
+    if text.isdigit():
+        return float(text)
     text = text.partition(b"\0")[0]
     return _read(text.lstrip(_SPACES)) if text else 0.0
 

@@ -3,17 +3,21 @@
 The first write to a key puts a copy-on-write clone of its value into the overlay; from then on the
 key is *shadowed*. Reads of other keys go straight to the base. Clones share memory with the base,
 so the base must not change a shadowed key while the overlay is in use.
+
+A write that adds one new member to a collection of the base is *deferred*: its reply is known, so
+it runs only if a later command needs the key. This saves copying a part of a large collection.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence, Sized
+from collections.abc import Callable, Iterator, Sized
 from typing import Any, Final
 
 import msgpack
 from mypy_extensions import mypyc_attr
 
 from rafter_kv.command_spec import CommandSpec
+from rafter_kv.data_commands.doubles import parse_double
 from rafter_kv.data_commands.keys import SCAN_COUNT_MAX, scan_options
 from rafter_kv.data_commands.patterns import compile_pattern
 from rafter_kv.data_commands.relocation import parse_database
@@ -29,13 +33,14 @@ from rafter_kv.machine.effects import (
     change_store,
     unseeded,
 )
-from rafter_kv.machine.steps import ONLY_KEY
 from rafter_kv.results import OK, Arguments, LongCommand, Portions, Result, finish
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.databases import DATABASES, MARKS, Databases, without_mark
 from rafter_kv.state.keyspace import KeySpace, type_name
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.values.collection import Collection, Value
+from rafter_kv.values.hash_value import HashValue
+from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import UNSORTED_MAX, SortedSet
 
 ARGUMENT_BYTES: Final = 32
@@ -45,6 +50,16 @@ _CLONE_COST: Final = 32
 _CHUNK_BYTES: Final = 64 << 10
 _BYTES_PER_STEP: Final = 512
 _PICKS_MAX: Final = 16
+_DEFERRED_MAX: Final = 256
+"""Deferred writes of an overlay; they are freed in one step."""
+_ADDITIONS: Final = frozenset((b"HSET", b"SADD", b"ZADD"))
+_REMOVALS: Final = frozenset(
+    b"DEL HDEL LMOVE LPOP LREM RPOP RPOPLPUSH SREM UNLINK XTRIM ZREM ZREMRANGEBYLEX "
+    b"ZREMRANGEBYRANK ZREMRANGEBYSCORE".split()
+)
+"""Writes that have changed nothing if they return 0 or nil. They are then not recorded."""
+_OMITTED_BYTES_MAX: Final = 256 << 10
+"""Beyond this they are: they shadow keys, so the limits on written bytes have to cover them."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -61,6 +76,10 @@ class Base:
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
         """Return a value that the caller may change, and its deadline even if that has passed."""
         raise NotImplementedError
+
+    def new_member(self, _database: int, _command: Arguments, _now_ms: int, /) -> bytes | None:
+        """Return the only member of HSET, SADD or ZADD, if the key is known to exist without it."""
+        return None
 
 
 class AppliedState(Base):
@@ -90,17 +109,35 @@ class AppliedState(Base):
         value.readers -= 1
         return clone, keyspace.deadline_ms(key)
 
+    def new_member(self, database: int, command: Arguments, now_ms: int, /) -> bytes | None:
+        """See `Base`."""
+        name = command[0]
+        if len(command) != (3 if name == b"SADD" else 4):
+            return None
+        value = self._databases.find(database).look_at(command[1], now_ms)
+        if isinstance(value, SortedSet):
+            is_valid, member = name == b"ZADD" and parse_double(command[2]) is not None, command[-1]
+        elif isinstance(value, HashValue):
+            is_valid, member = name == b"HSET", command[2]
+        elif isinstance(value, SetValue):
+            is_valid, member = name == b"SADD", command[2]
+        else:
+            return None
+        return member if is_valid and value.table.get(member) is None else None
+
 
 class _Layer:
     """One database of an overlay. `below` is its number in the base, or None after a flush."""
 
-    __slots__ = ("below", "expired", "keyspace", "shadowed")
+    __slots__ = ("below", "deferred", "expired", "keyspace", "shadowed")
 
     def __init__(self, keyspace: KeySpace, below: int) -> None:
         self.keyspace = keyspace
         self.below: int | None = below
         self.shadowed: dict[bytes, bool] = {}
         """For each shadowed key, whether the base has it."""
+        self.deferred: dict[bytes, dict[bytes, Arguments]] = {}
+        """Deferred writes by key and member. These keys are not shadowed yet."""
         self.expired: list[bytes] = []
         """Shadowed keys that have expired in the base, whose DBSIZE may still count them."""
 
@@ -130,23 +167,32 @@ class Overlay:
         self._chunks: list[bytes] = []
         self._unpacked: list[Arguments] = []
         self._packed_bytes = 0
+        self._deferred_count = 0
+        self._omittable_bytes = _OMITTED_BYTES_MAX
 
     def execute(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
         """Run a data command whose arity is right. Read `Portions` before the next command."""
         if spec.is_write:
             if spec.name == b"SPOP":
-                command = [SEEDED, b"%d" % self.random.below(1 << 62), *command]
-            return self.write(database, command)
+                seed = b"%d" % self.random.below(1 << 62)
+                return self.write(database, [SEEDED, seed, *command])
+            size_bytes = self._spend_on(command)
+            result = self._write_data(self._layer(database), spec, command)
+            is_nothing = result is None or (isinstance(result, int) and result == 0)
+            if is_nothing and spec.name in _REMOVALS and size_bytes <= self._omittable_bytes:
+                self._omittable_bytes -= size_bytes
+            else:
+                self._record(database, command, size_bytes)
+            return result
         self.fiber.spend(COMMAND_COST + len(command))
-        keys = _named_keys(command)
-        if keys is None:
+        if spec.is_keyless:
             return self._read_all_keys(database, command)
         layer = self._layers.get(database)
         if layer is None:
             return self._finished(self.base.read(database, command, self.now_ms))
-        below = layer.below
-        is_shadowed = spec.find_patterns is not None or any(key in layer.shadowed for key in keys)
-        if below is None or is_shadowed:
+        below, keys = layer.below, spec.keys(command)
+        is_written = any(key in layer.shadowed or key in layer.deferred for key in keys)
+        if below is None or is_written or spec.find_patterns is not None:
             return self._run(layer, keys, command)
         return self._finished(self.base.read(below, command, self.now_ms))
 
@@ -156,12 +202,7 @@ class Overlay:
 
     def write(self, database: int, command: Arguments) -> Result:
         """Record and run any command that `rafter_kv.machine.effects` can replay."""
-        size_bytes = size_of(command)
-        self.fiber.spend(COMMAND_COST + len(command) + size_bytes // _BYTES_PER_STEP)
-        self._unpacked.append([MARKS[database], *command] if database else command)
-        self.written_bytes += size_bytes
-        if self.written_bytes - self._packed_bytes > _CHUNK_BYTES:
-            self.savepoint()
+        self._record(database, command, self._spend_on(command))
         name = command[0]
         if name in MESSAGES:
             return 0
@@ -171,12 +212,43 @@ class Overlay:
             return OK
         layer = self._layer(database)
         command = unseeded(layer.keyspace, command)
-        keys = _named_keys(command)
-        if keys is None:
-            return self._write_all_keys(layer, command)
-        result = self._run(layer, keys, command)
+        result = self._write_data(layer, DATA_COMMANDS[command[0]], command)
         layer.keyspace.seed = None
         return result
+
+    def _spend_on(self, command: Arguments) -> int:
+        """Account for the work of a write, and return its size."""
+        size_bytes = size_of(command)
+        self.fiber.spend(COMMAND_COST + len(command) + size_bytes // _BYTES_PER_STEP)
+        return size_bytes
+
+    def _record(self, database: int, command: Arguments, size_bytes: int) -> None:
+        self._unpacked.append([MARKS[database], *command] if database else command)
+        self.written_bytes += size_bytes
+        if self.written_bytes - self._packed_bytes > _CHUNK_BYTES:
+            self.savepoint()
+
+    def _write_data(self, layer: _Layer, spec: CommandSpec, command: Arguments) -> Result:
+        if spec.is_keyless:
+            return self._write_all_keys(layer, command)
+        if spec.name in _ADDITIONS and self._defer(layer, command):
+            return 1
+        return self._run(layer, spec.keys(command), command)
+
+    def _defer(self, layer: _Layer, command: Arguments) -> bool:
+        """Defer a write if it adds one new member; return whether it was deferred."""
+        key = command[1]
+        if layer.below is None or key in layer.shadowed or self.notes_changes:
+            return False
+        member = self.base.new_member(layer.below, command, self.now_ms)
+        if member is None or self._deferred_count == _DEFERRED_MAX:
+            return False
+        deferred = layer.deferred.setdefault(key, {})
+        if member in deferred:
+            return False
+        deferred[member] = command
+        self._deferred_count += 1
+        return True
 
     def find_script(self, name: bytes) -> bytes | None:
         """Return the source of a cached script."""
@@ -243,7 +315,7 @@ class Overlay:
             layer = self._layers[database] = _Layer(databases.open(database), database)
         return layer
 
-    def _run(self, layer: _Layer, keys: Sequence[bytes], command: Arguments) -> Result:
+    def _run(self, layer: _Layer, keys: list[bytes], command: Arguments) -> Result:
         for key in keys:
             if key not in layer.shadowed:
                 self._shadow(layer, key)
@@ -274,6 +346,10 @@ class Overlay:
             keyspace.set_deadline(key, deadline_ms)
         keyspace.changes = changes
         self.fiber.spend(1 if isinstance(value, bytes) else _CLONE_COST)
+        if key in layer.deferred:
+            for command in layer.deferred.pop(key).values():
+                self._finished(begin_command(keyspace, command, self.now_ms))
+                self.fiber.spend(COMMAND_COST)
         return True
 
     def _shadow_missed(self, keyspace: KeySpace, key: bytes) -> bool:
@@ -373,18 +449,10 @@ class Overlay:
         return next((page[0] for page in self._pages(layer, b"*") if page), None)
 
 
-def _named_keys(command: Arguments) -> list[bytes] | None:
-    """Return the keys that a data command names; None if it is about all keys."""
-    position = ONLY_KEY.get(command[0])
-    if position:
-        return [command[position]]
-    spec = DATA_COMMANDS[command[0]]
-    return None if spec.is_keyless else spec.keys(command)
-
-
 def size_of(command: Arguments) -> int:
     """Return what a write counts towards the limits on written bytes."""
-    size_bytes = ARGUMENT_BYTES * len(command)
-    for argument in command:
+    arguments: list[bytes] = command if isinstance(command, list) else [*command]
+    size_bytes = ARGUMENT_BYTES * len(arguments)
+    for argument in arguments:
         size_bytes += len(argument)
     return size_bytes

@@ -40,6 +40,9 @@ MESSAGES: Final = frozenset((b"PUBLISH", b"SPUBLISH"))
 
 _FIRST_CHUNK: Final = 4
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
+_decode_chunk: Final[Callable[[bytes], list[Arguments]]] = msgspec.msgpack.Decoder().decode
+_OPERATIONS: Final = OPERATIONS
+"""Compiled code would look up the imported name at each use."""
 
 
 def pack_effects(
@@ -70,7 +73,7 @@ def replay(
     """
     now_ms, cost = time_of(effects), 0
     for at in range(_FIRST_CHUNK, len(effects)):
-        for marked in msgpack.unpackb(effects[at]):
+        for marked in _decode_chunk(effects[at]):
             database, command = without_mark(marked)
             if command[0] in STORE_CHANGES:
                 change_store(databases.scripts, command)
@@ -111,7 +114,7 @@ def _discard(long_result: Portions) -> Generator[int, None, None]:
 def begin_command(keyspace: KeySpace, command: Arguments, now_ms: int) -> Result:
     """Run a data command; an error becomes its result, and long work is returned unfinished."""
     try:
-        return OPERATIONS[command[0]](keyspace, command, now_ms)
+        return _OPERATIONS[command[0]](keyspace, command, now_ms)
     except CommandError as error:
         return error.line
 

@@ -73,7 +73,7 @@ class _MemberMove(Move):
 
     def execute(self, source: Answers, destination: Answers) -> Moved:
         count, is_member = source
-        if count and WRONG_TYPE in (*source, *destination):
+        if count and (WRONG_TYPE in source or WRONG_TYPE in destination):
             return Moved(WRONG_TYPE)
         if not is_member:
             return Moved(0)
@@ -104,17 +104,18 @@ def move_of(command: Arguments) -> Move | None:
     """Return the move that a command without a mark is; None for all others."""
     if len(command) < 3 or command[1] == command[2]:
         return None
-    match command:
-        case (b"LMOVE" | b"BLMOVE", _, _, one, other, *_) if {one.upper(), other.upper()} <= _ENDS:
-            return _ElementMove(command, one.upper(), other.upper())
-        case (b"RPOPLPUSH" | b"BRPOPLPUSH", *_):
-            return _ElementMove(command, b"RIGHT", b"LEFT")
-        case (b"SMOVE", *_):
-            return _MemberMove(command)
-        case (b"RENAME" | b"RENAMENX" | b"COPY", _, _):
-            return _ValueMove(command)
-        case (b"COPY", _, _, option) if option.upper() == b"REPLACE":
-            return _ValueMove(command)
+    name = command[0]
+    if name in (b"LMOVE", b"BLMOVE") and len(command) >= 5:
+        one, other = command[3].upper(), command[4].upper()
+        return _ElementMove(command, one, other) if {one, other} <= _ENDS else None
+    if name in (b"RPOPLPUSH", b"BRPOPLPUSH"):
+        return _ElementMove(command, b"RIGHT", b"LEFT")
+    if name == b"SMOVE":
+        return _MemberMove(command)
+    if name in (b"RENAME", b"RENAMENX", b"COPY") and len(command) == 3:
+        return _ValueMove(command)
+    if name == b"COPY" and len(command) == 4 and command[3].upper() == b"REPLACE":
+        return _ValueMove(command)
     return None
 
 

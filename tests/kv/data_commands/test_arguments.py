@@ -1,5 +1,7 @@
 """The operations against a real redis-server: the same commands, the same results and errors."""
 
+import itertools
+import re
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -153,3 +155,10 @@ def test_deadlines_are_relative_to_the_time_given() -> None:
     assert (
         expiry_deadline(b"GETEX", b"EX", b"0", 500) == "-ERR invalid expire time in 'getex' command"
     )
+
+
+def test_short_texts_are_integers_only_in_their_canonical_spelling() -> None:
+    for length in range(5):
+        for text in map(bytes, itertools.product(b"-+/019: _", repeat=length)):
+            is_integer = re.fullmatch(rb"0|-?[1-9][0-9]*", text)
+            assert parse_integer(text) == (int(text) if is_integer else None), text

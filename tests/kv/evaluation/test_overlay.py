@@ -133,6 +133,49 @@ def test_a_key_that_has_expired_in_the_base_is_absent_and_can_be_made_again() ->
     assert base.digests() == State(b"SET a 1").digests()
 
 
+def steps_in(text: str) -> Steps:
+    return steps_of([tuple(line.encode().split()) for line in text.split(",")])
+
+
+COLLECTIONS = "ZADD z 1 a,SADD s a,HSET h a 1,RPUSH l a,XADD x 1 f v"
+ADDITIONS = "ZADD z 2 b,ZADD z 0 c,SADD s b,HSET h b 2"
+
+
+def test_new_members_are_added_without_a_clone() -> None:
+    overlay = State(*COLLECTIONS.encode().split(b",")).overlay()
+    assert [run(overlay, command) for _, command in steps_in(ADDITIONS)] == [1] * 4
+    assert [keyspace.key_count for _, keyspace in overlay.changes()] == [0]
+
+
+@pytest.mark.parametrize(
+    "later",
+    [
+        ADDITIONS,
+        "ZADD z 5 a,SADD s a,HSET h a 5",
+        "ZADD z nan d,HSET s d 1,SADD h d",
+        "SADD z d,ZADD h 1 d,SADD l d",
+        "ZRANGE z 0 -1,SCARD s,HGETALL h",
+        "ZREM z b,SREM s a,DEL h,HLEN h,DBSIZE",
+        "RPUSH names h,SORT names BY nosort GET *->b",
+        "SWAPDB 0 1,ZCARD z,SELECT 1,ZCARD z",
+        "FLUSHDB,SADD s c,SCARD s,ZCARD z",
+    ],
+)
+def test_later_commands_see_deferred_writes(later: str) -> None:
+    for undone in ([], steps_in("ZADD z 9 undone")):
+        compare(steps_in(COLLECTIONS), steps_in(ADDITIONS), undone, steps_in(later))
+
+
+def test_removals_that_find_nothing_are_not_recorded_unless_they_add_up() -> None:
+    overlay = State(*COLLECTIONS.encode().split(b",")).overlay()
+    for _, command in steps_in("DEL none,SREM s b,XTRIM x MAXLEN 1,RPOPLPUSH none l"):
+        run(overlay, command)
+    assert not overlay.chunks_since(0)
+    for number in range(20):
+        run(overlay, [b"DEL", b"%d" % number + bytes(100_000)])
+    assert overlay.written_bytes > 1_500_000
+
+
 def test_a_closed_overlay_is_freed_without_the_collector() -> None:
     base = State(b"RPUSH a 1", b"MOVE a 1", b"SET b 1")
     with uncollected():
