@@ -98,6 +98,8 @@ class Evaluator(ScriptData):
                 command, name = [RUN, b"", name, *command[1:]], RUN
             elif spec is None and name != RUN:
                 continue
+            if name != RUN and overlay.grown_bytes > 2 * GROWN_BYTES_MAX:
+                continue  # no script will see it: `check_size` stops all that follow
             is_replaced = name in (RUN, b"SPOP")
             savepoint = overlay.savepoint() if is_replaced else 0
             result = overlay.whole(self.execute(database, command))

@@ -19,7 +19,7 @@ from mypy_extensions import mypyc_attr
 from rafter_kv.command_spec import CommandSpec
 from rafter_kv.data_commands.doubles import parse_double
 from rafter_kv.data_commands.keys import SCAN_COUNT_MAX, scan_options
-from rafter_kv.data_commands.patterns import compile_pattern
+from rafter_kv.data_commands.patterns import parse_pattern
 from rafter_kv.data_commands.relocation import parse_database
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.evaluation.fiber import Fiber
@@ -402,23 +402,25 @@ class Overlay:
     def _scan(self, layer: _Layer, command: Arguments) -> Result:
         """Return a page of the base without the deleted keys. New keys come with the last page."""
         options = scan_options(command)
+        if not isinstance(options, str):  # the base cannot pause, so the pattern is matched here
+            command = [*command, b"MATCH", b"*"]
         page = self._read_below(layer, command)
         if isinstance(options, str) or isinstance(page, str):
             error: str = page
             return error
         self.fiber.spend(options.keys_count)
-        if layer.below is None or not layer.shadowed:
-            return [*page]
+        pattern = self.fiber.finish(parse_pattern(options.pattern))
         position, typed = page
+        if layer.below is None or not layer.shadowed:
+            return [position, [*self.fiber.finish(pattern.select(typed))]]
         kind, keys = options.type_name, typed
         if kind:  # a shadowed key may have another type by now
             _, keys = self._read_below(layer, [*command, b"TYPE", b""])
         if position == b"0":
-            matches = compile_pattern(options.pattern)
-            keys = [*keys, *[k for k, old in layer.shadowed.items() if not old and matches(k)]]
+            keys = [*keys, *[k for k, old in layer.shadowed.items() if not old]]
         found: list[Result] = []
         in_base = set(typed)
-        for key in keys:
+        for key in self.fiber.finish(pattern.select(keys)):
             self.fiber.spend(1)
             if key in layer.shadowed:
                 value = layer.keyspace.look_at(key, self.now_ms)

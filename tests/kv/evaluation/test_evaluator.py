@@ -3,6 +3,8 @@
 from collections.abc import Sequence
 from typing import Any
 
+import pytest
+
 from rafter_kv.evaluation.evaluator import Evaluator
 from rafter_kv.machine.batch import REFUSED
 from rafter_kv.machine.effects import EFFECTS
@@ -57,3 +59,17 @@ def test_a_script_sees_wall_clock_time_while_the_group_is_ahead() -> None:
         return {now, redis.call('pttl', 'a'), redis.call('pexpiretime', 'a') - now}"""
     results = apply(State(), [[RUN, b"", *script(source)]], ahead_ms=9000)
     assert results == [[NOW_MS - 9000, 50, 50]]
+
+
+@pytest.mark.interpreted
+def test_plain_commands_stop_growing_an_overlay_that_no_script_can_use(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("rafter_kv.evaluation.evaluator.GROWN_BYTES_MAX", 10_000)
+    state = State(b"SETRANGE a 5000 x")
+    copies = [[b"COPY", b"a", b"%d" % number] for number in range(30)]
+    evaluator = Evaluator(FakeFrontEnd(1).coordinator.environment, state.overlay())
+    logged = within(evaluator.overlay, lambda: evaluator.rewrite([*copies, READ], None))
+    assert evaluator.overlay.grown_bytes < 30_000
+    assert logged[:-1] == copies
+    assert "was stopped" in state.replay(logged[-1])

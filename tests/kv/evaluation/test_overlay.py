@@ -184,3 +184,14 @@ def test_a_closed_overlay_is_freed_without_the_collector() -> None:
             run(overlay, line.split())
         overlay.close()
         assert key_spaces() == 0
+
+
+def test_a_scan_pauses_while_it_matches_a_costly_pattern() -> None:
+    overlay = State(*[b"SET %b%d v" % (b"a" * 20_000, number) for number in range(50)]).overlay()
+
+    def scan() -> None:
+        pattern = b"*" + b"a?" * 500 + b"b*"
+        overlay.execute(0, DATA_COMMANDS[b"SCAN"], [b"SCAN", b"0", b"MATCH", pattern])
+
+    assert overlay.fiber.begin(scan)
+    overlay.fiber.cancel()
