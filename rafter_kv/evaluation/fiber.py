@@ -31,6 +31,7 @@ class Fiber:
     __slots__ = (
         "_body",
         "_greenlet",
+        "_host",
         "_is_cancelled",
         "_is_waiting",
         "_slices",
@@ -43,6 +44,7 @@ class Fiber:
         self._slices = slices
         self._body: Callable[[], None] | None = None
         self._greenlet: Any = None
+        self._host: Fiber | None = None
         self.cost = 0
         """The work since the last suspension."""
         self._is_waiting = False
@@ -67,6 +69,18 @@ class Fiber:
         self._resume()
         return not self.is_done
 
+    def run_within(self, host: Fiber, body: Callable[[], None]) -> None:
+        """Run `body` to its end on the stack of `host`, the calling fiber: no switch is needed.
+
+        Suspending this fiber suspends the host, and waking either wakes both. After `cancel` it
+        unwinds when the host is next resumed, and the host continues.
+        """
+        self._host, self._body = host, body
+        self.run_body()
+        if host._is_cancelled:
+            raise Cancelled
+        host.spend(self.cost)
+
     def rest(self) -> Work:
         """Resume the fiber after each pause, until it ends or waits."""
         while not self.is_done:
@@ -81,13 +95,18 @@ class Fiber:
         """End a `wait` in the next loop iteration; do nothing if the fiber is not waiting."""
         if self._is_waiting:
             self._is_waiting = False
-            self._slices.begin_soon(self.rest())
+            if self._host is None:
+                self._slices.begin_soon(self.rest())
+            else:
+                self._host.wake()
 
     def cancel(self) -> None:
         """Unwind a suspended fiber now. Not to be called from within it."""
         self._is_cancelled = True
         if self._greenlet is not None:
             self._resume()
+        elif self._host is not None:
+            self.wake()
         self.is_done = True
 
     # Called from within the fiber -------------------------------------------------------------
@@ -101,7 +120,12 @@ class Fiber:
         """Suspend for one loop iteration."""
         self.cost = 0
         if not self._is_cancelled:
-            self._greenlet.parent.switch()
+            if self._host is None:
+                self._greenlet.parent.switch()
+            else:
+                self._host._is_waiting = self._is_waiting
+                self._host.pause()
+                self._is_waiting = False
         if self._is_cancelled:
             raise Cancelled
 

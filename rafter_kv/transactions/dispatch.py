@@ -206,13 +206,22 @@ class Dispatcher:
         return _combined(self.ask(database, reads), _joined_streams)
 
     def _move(self, database: int, move: Move, copied: CopiedValues) -> Result:
-        found = self._ask_by_key(database, move.reads(move.source) + move.reads(move.destination))
+        reads = move.reads(move.source) + move.reads(move.destination)
+        groups = [self.group_of(move.source), self.group_of(move.destination)]
+        is_local = all(self._participants.is_local(group) for group in groups)
+        found = self._one_by_one(database, reads) if is_local else self._ask_by_key(database, reads)
         if any(is_error(each) and each != WRONG_TYPE for each in found):
             raise ScriptStopped(TOO_LARGE)  # for the link
         copied.reserve(sum([len(each) for each in found if isinstance(each, bytes)]))
         moved = move.execute((found[0], found[1]), (found[2], found[3]))
-        self._write([(database, command) for command in moved.commands])
+        if is_local:
+            self._one_by_one(database, moved.commands)
+        else:
+            self._write([(database, command) for command in moved.commands])
         return moved.result
+
+    def _one_by_one(self, database: int, commands: Iterable[list[bytes]]) -> list[Any]:
+        return [self.execute(database, DATA_COMMANDS[each[0]], each) for each in commands]
 
     def _with_copies(
         self, database: int, spec: CommandSpec, command: list[bytes], copied: CopiedValues

@@ -220,6 +220,10 @@ class Participants:
             results[group] = answer.replies[1:]
         return results
 
+    def is_local(self, group: int) -> bool:
+        """Tell whether a group has an open workspace in this shard, so that calls are cheap."""
+        return group in self._open and group in self.local
+
     def run_one(self, group: int, key: bytes, marked: list[bytes]) -> Result:
         """Do as `run` for one single-key command, directly if this shard leads its group."""
         participant, workspaces = self._open.get(group), self.local.get(group)

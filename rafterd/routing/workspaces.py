@@ -234,12 +234,9 @@ class Workspaces(LocalWorkspaces):
                 results[0] = error.line
             finally:
                 workspace.call = None
-                caller.wake()
 
-        fiber.start(run)
-        while not fiber.is_done:
-            caller.wait()
-        caller.spend(32 + fiber.cost)
+        fiber.run_within(caller, run)
+        caller.spend(32)
         return results
 
     def _group_time(self, wall_ms: int, age_ms: int) -> int:

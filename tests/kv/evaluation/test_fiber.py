@@ -71,3 +71,35 @@ def test_a_fiber_can_cancel_the_one_that_started_it() -> None:
     outer.start(start_inner)
     loop.run()
     assert (outer.is_done, inner.is_done, loop.errors) == (True, True, [])
+
+
+@pytest.mark.parametrize(
+    ("target", "action", "expected"),
+    [
+        ("guest", "wake", ["guest", "host"]),
+        ("host", "wake", ["guest", "host"]),
+        ("guest", "cancel", ["host"]),
+        ("host", "cancel", []),
+    ],
+)
+def test_a_fiber_within_another_suspends_both_and_can_be_cancelled_alone(
+    target: str, action: str, expected: list[str]
+) -> None:
+    loop, ended = Loop(), list[str]()
+    host, guest = Fiber(loop.slices), Fiber(loop.slices)
+
+    def inner() -> None:
+        guest.wait()
+        guest.pause()
+        ended.append("guest")
+
+    def outer() -> None:
+        guest.run_within(host, inner)
+        ended.append("host")
+
+    host.start(outer)
+    loop.run()
+    assert not ended
+    getattr(guest if target == "guest" else host, action)()
+    loop.run()
+    assert (ended, host.is_done, guest.is_done, loop.errors) == (expected, True, True, [])
