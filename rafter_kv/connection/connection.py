@@ -97,6 +97,7 @@ class RespConnection(FlowControl):
         "_parser",
         "_statistics",
         "_turn",
+        "restore",
     )
 
     def __init__(self, front_end: FrontEnd, answers_for_shard: bool = False) -> None:
@@ -119,11 +120,16 @@ class RespConnection(FlowControl):
         self._block_seconds: float | None = None
         # To be called when the commands before the present one are answered.
         self._turn: Callable[[], None] | None = None
+        self.restore: Callable[[RespConnection], None] | None = None
+        """For a connection that comes from another shard: restores its state and registers it."""
 
     @property
     def retained_bytes(self) -> int:
         """Bytes of a request that has not arrived completely."""
         return self._parser.retained_bytes
+
+    def _may_leave(self) -> bool:
+        return not self._parser.is_mid_request and super()._may_leave()
 
     # -- called by the loop
 
@@ -133,12 +139,16 @@ class RespConnection(FlowControl):
         self._loop = asyncio.get_running_loop()
         stream = cast("asyncio.Transport", transport)
         self._transport = stream
-        self.client_id = front_end.next_client_id()
         self.connected_seconds = self.last_seconds = monotonic()
         self.peer_address = _address(stream.get_extra_info("peername"))
         self.file_number = _file_number(stream)
         self.local_address = _address(stream.get_extra_info("sockname"))
         self._limit_backlog(stream)
+        if self.restore is not None:
+            self._watch = ClientWatch(self, stream, self._loop)
+            self.restore(self)
+            return
+        self.client_id = front_end.next_client_id()
         if not front_end.clients.add(self.client_id, self):
             # Closed at once, without `watch_for_end`: refused connections must not add up.
             self._is_closing = True
@@ -298,7 +308,9 @@ class RespConnection(FlowControl):
         if pushes is not None and pushes.is_ready:
             assert self._loop is not None
             self._loop.call_soon(self._schedule_flush)
-        if self.is_reading_paused:
+        if self._send_away is not None:
+            self._prepare_to_leave()
+        elif self.is_reading_paused:
             self._resume_reading()
 
     def _count(self, slot: ReplySlot, now_seconds: float) -> None:

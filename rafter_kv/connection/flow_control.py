@@ -43,6 +43,7 @@ class FlowControl(ClientConnection):
         "_is_push_scheduled",
         "_loop",
         "_pushes",
+        "_send_away",
         "_slots",
         "_transport",
         "_unanswered_bytes",
@@ -68,6 +69,7 @@ class FlowControl(ClientConnection):
         self._is_push_scheduled = False
         self._pushes: PushQueue | None = None  # made with the first subscription
         self._held_data = bytearray()  # read, and not parsed yet
+        self._send_away: Callable[[ClientConnection], bool] | None = None
 
     @property
     def write_buffer_bytes(self) -> int:
@@ -267,6 +269,61 @@ class FlowControl(ClientConnection):
         if self.is_reading_paused and transport is not None and not transport.is_closing():
             self.is_reading_paused = False
             transport.resume_reading()
+
+    # -- moving to another shard
+
+    def leave(self, send_away: Callable[[ClientConnection], bool]) -> bool:
+        """Try once to move the connection, when its requests are answered.
+
+        `send_away` passes the socket on and returns True, or returns False to keep it here. Unread
+        requests stay in the socket. Returns whether an attempt has begun now.
+        """
+        if self._send_away is not None or self._is_bound():
+            return False
+        self._send_away = send_away
+        if not self._slots:
+            self._prepare_to_leave()
+        return self._send_away is not None
+
+    def _is_bound(self) -> bool:
+        """Tell whether it has lasting state that only this shard can keep."""
+        return (
+            self.answers_for_shard
+            or self.must_log_in
+            or self.subscriptions is not None
+            or self.tracking is not None
+            or self._pushes is not None
+            or self in self.front_end.clients.watch.monitors
+        )
+
+    def _may_leave(self) -> bool:
+        transport = self._transport
+        if transport is None or transport.is_closing() or self._is_closing or self._is_eof_received:
+            return False
+        if self.is_held or self._held_data or self.is_login_delayed or self._unread is not None:
+            return False
+        return self.queued is None and not (self.watched or self.silent_count or self._is_bound())
+
+    def _prepare_to_leave(self) -> None:
+        """Stop reading until all is answered: a client that pipelines may never pause by itself."""
+        if not self._may_leave():
+            self._send_away = None
+            self._resume_reading()
+            return
+        self._pause_reading()
+        if not self._slots:
+            assert self._loop is not None
+            self._loop.call_soon(self._leave_now)  # the loop writes the last replies before
+
+    def _leave_now(self) -> None:
+        send_away, self._send_away = self._send_away, None
+        is_free = self._may_leave() and not (self._slots or self.write_buffer_bytes)
+        if send_away is not None and is_free and send_away(self):
+            assert self._transport is not None
+            self._is_closing = True
+            self._transport.abort()  # closes this descriptor only
+        else:
+            self._resume_reading()
 
     # -- the end
 
