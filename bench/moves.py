@@ -13,6 +13,8 @@ CPU is that of all processes of a node. Between the nodes are links on loopback.
 from __future__ import annotations
 
 import argparse
+import contextlib
+import itertools
 import statistics
 import tempfile
 import time
@@ -32,6 +34,7 @@ VALUE_BYTES = 4096
 KEYS_PER_COMMAND = 256
 MOVE_SECONDS_MAX = 600.0
 REST_SECONDS = 5.0
+WATCHED_KEYS = [f"watched {number}" for number in range(16)]
 
 
 def main() -> None:
@@ -83,22 +86,18 @@ def measure(cluster: Cluster, role: str, rest_seconds: float = REST_SECONDS) -> 
     target = next(node for node in cluster.nodes if node not in members)
     stays = next(node for node in members if node not in (source, leader))
     before = cpu_of(cluster)
-    with Child(lambda stream: watch(stream, cluster[stays].client_port)) as client:
-        client.stream.receive()
+    with watched(cluster[stays]) as pauses_ms:
         begin = time.monotonic()
         cli(cluster, "node", "drain", str(source), "--no-wait", node=stays)
         wait_for(lambda: is_moved(cluster[stays], target), "the group moves", MOVE_SECONDS_MAX)
         seconds = time.monotonic() - begin
-        client.stream.send("stop")
-        get_ms, set_ms = client.stream.receive()
+    get_ms, set_ms = pauses_ms
     spent = {node: after - before[node] for node, after in cpu_of(cluster).items()}
     cli(cluster, "node", "drain", str(source), "--undo", node=stays)
     time.sleep(rest_seconds)
-    with Child(lambda stream: watch(stream, cluster[stays].client_port)) as client:
-        client.stream.receive()
+    with watched(cluster[stays]) as pauses_ms:
         time.sleep(min(seconds, 2 * rest_seconds))
-        client.stream.send("stop")
-        still_get_ms, still_set_ms = client.stream.receive()
+    still_get_ms, still_set_ms = pauses_ms
     return {
         "wall": seconds,
         "source_cpu": spent[source],
@@ -129,15 +128,26 @@ def cpu_of(cluster: Cluster) -> dict[int, float]:
     return {node.node: cpu_time(node.shard_pids()) for node in cluster}
 
 
+@contextlib.contextmanager
+def watched(node: Node) -> Iterator[list[float]]:
+    """Run a client in a with statement; afterwards the list has its longest GET and SET in ms."""
+    pauses_ms: list[float] = []
+    with Child(lambda stream: watch(stream, node.client_port)) as client:
+        client.stream.receive()
+        yield pauses_ms
+        client.stream.send("stop")
+        pauses_ms += client.stream.receive()
+
+
 def watch(stream: Stream, port: int) -> None:
     """Send a GET and a SET in turn, until told to stop; report the longest times in ms."""
     longest = [0.0, 0.0]
     with redis.Redis(port=port, socket_timeout=60) as client:
-        client.set("watched", "value")
+        client.set(WATCHED_KEYS[0], "value")
         stream.send("ready")
         stream.socket.setblocking(False)
-        while True:
-            for place, command in enumerate((("GET", "watched"), ("SET", "watched", "value"))):
+        for key in itertools.cycle(WATCHED_KEYS):
+            for place, command in enumerate((("GET", key), ("SET", key, "value"))):
                 begin = time.monotonic()
                 client.execute_command(*command)
                 longest[place] = max(longest[place], time.monotonic() - begin)

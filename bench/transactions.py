@@ -23,7 +23,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.compare.rafter_members import RafterMembers, running_rafter
+from bench.compare.rafter_members import SEVERAL_GROUPS, RafterMembers, running_rafter
 from bench.figures import Figure, show
 from rafter_kv.slots import group_by_slot, slot_of
 
@@ -60,7 +60,7 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     parser.add_argument("--turns", type=int, default=TURNS)
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory, running_rafter(Path(directory)) as members:
+    with tempfile.TemporaryDirectory() as directory, running_rafter(Path(directory), SEVERAL_GROUPS) as members:
         show(list(figures(members, arguments.turns)), as_json=arguments.json)
 
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from bench.compare import table
 from bench.compare.comparison import Measured, compare, missing_packages, running
 from bench.compare.failover import seconds_without_writes
-from bench.compare.rafter_members import LEADERS, ROUTES, Settings, check_config
+from bench.compare.rafter_members import ROUTES, Settings, check_config
 from bench.compare.redis_members import RedisMembers
 from bench.compare.rows import ROWS, SERVERS, Row
 from bench.compare.storage import CONTENTS, measure_storage
@@ -27,7 +27,7 @@ def main() -> None:
     servers = [server for server in SERVERS if server in (arguments.only or SERVERS)]
     if missing := missing_packages(servers):
         sys.exit(f"Something is missing. On Debian and Ubuntu: apt-get install {' '.join(missing)}")
-    settings = Settings(tuple(arguments.config), arguments.route, arguments.leaders)
+    settings = Settings(tuple(arguments.config), arguments.route)
     wanted = arguments.row or [*(row.name for row in ROWS), FAILOVER]
     rows = [
         row.with_other(arguments.clients, arguments.keys)
@@ -103,13 +103,9 @@ def _arguments() -> argparse.Namespace:
         help="a line for the configuration of rafter's nodes, such as 'storage.sync=\"inline\"'",
     )  # fmt: skip
     parser.add_argument(
-        "--leaders", choices=LEADERS, default=LEADERS[0],
-        help="where rafter's groups are led: on all nodes, or all on node 1",
-    )  # fmt: skip
-    parser.add_argument(
         "--route", choices=ROUTES, default=ROUTES[0],
-        help="rafter's clients: each command to the leader of its key (cluster, the default), "
-        "clients spread over the nodes, or all at one node",
+        help="rafter's clients: spread over the nodes (the default), all at the leader of group 1, "
+        "or cluster clients, which send each command to the leader of its key",
     )  # fmt: skip
     parser.add_argument(
         "--storage", action="store_true",

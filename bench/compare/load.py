@@ -17,6 +17,8 @@ BUILD = ROOT / "build" / "compare"
 GOPATH = Path("/usr/share/gocode")
 """Where Debian's packages put Go's libraries."""
 CLIENTV3 = GOPATH / "src/go.etcd.io/etcd/clientv3"
+KEYS_A_SECOND_MIN = 1000
+"""A server that is filled more slowly counts as stuck."""
 SPARE_SECONDS = 60
 """What a run may take beyond the time that it was given, before it is ended."""
 
@@ -35,6 +37,8 @@ class Run(NamedTuple):
     """How many cores were kept busy by neither of them."""
     errors: int = 0
     first_error: str = ""
+    process_cpu_us: tuple[float, ...] = ()
+    """`cpu_us` by process."""
 
 
 def missing_packages() -> list[str]:
@@ -66,6 +70,14 @@ def run(program: Path, arguments: Sequence[str], seconds: float) -> Run:
     return read(json.loads(output))
 
 
+def fill(address: str, keys: int, value_bytes: int, fields: int = 0) -> None:
+    """Write each key once: a string, or a hash with so many fields."""
+    shape = ["-keys", str(keys), "-value-bytes", str(value_bytes)]
+    if fields:
+        shape += ["-writes", "hset", "-members", str(fields)]
+    call(build(), ["-task", "fill", "-addresses", address, *shape], keys / KEYS_A_SECOND_MIN)
+
+
 def call(program: Path, arguments: Sequence[str], seconds: float = 0) -> str:
     """Run the program to its end and return its output; raise RuntimeError if it fails."""
     done = subprocess.run(
@@ -95,6 +107,7 @@ def _read(
     servers_cpu_seconds: float,
     load_cpu_seconds: float,
     other_cpu_seconds: float,
+    process_cpu_seconds: Sequence[float] = (),
 ) -> Run:
     if not commands:
         raise RuntimeError(f"no command was done: {first_error or 'there was no answer'}")
@@ -107,6 +120,7 @@ def _read(
         other_cores=max(0.0, other_cpu_seconds) / seconds,
         errors=errors,
         first_error=first_error,
+        process_cpu_us=tuple(each / commands * 1e6 for each in process_cpu_seconds),
     )
 
 

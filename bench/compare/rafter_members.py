@@ -1,4 +1,4 @@
-"""rafter: three nodes as README starts them, with one shard each and 8 groups."""
+"""rafter: three nodes in default settings."""
 
 from __future__ import annotations
 
@@ -11,15 +11,14 @@ from typing import Any, NamedTuple
 
 from bench.compare.failover import Leader
 from rafter_kv.slots import group_by_slot, slot_of
+from rafterd.placement import shard_of_group
 from tests.cluster.kit import Cluster, running_cluster
 
 GROUPS = 8
-ROUTES = ("cluster", "spread", "one")
-"""How clients choose a node: each command goes to the leader of its key, as with a client of Redis
-Cluster; or a client stays with one node, and is dealt the three in turn; or all are at node 1."""
+ROUTES = ("spread", "leader", "cluster")
+"""How clients choose a node: they are dealt to the three in turn; or all are at the leader of group
+1; or each command goes to the leader of its key, as with a client of Redis Cluster."""
 
-LEADERS = ("spread", "one")
-"""Where groups are led: each node leads its share, as by default, or node 1 leads them all."""
 _FOLLOWER = {"raft": 'first_leader = "none"\nelection_timeout_ticks = 60'}
 ONE_LEADER = {1: {"raft": 'first_leader = "self"'}, 2: _FOLLOWER, 3: _FOLLOWER}
 """Further configuration of three nodes, with which the first one leads all groups."""
@@ -31,10 +30,10 @@ class Settings(NamedTuple):
     config: tuple[str, ...] = ()
     """Lines such as `storage.sync="inline"`."""
     route: str = ROUTES[0]
-    leaders: str = LEADERS[0]
 
 
 DEFAULTS = Settings()
+SEVERAL_GROUPS = Settings(("node.shards=1", f"cluster.groups={GROUPS}"))
 
 
 class RafterMembers:
@@ -52,11 +51,18 @@ class RafterMembers:
                 found += [node.process.pid, *node.shard_pids()]
         return found
 
+    def pids_of_group(self, group: int) -> list[int]:
+        """Return the shards that have a group, its leader first."""
+        leader = self.cluster.leader_of(group)
+        nodes = sorted(self.cluster, key=lambda node: node.node != leader)
+        shards = [node.shard_pids() for node in nodes]
+        return [pids[shard_of_group(group, len(pids))] for pids in shards]
+
     def load(self) -> list[str]:
         """Return how the load generator is to speak to them."""
         endpoints = [node.endpoint for node in self.cluster]
-        if self._route == "one":
-            endpoints = endpoints[:1]
+        if self._route == "leader":
+            endpoints = [self.cluster[self.cluster.leader_of(1)].endpoint]
         route = "cluster" if self._route == "cluster" else "spread"
         return ["-route", route, "-addresses", ",".join(endpoints)]
 
@@ -85,16 +91,13 @@ def running_rafter(
     directory: Path, settings: Settings = DEFAULTS, nodes: int = 3
 ) -> Iterator[RafterMembers]:
     """Run rafter for the length of a with statement."""
-    options = _options(settings.config)
-    if settings.leaders == "one":
-        options["extra_of_node"] = {node: ONE_LEADER[node] for node in range(1, nodes + 1)}
-    with running_cluster(directory, nodes, **options) as cluster:
+    with running_cluster(directory, nodes, **_options(settings.config)) as cluster:
         yield RafterMembers(cluster, settings.route)
 
 
 def _options(lines: Sequence[str]) -> dict[str, Any]:
     """Return the arguments of `running_cluster` for lines of configuration; raise ValueError."""
-    options: dict[str, Any] = {"shards": 1, "groups": GROUPS, "replication": 3}
+    options: dict[str, Any] = {"shards": 0, "groups": 1, "replication": 3}
     extra: dict[str, str] = {}
     for line in lines:
         section, dot, rest = line.partition(".")

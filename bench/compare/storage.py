@@ -17,8 +17,6 @@ from bench.compare.rafter_members import Settings, running_rafter
 from bench.compare.redis_members import running_redis
 from tests.cluster.workload import connect
 
-KEYS_A_SECOND_MIN = 1000
-"""Slower than that nobody fills: the load generator is ended."""
 START_SECONDS_MAX = 600.0
 POLL_SECONDS = 0.01
 REST_SECONDS = 20.0
@@ -80,16 +78,9 @@ def measure_storage(
 ) -> Stored:
     """Fill an empty server with keys, start it again, and look."""
     keys = strings // content.keys_share
-    shape = ["-keys", str(keys), "-value-bytes", str(content.value_bytes)]
-    if content.fields:
-        shape += ["-writes", "hset", "-members", str(content.fields)]
     with directory_of(server) as directory, _running(server, directory, settings) as single:
         tell(f"{server}: writes {keys:,} keys, each a {content.title}")
-        load.call(
-            load.build(),
-            ["-task", "fill", "-addresses", single.address, *shape],
-            seconds=keys / KEYS_A_SECOND_MIN,
-        )
+        load.fill(single.address, keys, content.value_bytes, content.fields)
         tell(f"{server}: starts again")
         started = single.restart()
         _wait_until_served(single.address, keys)

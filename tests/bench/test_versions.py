@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench import versions
-from bench.compare.rafter_members import running_rafter
+from bench.compare.rafter_members import SEVERAL_GROUPS, running_rafter
 
 
 @pytest.mark.long
@@ -15,8 +15,8 @@ def test_the_ratio_is_the_cpu_of_the_second_version_by_that_of_the_first(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with (
-        running_rafter(tmp_path / "one", nodes=1) as one,
-        running_rafter(tmp_path / "other", nodes=1) as other,
+        running_rafter(tmp_path / "one", SEVERAL_GROUPS, nodes=1) as one,
+        running_rafter(tmp_path / "other", SEVERAL_GROUPS, nodes=1) as other,
     ):
         seconds = {one.pids()[0]: iter(range(0, 99, 2)), other.pids()[0]: iter(range(0, 99, 3))}
         monkeypatch.setattr(versions, "cpu_time", lambda pids: next(seconds[pids[0]]))

@@ -63,6 +63,7 @@ type result struct {
 	FirstError     string       `json:"first_error"`
 	Latencies      [][2]float64 `json:"latencies_us"`
 	ServersSeconds float64      `json:"servers_cpu_seconds"`
+	ProcessSeconds []float64    `json:"process_cpu_seconds"`
 	LoadSeconds    float64      `json:"load_cpu_seconds"`
 	OtherSeconds   float64      `json:"other_cpu_seconds"`
 }
@@ -130,6 +131,10 @@ func run(asked *load) error {
 		return err
 	}
 	servers, own := after.servers-before.servers, after.load-before.load
+	processes := make([]float64, len(after.processes))
+	for place := range processes {
+		processes[place] = after.processes[place] - before.processes[place]
+	}
 	return json.NewEncoder(os.Stdout).Encode(result{
 		Seconds:        after.at.Sub(before.at).Seconds(),
 		Commands:       counted.commands,
@@ -137,6 +142,7 @@ func run(asked *load) error {
 		FirstError:     counted.firstError,
 		Latencies:      counted.latencies.rows(),
 		ServersSeconds: servers,
+		ProcessSeconds: processes,
 		LoadSeconds:    own,
 		OtherSeconds:   after.machine - before.machine - servers - own,
 	})

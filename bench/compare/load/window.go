@@ -16,6 +16,7 @@ const clockTicks = 100
 type usage struct {
 	at                     time.Time
 	servers, load, machine float64
+	processes              []float64
 }
 
 // usageOf reads the CPU time of the servers' processes, of this one and of the whole machine.
@@ -27,6 +28,7 @@ func usageOf(pids []int) (usage, error) {
 			return now, fmt.Errorf("a server has ended: %w", err)
 		}
 		now.servers += seconds
+		now.processes = append(now.processes, seconds)
 	}
 	var own syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &own); err != nil {
