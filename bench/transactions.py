@@ -60,7 +60,10 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     parser.add_argument("--turns", type=int, default=TURNS)
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory, running_rafter(Path(directory), SEVERAL_GROUPS) as members:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        running_rafter(Path(directory), SEVERAL_GROUPS) as members,
+    ):
         show(list(figures(members, arguments.turns)), as_json=arguments.json)
 
 

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from rafter_transport.ring_pair import ShardEnd
     from rafterd.config.schema import Config
     from rafterd.config.tls import NodeTls
+    from rafterd.mailboxes import Mailboxes
     from rafterd.shared import SharedState
 
 EXIT_OK = 0
@@ -52,3 +53,5 @@ class ShardBoot:
     links: dict[int, ShardEnd]
     """The links to the shards that ran at the fork. Links to later shards come on `control`."""
     tls: NodeTls
+    mailboxes: Mailboxes | None = None
+    """Shared by all shards. Without them, connections stay at the shard that accepted them."""

@@ -296,6 +296,10 @@ class RespConnection(FlowControl):
             statistics.writes += 1
             statistics.reply_bytes += len(data)
             transport.write(data)
+        self._after_write(pushes is not None and pushes.is_ready)
+
+    def _after_write(self, has_pushes: bool) -> None:
+        slots = self._slots
         if not slots:
             if self._closes_when_answered:
                 self._close()
@@ -305,7 +309,7 @@ class RespConnection(FlowControl):
             # `pause_writing`.
             assert self._loop is not None
             self._loop.call_soon(self._schedule_flush)
-        if pushes is not None and pushes.is_ready:
+        if has_pushes:
             assert self._loop is not None
             self._loop.call_soon(self._schedule_flush)
         if self._send_away is not None:

@@ -157,7 +157,7 @@ class ClientFront:
         self._scheduler = router.scheduler
         self._schedule = router.scheduler.schedule
         self.watch = self._make_watch(links, call_later)
-        self._client_number = 0
+        self.client_number = 0
         self._places = places
 
     def use_table(self, table: SlotTable) -> None:
@@ -267,8 +267,8 @@ class ClientFront:
 
     def next_client_id(self) -> int:
         """Return a client id that is unique on this node: the ids of its shards interleave."""
-        self._client_number += 1
-        return self._client_number * self._shared.shards + self._shard
+        self.client_number += 1
+        return self.client_number * self._shared.shards + self._shard
 
     def cluster_view(self) -> ClusterView:
         """Return the nodes and groups that this shard knows now."""

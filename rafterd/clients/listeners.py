@@ -4,6 +4,8 @@ import asyncio
 import functools
 import logging
 import socket
+import time
+from collections.abc import Callable
 from typing import cast
 
 from rafter_core.log_event import LogEvent
@@ -12,6 +14,7 @@ from rafter_transport.peer_log import PeerLog
 from rafter_transport.tls import TlsError
 from rafter_transport.tls_stream import TlsStream
 from rafterd.boot import ShardBoot
+from rafterd.clients.connection_mover import ConnectionMover
 from rafterd.clients.front import ClientFront
 from rafterd.config.tls import TlsUpdate
 from rafterd.words import Counter
@@ -36,13 +39,19 @@ class ClientListeners:
         self._servers: list[asyncio.Server] = []
         self._log = PeerLog(logger)
         self._tls_reads = 0
+        self._mover: ConnectionMover | None = None
 
-    async def open(self) -> None:
+    async def open(self, is_delivering: Callable[[], bool] = lambda: False) -> None:
         """Listen on the base port, which all shards share, and on the port of this shard.
 
-        Raises OSError if a port is not available.
+        `is_delivering` is for `ConnectionMover`. Raises OSError if a port is not available.
         """
-        client = self._boot.config.client
+        boot, front = self._boot, self._front
+        client, mailboxes = boot.config.client, boot.mailboxes
+        if mailboxes is not None and boot.shared.shards > 1 and not client.has_tls:
+            # Clients from before a restart of this shard may live on at another.
+            front.client_number = mailboxes.highest_id[boot.shard] // boot.shared.shards
+            self._mover = ConnectionMover(boot.shard, boot.shared, mailboxes, front, is_delivering)
         for port, is_shared in ((client.port, True), (client.shard_port(self._boot.shard), False)):
             server = await self._loop.create_server(
                 functools.partial(self._connect, not is_shared),
@@ -63,6 +72,13 @@ class ClientListeners:
         """Stop accepting connections; open connections stay. Calling it again does nothing."""
         for server in self._servers:
             server.close()
+        if self._mover is not None:
+            self._mover.close()
+
+    def poll(self) -> None:
+        """Move connections to the shard that serves them best. Call it ten times a second."""
+        if self._mover is not None:
+            self._mover.poll(time.monotonic())
 
     def _connect(self, answers_for_shard: bool) -> asyncio.Protocol:
         connection = cast("asyncio.Protocol", RespConnection(self._front, answers_for_shard))

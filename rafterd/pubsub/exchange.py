@@ -61,6 +61,10 @@ class MessageExchange(LocalHub):
         """How many messages did not get to another shard, as the link was full."""
         return self._publications.dropped_total
 
+    def is_delivering(self) -> bool:
+        """Tell whether a message may still be on its way although its PUBLISH is answered."""
+        return self._publications.has_late_messages()
+
     # Of this shard's connections --------------------------------------------------------------
 
     def name_added(self, kind: int, name: bytes) -> None:

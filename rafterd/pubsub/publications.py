@@ -18,6 +18,8 @@ logger: Final = logging.getLogger(f"rafter.{__name__}")
 PENDING_BYTES_MAX: Final = 32 << 20
 """Bytes that may wait for a shard when a message is sent there. Raft uses the same link, and its
 heartbeats must not come late."""
+LATE_SECONDS: Final = 60.0
+"""How long a message that was not confirmed in time counts as under way."""
 
 
 class _Tally:
@@ -45,6 +47,11 @@ class Publications:
         self._number = 0
         self._log = PeerLog(logger)
         self.dropped_total = 0
+        self._late_until_seconds = 0.0
+
+    def has_late_messages(self) -> bool:
+        """Tell whether a PUBLISH was answered lately without the confirmation of some shard."""
+        return self._now_seconds() < self._late_until_seconds
 
     def publish(
         self,
@@ -89,6 +96,7 @@ class Publications:
                 break
             overdue.append(number)
         for number in overdue:
+            self._late_until_seconds = now_seconds + LATE_SECONDS
             self._answer(self._tallies.pop(number))
 
     def send(self, peer: Peer, item: list[object]) -> bool:

@@ -331,7 +331,7 @@ class ShardServices:
 
     async def open_client_listeners(self) -> None:
         """Start to accept clients. Raises OSError if a port is not available."""
-        await self._listeners.open()
+        await self._listeners.open(self._messages.is_delivering)
 
     def reload_tls(self) -> None:
         """Read the TLS files again, for new connections."""
@@ -489,6 +489,7 @@ class ShardServices:
         self.front.counts.publish()
         self.front.counts.sample(self._loop.time())
         self.front.watch.look()
+        self._listeners.poll()
         self._group_metrics.publish(self._loop.time())
         self._memory.publish()
         self.host.publish()

@@ -26,6 +26,7 @@ from rafter_transport.ring_pair import ShardEnd
 from rafterd.boot import EXIT_CONFIG, EXIT_FAILURE, EXIT_OK, ShardBoot
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
+from rafterd.mailboxes import Mailboxes
 from rafterd.shard.control import ControlError
 from rafterd.shard.links import ShardLinks
 from rafterd.shared import SharedState
@@ -89,6 +90,7 @@ class Supervisor:
         generator = random.Random()
         self._processes = [ShardProcess(shard, generator) for shard in range(config.node.shards)]
         self._links = ShardLinks(config.node.shard_links)
+        self._mailboxes = Mailboxes(config.node.shards)
         self._selector = selectors.DefaultSelector()
         self._signals: SignalPipe | None = None
         self._http: HttpServer | None = None
@@ -189,6 +191,7 @@ class Supervisor:
             child_control,
             links,
             self._tls,
+            self._mailboxes,
         )
 
         def close_in_child() -> None:
@@ -350,6 +353,7 @@ class Supervisor:
             self._http.close()
         if self._signals is not None:
             self._signals.close()
+        self._mailboxes.close()
         self._selector.close()
 
     # Time.

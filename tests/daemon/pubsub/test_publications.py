@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from rafterd.pubsub.peers import WAIT_SECONDS
-from rafterd.pubsub.publications import PENDING_BYTES_MAX
+from rafterd.pubsub.publications import LATE_SECONDS, PENDING_BYTES_MAX
 from tests.daemon.pubsub.kit import NODES, STEPS_PER_SECOND, Listener, World, message
 
 
@@ -24,6 +24,21 @@ def test_only_shards_that_want_a_message_get_it() -> None:
     assert world.shards[1, 0].publish(b"others", b"x")() == 0
     assert not posted
     assert world.result(world.shards[1, 0].publish(b"news", b"x")) == 1
+
+
+def test_a_message_that_is_not_confirmed_in_time_counts_as_under_way_for_a_while() -> None:
+    world = World(NODES)
+    publisher = world.shards[1, 0]
+    world.result(world.shards[2, 0].subscribe(Listener(), b"news"))
+    assert world.result(publisher.publish(b"news", b"x")) == 1
+    assert not publisher.hub.is_delivering()
+    answer = publisher.publish(b"news", b"x")
+    world.fabric.now += int(2 * WAIT_SECONDS * STEPS_PER_SECOND)
+    publisher.hub.tick()
+    assert answer() == 0
+    assert publisher.hub.is_delivering()
+    world.fabric.now += int(2 * LATE_SECONDS * STEPS_PER_SECOND)
+    assert not publisher.hub.is_delivering()
 
 
 def test_a_lost_node_is_not_waited_for() -> None:
