@@ -121,10 +121,11 @@ class ReshardRequest(
 class QueryReply(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="answer"
 ):
-    """Reply to a `ShardingQuery`, with what the client gets."""
+    """Reply to a `ShardingQuery`, with the fields of each row as pairs: links carry no maps."""
 
     number: Uint64
-    answer: Row | list[Row]
+    rows: list[list[tuple[bytes, int | bytes]]]
+    is_one_row: bool
 
 
 Request = ReplaceRequest | ChangeRequest | ReshardRequest

@@ -187,7 +187,10 @@ class MapRequests:
         if isinstance(message, ReplaceReply):
             self._finish(message.number, f"-ERR {message.refusal}" if message.refusal else None)
         elif isinstance(message, QueryReply):
-            self._finish(message.number, cast("Result", message.answer))
+            rows = [*map(dict, message.rows)]
+            self._finish(
+                message.number, cast("Result", rows[0] if message.is_one_row and rows else rows)
+            )
         elif self.system is None:
             logger.debug(LogEvent("system group is not here", message=message))
         elif isinstance(message, Request):
@@ -210,11 +213,12 @@ class MapRequests:
             system.change_layout(request.command, answer)
         elif self.resharder is not None and (state := system.current_map()) is not None:
             count = request.command.groups
-            found = self.resharder.plan(state, count) if count else self.resharder.describe(state)
+            found = self.resharder.plan(state, count) if count else [self.resharder.describe(state)]
             if isinstance(found, str):
                 answer(found)
             elif found is not None:
-                self._send(node, shard, QueryReply(request.number, found))
+                rows = [[*row.items()] for row in found]
+                self._send(node, shard, QueryReply(request.number, rows, not count))
 
     def _send(self, node: int, shard: int, message: Message) -> None:
         if (node, shard) == (self._node, self._shard):

@@ -31,7 +31,7 @@ from rafterd.cluster_map.sharding import (
 )
 from rafterd.cluster_map.sharding_changes import goal_refusal, possible_founders, table_of
 from rafterd.placement import members_across_zones, node_of
-from rafterd.sharding.moves import Move, even_plan, is_even
+from rafterd.sharding.moves import Move, is_even
 from rafterd.sharding.room import NoRoomError
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -63,28 +63,6 @@ class MoveAdvisor(Protocol):
         self, table: SlotTable, members: Members, zones: Mapping[int, str]
     ) -> Move | None:
         """Return a move that the load calls for, once."""
-
-
-class EvenAdvisor:
-    """A `MoveAdvisor` that goes by the slot table alone."""
-
-    def fit(self, _table: SlotTable, move: Move, _members: Members) -> Move | None:
-        """Return the whole move."""
-        return move
-
-    def next_even(self, table: SlotTable, count: int, _members: Members) -> Move | None:
-        """Return the first move of the plan."""
-        return even_plan(table, count)[0]
-
-    def plan_even(self, table: SlotTable, count: int, _members: Members) -> list[Move] | None:
-        """Return the plan."""
-        return even_plan(table, count)
-
-    def next_automatic(
-        self, _table: SlotTable, _members: Members, _zones: Mapping[int, str]
-    ) -> Move | None:
-        """Move nothing."""
-        return None
 
 
 class Resharder:

@@ -23,7 +23,7 @@ from rafterd.clients.part_requests import PartRequests
 from rafterd.cluster_map.load_exchange import LoadExchange
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.places import Places
-from rafterd.cluster_map.resharder import EvenAdvisor, Resharder
+from rafterd.cluster_map.resharder import Resharder
 from rafterd.engine.environment import Environment
 from rafterd.engine.replica import Replica
 from rafterd.host.events import GroupEvent, GroupStopped, LeaderChanged
@@ -135,7 +135,7 @@ class ShardServices:
     def _open_system_group(self) -> None:
         founding = initial_membership(self._config, SYSTEM_GROUP)
         resharder = Resharder(
-            EvenAdvisor(),
+            self._sharding.advisor,
             is_automatic=False,
             present=self.exchanger.present_hellos,
             lead=self.host.leadership.request_takeover,
