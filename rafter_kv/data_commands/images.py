@@ -26,9 +26,17 @@ def keep_image(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result
 
 
 def mark(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
-    """Return the index of the entry that the mark is in."""
+    """Return the index of the entry that the mark is in.
+
+    After a migration it comes in a list with the epoch and the groups of this group's slot table.
+    The newest table among all replies tells which groups have replied.
+    """
     keyspace.databases.mark(arguments[1])
-    return [keyspace.entry]
+    table = keyspace.databases.migration.table
+    if table is None:
+        return [keyspace.entry]
+    place: list[Result] = [keyspace.entry, table.epoch, *table.groups]
+    return [place]
 
 
 ROWS: Final = (

@@ -7,6 +7,7 @@ is recognized as a duplicate. The replacement depends only on the log, so replic
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from rafter_kv.machine.batch import (
@@ -20,7 +21,8 @@ from rafter_kv.machine.batch import (
     with_expiry,
 )
 from rafter_kv.machine.effects import EFFECTS
-from rafter_kv.machine.steps import FINISH, FORGET, RESOLVE, step_of
+from rafter_kv.machine.steps import FINISH, FORGET, HOLD, RESOLVE, step_of
+from rafter_kv.migration.commands import ADOPT, HANDOVER
 from rafter_kv.results import Arguments
 from rafter_kv.state.databases import without_mark
 from rafter_storage.layout_writer import CopiedLog
@@ -60,7 +62,8 @@ def replacement_for(log: CopiedLog, index: int) -> Replacement:
             )
         try:
             commands = unpack_commands(_chunks_before(log, index) if blob is None else blob)
-            refused = _refuse(commands, dropped)
+            is_kept = _settles_ownership(log, index, commands)
+            refused: list[Arguments] = [*commands] if is_kept else _refuse(commands, dropped)
         except (BatchError, PayloadError, LookupError, TypeError, ValueError):
             refused = [_REFUSAL]
             dropped.append("a batch whose commands cannot be read")
@@ -69,6 +72,26 @@ def replacement_for(log: CopiedLog, index: int) -> Replacement:
     if unpack_payload(payload).expiry_ms != expiry_ms:
         payload = with_expiry(payload, expiry_ms)
     return Replacement(payload, dropped)
+
+
+def _settles_ownership(log: CopiedLog, index: int, commands: Sequence[Arguments]) -> bool:
+    """Return whether a batch applies a slot table that is already in force at other groups.
+
+    Skipping it would leave slots with two owners, or none.
+    """
+    step, number = step_of(commands)
+    if step != FINISH:
+        return commands[-1][0] == ADOPT
+    for earlier in reversed(range(log.first_index(), index)):
+        payload = _payload_at(log, earlier)
+        if HOLD not in payload:
+            continue
+        with suppress(BatchError, PayloadError):
+            for blob in unpack_payload(payload).items[3::4]:
+                prepared = unpack_commands(blob)
+                if prepared and step_of(prepared) == (HOLD, number):
+                    return prepared[-1][0] == HANDOVER
+    return False
 
 
 def _refuse(commands: Sequence[Arguments], dropped: list[str]) -> list[Arguments]:

@@ -72,7 +72,7 @@ def membership_at_end(group: Salvaged, founding: Membership) -> Membership:
         membership = group.snapshot.membership
     else:
         membership = group.metadata.membership_at(0) or founding
-    for entry in _entries_to_apply(group):
+    for entry in entries_to_apply(group):
         if entry.kind in (EntryKind.CONFIG_CHANGE, EntryKind.CONFIG_CHANGE_V2):
             change = decode(entry.kind, entry.payload)
             membership = change_membership(membership, change).membership
@@ -85,7 +85,7 @@ def map_at_end(group: Salvaged, files: FileSystem) -> MapState:
     if group.snapshot is not None:
         with SnapshotReader(files, group.snapshot) as reader:
             machine.recover_from_snapshot(reader.chunks(IMAGE_NAME))
-    for entry in _entries_to_apply(group):
+    for entry in entries_to_apply(group):
         if entry.kind is EntryKind.NORMAL:
             machine.update([Update(entry.index, entry.payload, None)])
     return machine.state
@@ -202,7 +202,7 @@ def rewritten(group: Salvaged, own_id: int, proposals: Sequence[Proposal]) -> Gr
     return group.with_entries(HardState(term, own_id, last_index), added)
 
 
-def _entries_to_apply(group: Salvaged) -> Iterator[Entry]:
+def entries_to_apply(group: Salvaged) -> Iterator[Entry]:
     """Yield the entries that a start applies, committed or not."""
     index = group.snapshot.index + 1 if group.snapshot else 1
     end = group.log.last_index() + 1

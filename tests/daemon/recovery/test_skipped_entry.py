@@ -76,3 +76,12 @@ def test_the_writes_of_a_script_are_listed_and_the_expiry_limit_stays() -> None:
     skipped, dropped = skip_last(with_expiry(pack_payload(9, [Batch(1, 7, 1, 1, [effects])]), 5))
     assert dropped[0].startswith("the writes of a script: DEL k")
     assert unpack_payload(skipped).expiry_ms == 5
+
+
+def test_a_handover_that_the_target_has_committed_and_a_forced_table_are_never_skipped() -> None:
+    prepare = payload(1, b"RAFTER.TOGETHER", b"RAFTER.HOLD 9 2 0 0", b"RAFTER.HANDOVER 1 1 1 table")
+    commit = payload(2, b"RAFTER.TOGETHER", b"RAFTER.FINISH 9 1")
+    adopt = payload(3, b"RAFTER.TOGETHER", b"RAFTER.MIGRATE 1", b"RAFTER.ADOPT 1 1 1 table")
+    assert skip_last(prepare, b"", commit) == (commit, [])
+    assert skip_last(adopt) == (adopt, [])
+    assert skip_last(prepare).dropped

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgpack
 
@@ -13,7 +14,11 @@ from rafter_kv.cli.backup_file import GroupImage
 from rafter_kv.cli.file_store import file_store
 from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.slots import owned_slots
+from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, MIGRATE, TOGETHER
+from rafter_kv.migration.commands import COPY, EXPORT, HANDOVER, IMPORT, LAST_ATTEMPT, SWEEP
+from rafter_kv.migration.export import Export
+from rafter_kv.slot_table import SlotTable, founding_table
+from rafter_kv.slots import slot_of
 from tests.kv.resp_server import RespServer, encode
 
 PART_ENTRIES = 3
@@ -27,7 +32,7 @@ class LoggedGroup:
     def __init__(self, group: int, groups: int) -> None:
         self.group = group
         self.machine = KeyValueMachine()
-        self.machine.scripts.owns_slot = owned_slots(group, groups)
+        self.machine.scripts.owns_slot = founding_table(groups).owner_test(group)
         self.machine.mark_with(self._mark)
         self.entries: list[tuple[int, bytes]] = [(1, b"")]
         self.cut = 0
@@ -43,8 +48,8 @@ class LoggedGroup:
     def commit(self) -> int:
         return len(self.entries)
 
-    def write(self, stamp_ms: int, *batches: Sequence[Sequence[bytes]]) -> None:
-        """Append an entry, and apply it."""
+    def write(self, stamp_ms: int, *batches: Sequence[Sequence[bytes]]) -> Any:
+        """Append an entry, apply it, and return the results of its batches."""
         # Each batch in a session of its own: others may be forgotten before.
         made = [
             Batch(self.group, self.commit << 8 | at, 1, 1, [[*command] for command in commands])
@@ -52,7 +57,8 @@ class LoggedGroup:
         ]
         payload = pack_payload(stamp_ms, made)
         self.entries.append((self.term, payload))
-        self.machine.update([Update(self.commit, payload, None)])
+        outcomes: Any = self.machine.update([Update(self.commit, payload, None)])
+        return [outcome.results for outcome in outcomes[0]]
 
     def take_snapshot(self) -> None:
         image = b"".join(self.machine.save_snapshot(self.machine.prepare_snapshot()))
@@ -77,6 +83,9 @@ class LoggedCluster(RespServer):
     def __init__(self, groups: int = 2) -> None:
         super().__init__()
         self.groups = {group: LoggedGroup(group, groups) for group in range(1, groups + 1)}
+        self.table = founding_table(groups)
+        self.stale_table: SlotTable | None = None
+        """What the status shows instead."""
         self.now_ms = START_MS
         self.incarnation = "00000000000000aa"
         self.refusals: list[bytes] = []
@@ -101,6 +110,43 @@ class LoggedCluster(RespServer):
         self.now_ms += 1
         self.groups[group].write(self.now_ms, [line.split(b" ") for line in lines])
 
+    def put(self, keys: Sequence[bytes], value: bytes) -> None:
+        """Set keys at their owners."""
+        for group in self.table.groups:
+            own = [key for key in keys if self.table.group_by_slot[slot_of(key)] == group]
+            if own:
+                self.write(group, *(b"SET %b %b" % (key, value) for key in own))
+
+    def migrate(self, slots: range, target: int) -> Iterator[str]:
+        """Move slots of one group to another; yield the phases in which clients are served."""
+        source, number = self.table.group_by_slot[slots[0]], self.table.epoch + 1
+        after = self.table.with_moved(number, slots, target)
+        mask = founding_table(1).with_moved(1, slots, 2).mask_of(2)
+        self.groups.setdefault(target, LoggedGroup(target, 1))
+        for group, name in ((target, IMPORT), (source, EXPORT)):
+            self.step(group, (MIGRATE, 1), (SWEEP, number, 1), (name, number, 1, mask))
+        export = Export(self.groups[source].machine.databases)
+        self.step(target, (MIGRATE, 1), (COPY, number, 1, 0, 0, export.next_chunk()))
+        yield "copying"
+        for group in (source, target):
+            handover = HANDOVER, number, 1, group, after.pack()
+            self.step(group, (HOLD, number, target, 0, 0), handover)
+        export.begin_round()
+        self.step(target, (MIGRATE, 1), (COPY, number, 1, 1, 0, export.next_chunk()))
+        export.close()
+        self.step(target, (DECIDE, number, source))
+        self.step(source, (FINISH, number, 1))
+        self.table = after
+        yield "handed over"
+        for group in (source, target):
+            self.step(group, (MIGRATE, 1), (SWEEP, number, LAST_ATTEMPT))
+        yield "swept"
+
+    def step(self, group: int, *commands: Sequence[bytes | int]) -> None:
+        """Write a step of a transaction or a migration."""
+        words = [[b"%d" % w if isinstance(w, int) else w for w in each] for each in commands]
+        self.groups[group].write(self.now_ms, [[TOGETHER], *words])
+
     def expected(self, name: bytes) -> dict[int, int]:
         """Return the digests of all groups at a mark."""
         return {number: group.marked[name] for number, group in self.groups.items()}
@@ -110,6 +156,7 @@ class LoggedCluster(RespServer):
             {
                 "group": number,
                 "leader": 1,
+                "slots": "0-1" if number in (self.stale_table or self.table).groups else "",
                 "replicas": [{"node": node, "commit": group.commit} for node in (2, 1)],
             }
             for number, group in self.groups.items()
@@ -124,13 +171,12 @@ class LoggedCluster(RespServer):
     def _execute(self, _: list[bytes]) -> bytes:
         self.now_ms += 1
         indexes = []
-        for group in self.groups.values():
+        for group in map(self.groups.__getitem__, self.table.groups):
             batches = [[[b"RAFTER.MARK", self._name]]]
             if self.beside_mark is not None:
                 before, after = self.beside_mark
                 batches = [[before.split(b" ")], *batches, [after.split(b" ")]]
-            group.write(self.now_ms, *batches)
-            indexes.append(group.commit)
+            indexes += group.write(self.now_ms, *batches)[len(batches) // 2][0]
         return encode([indexes], resp3=True)
 
     def _read_log(self, arguments: list[bytes]) -> bytes:

@@ -13,6 +13,7 @@ from rafter_kv.cli import archive_source
 from rafter_kv.cli.archive_check import ArchiveCheck, open_moment
 from rafter_kv.cli.archive_source import ArchiveSource
 from rafter_kv.cli.archiver import Archiver
+from rafter_kv.cli.backup_entries import image_content
 from rafter_kv.cli.blocks import BackupError
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Unavailable
@@ -236,3 +237,42 @@ def test_a_change_of_leader_is_waited_for(cluster: LoggedCluster, tmp_path: Path
         cluster.write(1, b"SET a 1")
         cluster.refusals = [b"-TRYAGAIN this node does not lead group 1\r\n"] * 3
         assert archiver.step() is not None
+
+
+@pytest.mark.parametrize("is_status_stale", [False, True])
+def test_every_restore_point_during_migrations_has_each_key_once(
+    tmp_path: Path, is_status_stale: bool
+) -> None:
+    keys = [b"key%02d" % number for number in range(30)]
+    low, high = range(8192), range(8192, 16384)
+    points: dict[int, bytes] = {}
+    with LoggedCluster(groups=1) as cluster:
+        cluster.put(keys, b"first")
+        # The owners: 1 and 3, 2 and 3, 1 and 2, 2.
+        for slots, target, copies in ((high, 3, 1), (low, 2, 1), (high, 1, 2), (high, 2, 3)):
+            cluster.stale_table = cluster.table if is_status_stale else None
+            for phase in cluster.migrate(slots, target):
+                if (copies, phase) == (3, "copying"):
+                    cluster.now_ms += HOUR_MS  # a full copy with hidden keys
+                value = b"%d" % len(points)
+                cluster.put(keys, value)
+                with archiving(cluster, tmp_path) as archiver:
+                    written = archiver.step()
+                assert written is not None
+                points[written.moment_ms] = value
+            assert len(opened(tmp_path).copies) == copies
+        cluster.stale_table = None
+        with archiving(cluster, tmp_path) as archiver:
+            assert archiver.step() is None
+    for point_ms, value in points.items():
+        with open_moment(opened(tmp_path), point_ms) as point:
+            found = [each for image in point.groups() for each in image_content(image.chunks, 0)]
+        pairs = [(each.key, each.value) for each in found if not isinstance(each, list)]
+        assert sorted(pairs) == [(key, value) for key in keys]
+    folder = opened(tmp_path)
+    assert [each.moments for each in ArchiveCheck(folder).stretches()] == [12]
+    (tmp_path / next(iter(folder.copies.values()))[2]).unlink()
+    stretches = [
+        (each.moments, each.is_lost) for each in ArchiveCheck(opened(tmp_path)).stretches()
+    ]
+    assert stretches == [(4, False), (3, True), (5, False)]

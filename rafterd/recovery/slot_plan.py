@@ -1,0 +1,144 @@
+"""The slot table after a recovery, and the log entries that make every group adopt it.
+
+The replicas of one node lag independently, so a slot may have several owners there, or none. It
+goes to the group with its newest complete copy, or else to that with the largest partial one.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby
+from typing import Final
+
+from rafter_core.entries import EntryKind
+from rafter_kv.machine.batch import Batch, pack_commands, pack_payload
+from rafter_kv.machine.effects import SET_LIBRARY, pack_effects
+from rafter_kv.machine.steps import FINISH, MIGRATE, TOGETHER
+from rafter_kv.migration.commands import ADOPT, LAST_ATTEMPT, prepared_handover
+from rafter_kv.results import Arguments
+from rafter_kv.slot_table import SlotTable
+from rafter_kv.slots import SLOT_COUNT
+from rafterd.recovery.holdings import Copy, Holding
+from rafterd.recovery.sole_member import Proposal
+
+_MISSING: Final = "have no data here, and begin empty in group {}."
+_PARTIAL: Final = (
+    "have only a partial copy from a migration here, in group {}: keys may be missing, be "
+    "outdated, or lack their TTL."
+)
+_OUTDATED: Final = "return to group {}, as they were before a migration: later writes are lost."
+
+
+class SlotPlan:
+    """Gives each slot one owner.
+
+    `table` has a higher epoch than any migration that the node knows of. `groups` is the highest
+    group that anything here refers to. `losses` has a sentence for each known loss of data.
+    """
+
+    def __init__(self, holdings: Mapping[int, Holding], published: SlotTable, number: int) -> None:
+        """Take the replicas that have data, and the table and migration number of group 0."""
+        self._holdings = holdings
+        self._tables = sorted(
+            {published, *(each.table for each in holdings.values())}, key=lambda each: each.epoch
+        )
+        epoch = 1 + max([number, published.epoch, *(each.number for each in holdings.values())])
+        newest = self._tables[-1]
+        self.table = SlotTable(epoch, newest.ranges)
+        lost: dict[str, list[int]] = {}
+        for slots in self._slots_with_one_history():
+            owner, loss = self._choose(slots)
+            if owner != newest.group_by_slot[slots[0]]:
+                self.table = self.table.with_moved(epoch, slots, owner)
+            if loss:
+                lost.setdefault(loss.format(owner), []).extend(slots)
+        self.losses = [f"Slots {_ranges_text(slots)} {loss}" for loss, slots in lost.items()]
+        self.groups = max(self._named_groups())
+
+    def proposals(self, group: int) -> list[Proposal]:
+        """Return the entries after which a group has its slots of `table`, and no other keys."""
+        holding = self._holdings.get(group)
+        stamp_ms = 0 if holding is None else holding.stamp_ms
+        numbers = [b"%d" % each for each in (self.table.epoch, LAST_ATTEMPT, group)]
+        batches = [] if holding is None else [*self._resolutions(group, holding)]
+        batches.append([[TOGETHER], [MIGRATE, b"1"], [ADOPT, *numbers, self.table.pack()]])
+        if group in self.table.groups and (holding is None or Copy.OWNED not in holding.copies):
+            for name, source in self._libraries().items():
+                writes = pack_commands([[SET_LIBRARY, name, source]])
+                batches.append([pack_effects(stamp_ms, None, None, [writes])])
+        session = secrets.randbits(63)
+        return [
+            (EntryKind.NORMAL, pack_payload(stamp_ms, [Batch(group, session, at, at, commands)]))
+            for at, commands in enumerate(batches, 1)
+        ]
+
+    def _slots_with_one_history(self) -> list[list[int]]:
+        """Partition the slots into sets that no table and no replica tells apart."""
+        columns: list[Sequence[int]] = [each.group_by_slot for each in self._tables]
+        columns += [each.copies for each in self._holdings.values()]
+        sets: dict[tuple[int, ...], list[int]] = {}
+        for slot, history in enumerate(zip(*columns, strict=True)):
+            sets.setdefault(history, []).append(slot)
+        return [*sets.values()]
+
+    def _choose(self, slots: list[int]) -> tuple[int, str]:
+        """Return the owner of slots with one history, and the template of their loss, if any."""
+        holdings, slot = self._holdings, slots[0]
+        copies = {group: each.copies[slot] for group, each in holdings.items() if each.copies[slot]}
+        keys = {group: sum(holdings[group].keys[each] for each in slots) for group in copies}
+        partial = [group for group in copies if copies[group] == Copy.PARTIAL and keys[group]]
+        whole = max(
+            (group for group in copies if copies[group] != Copy.PARTIAL),
+            key=lambda group: (holdings[group].table.epoch, copies[group]),
+            default=0,
+        )
+        if whole and not self._is_outdated(whole, slot, partial):
+            return whole, ""
+        if whole:  # it may lag so far that a later, partial copy has more
+            later = [group for group in partial if holdings[group].number > holdings[whole].number]
+            partial = [group for group in later if keys[group] > keys[whole]]
+        if partial:
+            return max(partial, key=keys.__getitem__), _PARTIAL
+        return (whole, _OUTDATED) if whole else (self._tables[-1].group_by_slot[slot], _MISSING)
+
+    def _is_outdated(self, group: int, slot: int, partial: list[int]) -> bool:
+        """Return whether a migration of a slot is known that a complete copy has not followed."""
+        own = self._holdings[group]
+        return any(self._holdings[other].number > own.number for other in partial) or any(
+            table.epoch >= own.table.epoch and table.group_by_slot[slot] != group
+            for table in self._tables
+        )
+
+    def _resolutions(self, group: int, holding: Holding) -> Iterator[list[Arguments]]:
+        """Abort a prepared handover, and end the transactions of a group that loses slots.
+
+        Finished after the start, as other transactions are, they would write to foreign slots.
+        """
+        owners, handover = self.table.group_by_slot, prepared_handover(holding.holds)
+        owned = (slot for slot in range(SLOT_COUNT) if holding.copies[slot] == Copy.OWNED)
+        if not handover and all(owners[slot] == group for slot in owned):
+            return
+        for number, hold in holding.holds.items():
+            home = self._holdings.get(hold.home)
+            outcome = None if home is None or number == handover else home.outcomes.get(number)
+            step = [FINISH, b"%d" % number, b"0" if outcome is None else b"1"]
+            yield [[TOGETHER], step, *(() if outcome is None else outcome.commands.get(group, ()))]
+
+    def _libraries(self) -> Mapping[bytes, bytes]:
+        """Return the newest functions. Only groups with slots have them."""
+        owners = [each for each in self._holdings.values() if Copy.OWNED in each.copies]
+        return max(owners, key=lambda each: each.stamp_ms).libraries if owners else {}
+
+    def _named_groups(self) -> Iterator[int]:
+        yield from self._holdings
+        yield from (table.groups[-1] for table in self._tables)
+        for holding in self._holdings.values():
+            yield from (hold.home for hold in holding.holds.values())
+            for outcome in holding.outcomes.values():
+                yield from outcome.groups
+
+
+def _ranges_text(slots: list[int]) -> str:
+    runs = ([*run] for _, run in groupby(enumerate(sorted(slots)), lambda pair: pair[1] - pair[0]))
+    return ", ".join(f"{run[0][1]} to {run[-1][1]}" if run[1:] else f"{run[0][1]}" for run in runs)
