@@ -23,7 +23,7 @@ from rafter_transport.addresses import format_address
 from rafterd.cluster_map.records import NodeRecord
 from rafterd.config.schema import Config
 from rafterd.placement import SYSTEM_GROUP
-from rafterd.recovery.recovery import FoundGroup, Recovery, open_recovery
+from rafterd.recovery.recovery import Recovery, open_recovery
 from rafterd.recovery.skipped_entry import CannotSkip
 from rafterd.recovery.skipping import skip_entry
 from rafterd.recovery.sole_member import CannotRecover
@@ -54,7 +54,7 @@ def run_recovery(config: Config, *, is_dry: bool, is_agreed: bool, is_forced: bo
             if recovery.is_alone:
                 click.echo(f"{_ALONE.format(config.node.id)} already: start it.")
                 return EXIT_OK
-            objections = [*_losses(config, recovery.groups)]
+            objections = [*_losses(config, recovery)]
             if not is_dry:
                 objections += _answering(config, recovery.others)
             for line in (*_findings(config, recovery), *objections):
@@ -172,19 +172,25 @@ def _findings(config: Config, recovery: Recovery) -> Iterator[str]:
     )
 
 
-def _losses(config: Config, groups: list[FoundGroup]) -> Iterator[str]:
-    """Yield a line for each group that is missing here, or damaged."""
-    ranges = slot_ranges(config.cluster.groups)
+def _losses(config: Config, recovery: Recovery) -> Iterator[str]:
+    """Yield a line for each group that is missing or damaged here, and for lost slots."""
+    # After migrations, the slots of a missing group may be elsewhere, or it may have had none.
+    plan = recovery.slots
+    ranges = slot_ranges(config.cluster.groups) if plan is None else []
     slots = {group: f" (slots {low} to {high})" for group, low, high in ranges}
-    for salvaged, *_ in groups:
+    for salvaged, *_ in recovery.groups:
         group = salvaged.group
-        name = "The system group" if group == SYSTEM_GROUP else f"Group {group}{slots[group]}"
+        name = (
+            "The system group" if group == SYSTEM_GROUP else f"Group {group}{slots.get(group, '')}"
+        )
         last_index = salvaged.log.last_index()
         rest = "begins empty" if salvaged.is_empty else f"ends at index {last_index}"
         if salvaged.damages:
             yield f"{name} is damaged here, and {rest}: {salvaged.damages[0]}"
-        elif salvaged.is_empty:
+        elif salvaged.is_empty and (plan is None or group == SYSTEM_GROUP):
             yield f"{name} has no data here, and {rest}."
+    if plan is not None:
+        yield from plan.losses
 
 
 def _answering(config: Config, others: list[NodeRecord]) -> Iterator[str]:

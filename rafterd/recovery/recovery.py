@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
 from rafter_core.membership import Membership
+from rafter_kv.slot_table import founding_table
 from rafter_storage.data_directory import (
     IDENTITY_NAME,
     RECOVERY_NAME,
@@ -30,11 +31,14 @@ from rafter_storage.resharding import remove_other_layouts
 from rafter_storage.salvage import Salvaged, absent, salvage
 from rafter_storage.segment import draw_seed
 from rafter_storage.snapshot_store import SnapshotStore
-from rafterd.cluster_map.records import create_map_command
+from rafterd.cluster_map.records import MapState, create_map_command
 from rafterd.config.schema import Config
 from rafterd.placement import SYSTEM_GROUP, shard_of_group
+from rafterd.recovery.holdings import may_have_migrated, read_holding
+from rafterd.recovery.slot_plan import SlotPlan
 from rafterd.recovery.sole_member import (
     AloneMap,
+    ForcedSlots,
     map_at_end,
     membership_at_end,
     own_replica,
@@ -49,10 +53,11 @@ class FoundGroup(NamedTuple):
     """What there is of a group, and the configuration after its last entry.
 
     `own_id` is the id in raft of the replica that the files belong to, 0 if it is gone.
+    `membership` is None for a group that the map does not know, since that has the founders.
     """
 
     salvaged: Salvaged
-    membership: Membership
+    membership: Membership | None
     own_id: int
 
     @property
@@ -61,19 +66,22 @@ class FoundGroup(NamedTuple):
         return self.salvaged.group
 
 
-class _Report(msgspec.Struct):
+class _Report(msgspec.Struct, omit_defaults=True):
     """The file `recovery`, for people: what a recovery found, and did."""
 
     recovered: str
     given_up: list[int]
     groups: list[dict[str, int | str]]
+    slot_table: str = ""
+    slot_losses: list[str] = []
 
 
 class Recovery:
     """The data of a stopped node, locked. `open_recovery` makes it.
 
     `groups` has every group of the cluster in ascending order, also those that are not here.
-    `others` are the other nodes, as far as they are known here.
+    `others` are the other nodes, as far as they are known here. `slots` is None if no slot has
+    ever begun to migrate.
     """
 
     def __init__(
@@ -84,10 +92,13 @@ class Recovery:
         writer: LayoutWriter,
         target: Identity,
         groups: list[FoundGroup],
+        state: MapState,
+        slots: SlotPlan | None,
         live_bytes: int,
     ) -> None:
         self.groups = groups
-        self._map = map_at_end(groups[SYSTEM_GROUP].salvaged, directory.files)
+        self._map = state
+        self.slots = slots
         nodes = [*self._map.nodes.values()] or create_map_command(config).nodes
         self.others = [record for record in nodes if record.node != config.node.id]
         self._config = config
@@ -112,16 +123,28 @@ class Recovery:
         new ones if the identity was replaced and an error came after that.
         """
         node, target = self._config.node.id, self._target
-        after = AloneMap(self._map, self._config)
+        plan, forced = self.slots, None
+        if plan is not None:
+            forced = ForcedSlots(plan.table, self.groups[-1].group, target.incarnation)
+        after = AloneMap(self._map, self._config, slots=forced)
         replicas: dict[int, int] = {}
         shards: list[list[GroupCopy]] = [[] for _ in range(target.shards)]
         for found in self.groups:
             own_id = own_replica(after.state, found.group, node)
             if own_id != found.own_id:
                 replicas[found.group] = own_id
-            proposals = without_others(found.membership, own_id)
+            if found.membership is None:
+                guessed = initial_membership(
+                    self._config, found.group, after.state.sharding.created
+                )
+                membership = membership_at_end(found.salvaged, guessed)
+                proposals = without_others(membership, own_id, guessed.nodes)
+            else:
+                proposals = without_others(found.membership, own_id)
             if found.group == SYSTEM_GROUP:
                 proposals += after.proposals
+            elif plan is not None:
+                proposals += plan.proposals(found.group)
             shard = shards[shard_of_group(found.group, target.shards)]
             shard.append(rewritten(found.salvaged, own_id, proposals))
         try:
@@ -151,6 +174,9 @@ class Recovery:
             groups.append(facts)
         others = [record.node for record in self.others]
         report = _Report(self._target.recovered, others, groups)
+        if self.slots is not None:
+            report.slot_table = self.slots.table.pack().decode()
+            report.slot_losses = self.slots.losses
         directory = self._directory
         replace_file(
             directory.files,
@@ -171,8 +197,8 @@ def open_recovery(
     """Lock the data of a stopped node in `path`, which is no link, and read all that it has.
 
     Does to the logs what the start of a node does, such as to cut a torn end, and changes nothing
-    else. `draw` draws the seeds of new segments. Raises `StorageError`, and `OtherIdentityError`
-    for the data of another node.
+    else. `draw` draws the seeds of new segments. Raises `StorageError`, CannotRecover, and
+    `OtherIdentityError` for the data of another node.
     """
     if files.status(path / IDENTITY_NAME) is None:
         raise DataDirectoryError(f"{path} has no data of a node")
@@ -193,13 +219,41 @@ def open_recovery(
         snapshots = SnapshotStore(directory.snapshots_directory, files=files)
         snapshots.open()
         marks = ReplicaMarks(path, files)
-        groups = []
-        for group in range(config.cluster.groups + 1):
+
+        def find(group: int, created: Sequence[Sequence[int]]) -> FoundGroup:
             mark = marks.find(group) or ReplicaMark(config.node.id, is_gone=False)
-            manager = managers[shard_of_group(group, identity.shards)]
+            manager = managers[shard_of_group(group, len(managers))]
             salvaged = absent(group) if mark.is_gone else salvage(manager, snapshots, group)
-            membership = membership_at_end(salvaged, initial_membership(config, group))
-            own_id = 0 if mark.is_gone else mark.replica
-            groups.append(FoundGroup(salvaged, membership, own_id))
+            membership = None
+            if group <= config.cluster.groups + len(created):
+                membership = membership_at_end(salvaged, initial_membership(config, group, created))
+            return FoundGroup(salvaged, membership, 0 if mark.is_gone else mark.replica)
+
+        groups = [find(SYSTEM_GROUP, ())]
+        state = map_at_end(groups[SYSTEM_GROUP].salvaged, files)
+        created = state.sharding.created
+        stored = [group for each in managers for group in (*each.groups(), *each.damaged)]
+        last = max([config.cluster.groups + len(created), *stored, *snapshots.groups()])
+        groups += [find(group, created) for group in range(1, last + 1)]
+        slots = _plan_slots(config, state, [found.salvaged for found in groups[1:]], files)
+        if slots is not None:
+            groups += [find(group, created) for group in range(last + 1, slots.groups + 1)]
         live_bytes = sum(manager.statistics().live_bytes for manager in managers)
-        yield Recovery(config, directory, identity, writer, target, groups, live_bytes)
+        yield Recovery(
+            config, directory, identity, writer, target, groups, state, slots, live_bytes
+        )
+
+
+def _plan_slots(
+    config: Config, state: MapState, groups: list[Salvaged], files: FileSystem
+) -> SlotPlan | None:
+    """Replay the data groups one by one, unless nothing here has heard of a migration."""
+    count, sharding = config.cluster.groups, state.sharding
+    is_resharded = sharding.version or len(groups) > count
+    if not (is_resharded or any(may_have_migrated(each, files) for each in groups)):
+        return None
+    founding = founding_table(count)
+    holdings = {
+        each.group: read_holding(each, founding, files) for each in groups if not each.is_empty
+    }
+    return SlotPlan(holdings, sharding.slot_table(count), sharding.number)

@@ -8,6 +8,7 @@ every node that gets the log later.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -16,6 +17,7 @@ from rafter_core.conf_change import Change, ChangeKind, ConfChange, decode, enco
 from rafter_core.entries import Entry, EntryKind, HardState
 from rafter_core.membership import Membership
 from rafter_core.state_machine import Update
+from rafter_kv.slot_table import MIGRATIONS_LEVEL, SlotTable
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_storage.file_system import FileSystem
 from rafter_storage.identity import draw_incarnation
@@ -49,6 +51,8 @@ from rafterd.cluster_map.records import (
     create_map_command,
     pack_command,
 )
+from rafterd.cluster_map.sharding import CreateGroups, ForceTable
+from rafterd.cluster_map.sharding_changes import possible_founders
 from rafterd.config.schema import Config
 from rafterd.placement import SYSTEM_GROUP, replica_on
 from rafterd.snapshot.taker import IMAGE_NAME
@@ -91,15 +95,20 @@ def map_at_end(group: Salvaged, files: FileSystem) -> MapState:
     return machine.state
 
 
-def without_others(membership: Membership, own_id: int) -> list[Proposal]:
-    """Return the changes, each a simple one, after which `own_id` is the only member."""
+def without_others(
+    membership: Membership, own_id: int, guessed: Sequence[int] = ()
+) -> list[Proposal]:
+    """Return the changes, each a simple one, after which `own_id` is the only member.
+
+    That also holds for a replica that replays the log with `guessed` as the founding members.
+    """
     changes: list[ConfChange] = []
     if membership.is_joint:
         changes.append(ConfChange())
         membership = leave_joint(membership).membership
-    if own_id not in membership.voters:
+    if guessed or own_id not in membership.voters:
         changes.append(ConfChange((Change(ChangeKind.ADD_VOTER, own_id),)))
-    others = [other for other in membership.nodes if other != own_id]
+    others = sorted({*membership.nodes, *guessed} - {own_id})
     changes += [ConfChange((Change(ChangeKind.REMOVE_NODE, other),)) for other in others]
     return [(change.entry_kind, encode(change)) for change in changes]
 
@@ -111,6 +120,14 @@ def own_replica(state: MapState, group: int, node: int) -> int:
     return replica_on(placement_of(state, group).replicas, node)
 
 
+class ForcedSlots(NamedTuple):
+    """A slot table for the map, and how many groups it must have. `incarnation` is this node's."""
+
+    table: SlotTable
+    groups: int
+    incarnation: int
+
+
 class AloneMap:
     """The commands after which the map has a cluster of this node, and all others to come.
 
@@ -120,7 +137,11 @@ class AloneMap:
     """
 
     def __init__(
-        self, state: MapState, config: Config, draw: Callable[[], int] = draw_incarnation
+        self,
+        state: MapState,
+        config: Config,
+        draw: Callable[[], int] = draw_incarnation,
+        slots: ForcedSlots | None = None,
     ) -> None:
         self.proposals: list[Proposal] = []
         self._machine = ClusterMapMachine(state)
@@ -134,6 +155,8 @@ class AloneMap:
                 self._add(
                     ReplacementProgress(item.node, item.incarnation, item.phase, item.pending)
                 )
+        if slots is not None:
+            self._force_slots(slots, lost | {self._node: slots.incarnation})
         for group in self.state.groups:
             placement = placement_of(self.state, group)
             if not (placement.is_settled and own_replica(self.state, group, self._node)):
@@ -161,6 +184,19 @@ class AloneMap:
         running = self.state.replacements.get(node)
         return self.state.nodes[node].incarnation or (running.incarnation if running else 0)
 
+    def _force_slots(self, slots: ForcedSlots, incarnations: dict[int, int]) -> None:
+        """Set the slot table, and create the groups that a lagging or lost map does not know."""
+        if self.state.feature_level < MIGRATIONS_LEVEL:
+            self._add(RaiseLevel(MIGRATIONS_LEVEL))
+        known = len(self.state.groups)
+        if slots.groups > known:
+            for node in self.state.nodes:
+                self._register(node, incarnations[node])
+            nodes = sorted(possible_founders(self.state), key=lambda node: node != self._node)
+            members = nodes[: replication_of(self.state)]
+            self._add(CreateGroups(known + 1, [members] * (slots.groups - known)))
+        self._add(ForceTable(slots.table.pack()))
+
     def _take_over(self, group: int) -> None:
         """Place a group on this node alone."""
         if self.state.feature_level < LAYOUT_LEVEL:
@@ -181,11 +217,14 @@ class AloneMap:
         self._add(ForgetNode(node))
         self._add(SetReplication(min(replication, len(serving_nodes(self.state)))))
 
-    def _give_up(self, node: int, incarnation: int) -> None:
+    def _register(self, node: int, incarnation: int) -> None:
         record = self.state.nodes[node]
         if not record.incarnation:
-            # Only an incarnation can be given up, and groups take back only who was.
             self._add(UpdateNode(msgspec.structs.replace(record, incarnation=incarnation)))
+
+    def _give_up(self, node: int, incarnation: int) -> None:
+        # Only an incarnation can be given up, and groups take back only who was.
+        self._register(node, incarnation)
         self._add(ReplaceNode(node, incarnation))
         left = self.state.replacements[node].pending
         self._add(ReplacementProgress(node, incarnation, Phase.LEAVING, left))

@@ -9,26 +9,34 @@ from pathlib import Path
 
 import pytest
 
-from rafter_core.entries import EntryKind
+from rafter_core.entries import EntryKind, HardState
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import DataDirectoryError, StorageError
 from rafter_storage.file_system import REAL_FILE_SYSTEM
+from rafter_storage.group_state import GroupWrite
 from rafter_storage.identity import Identity, _load
 from rafter_storage.replica_marks import ReplicaMarks
+from rafterd.cluster_map.records import Command, RaiseLevel, pack_command
+from rafterd.cluster_map.sharding import CreateGroups, SpreadSlots, StartMigration
+from rafterd.cluster_map.sharding_changes import table_of
 from rafterd.config.schema import Config
 from rafterd.placement import node_of
 from rafterd.recovery.recovery import open_recovery
+from rafterd.recovery.sole_member import map_at_end
 from rafterd.testing.fake_disk import CrashMode
 from rafterd.testing.fake_faults import Crashed
 from rafterd.testing.fake_file_system import FakeFileSystem
+from tests.daemon.recovery.migrated_logs import KEYS, applied, entries_of, logs_of, stored
 from tests.daemon.recovery.stopped_node import (
     GROUPS,
     NOW,
     contents,
     make_config,
     make_node,
+    map_entries,
     usual_logs,
 )
+from tests.kv.cli.logged_cluster import LoggedCluster
 from tests.storage.fake_support import once_per_disk
 
 
@@ -180,3 +188,45 @@ def test_a_directory_without_data_is_refused_and_not_made(tmp_path: Path) -> Non
     ):
         pass
     assert not (tmp_path / "none").exists()
+
+
+@pytest.mark.parametrize("map_length", [0, 4, 8], ids=["lost", "lagging", "migrating"])
+@pytest.mark.parametrize("missing", [3, 5], ids=["without source", "without target"])
+def test_the_map_and_all_groups_get_one_table_whatever_the_map_knew(
+    map_length: int, missing: int
+) -> None:
+    files = FakeFileSystem(is_journaled=False)
+    config = config_on(files)
+    with LoggedCluster(GROUPS) as cluster:
+        cluster.put(KEYS, b"1")
+        phases = cluster.migrate(range(13000, 16384), 5)
+        assert [next(phases), next(phases)] == ["copying", "handed over"]
+    commands: list[Command] = [
+        RaiseLevel(2),
+        SpreadSlots(5),
+        CreateGroups(4, [[2, 3], [3, 1, 2]]),
+        StartMigration(3, 5, cluster.table.pack()),
+    ]
+    map_log = (*(each.payload for each in map_entries(config)), *map(pack_command, commands))
+    logs = logs_of(cluster) | {0: map_log[:map_length], missing: ()}
+    writes = {
+        group: GroupWrite(group, HardState(1, 1, 1), entries_of(log))
+        for group, log in logs.items()
+        if log
+    }
+    make_node(config, files, writes)
+    assert recover(files)
+    (loss,) = json.loads(files.contents(files.base / "n1/recovery"))["slot_losses"]
+    assert ("10922 to 12999 have no data" if missing == 3 else "13000 to 16383 return") in loss
+    with open_recovery(config, files.base / "n1", NOW, files) as again:
+        assert again.is_alone
+        state = map_at_end(again.groups[0].salvaged, files)
+    assert (len(state.groups), state.sharding.is_running) == (5, False)
+    assert state.sharding.number > table_of(state).epoch > 1
+    found, keys = contents(config, identity_on(files), files), list[bytes]()
+    for group in state.groups:
+        machine = applied(each.payload for each in found[group][1] if each.kind is EntryKind.NORMAL)
+        assert machine.migration.table == table_of(state)
+        keys += stored(machine)
+    lost = filter(cluster.groups[3].machine.owns, KEYS if missing == 3 else [])
+    assert sorted([*keys, *lost]) == sorted(KEYS)
