@@ -24,6 +24,7 @@ from tests.nemesis.cluster import (
 from tests.nemesis.growing import joining, replacing
 from tests.nemesis.losing import losing_data
 from tests.nemesis.plan import ALONE_SECONDS, NODE_FAULTS, Event, Plan
+from tests.nemesis.resharding import resharding
 
 READY_SECONDS = 15.0
 """How long a rolling restart waits for a node before it goes on to the next one."""
@@ -307,6 +308,7 @@ FAULT_OF_NAME: dict[str, Fault] = {
     "partition": _partitioned,
     "one-way": _one_way,
     "disk": _disk_full,
+    "reshard": lambda ground, event, record: resharding(ground, event.choice, record.notes),
 }
 
 

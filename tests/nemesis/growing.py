@@ -59,7 +59,9 @@ def _admit(ground: Ground, place: int) -> Node:
     port = free_ports(PORTS_PER_NODE)
     peer_port = port + PORTS_PER_NODE // 2
     address = f"{PROXY_HOST}:{peer_port}"
-    number, token, members = until(lambda: _ask(ground, "ADD", address), "a node may join")
+    number, token, members = until(
+        lambda: ask_any(ground, "RAFTER.NODE", "ADD", address), "a node may join"
+    )
     ground.open_way(number, peer_port)
     join = ", ".join(f'"{member.decode()}"' for member in members)
     sections = {
@@ -89,16 +91,19 @@ def _await_place(ground: Ground, node: Node) -> None:
 
 def _remove(ground: Ground, node: Node) -> None:
     """Have a node removed, and wait until another one knows that it is gone."""
-    until(lambda: _ask(ground, "REMOVE", str(node.node), node), f"node {node.node} may leave")
+    until(
+        lambda: ask_any(ground, "RAFTER.NODE", "REMOVE", str(node.node), but=node),
+        f"node {node.node} may leave",
+    )
     until(lambda: _is_gone(others_of(ground, node), node), f"node {node.node} has left")
 
 
-def _ask(ground: Ground, action: str, argument: str, but: Node | None = None) -> Any:
-    """Ask one node after the other for a change; return the first answer that is no error."""
+def ask_any(ground: Ground, *command: str, but: Node | None = None) -> Any:
+    """Ask one node after the other; return the first answer that is no error."""
     for node in others_of(ground, but):
         client = connect(node.client_port)
         with contextlib.closing(client), contextlib.suppress(redis.RedisError):
-            return client.execute_command("RAFTER.NODE", action, argument)  # type: ignore[no-untyped-call]
+            return client.execute_command(*command)  # type: ignore[no-untyped-call]
     return None
 
 

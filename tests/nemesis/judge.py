@@ -10,7 +10,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
-from rafter_kv.slots import slot_of, slot_ranges
+from rafter_kv.slot_table import SlotTable
+from rafter_kv.slots import slot_of
 from tests.linear import cheap
 from tests.linear.checker import check
 from tests.linear.history import History, HistoryError, Outcome
@@ -82,16 +83,15 @@ async def within(
 # ---- while the cluster runs ----------------------------------------------------------------------
 
 
-def key_of_group(group: int, groups: int) -> bytes:
+def key_of_group(group: int, table: SlotTable) -> bytes:
     """Return a key whose slot belongs to a group."""
-    wanted = slot_ranges(groups)[group - 1]
     number = 0
-    while not wanted.first <= slot_of(b"alive-%d" % number) <= wanted.last:
+    while table.group_by_slot[slot_of(b"alive-%d" % number)] != group:
         number += 1
     return b"alive-%d" % number
 
 
-async def check_alive(addresses: Mapping[int, Address], groups: int) -> Check:
+async def check_alive(addresses: Mapping[int, Address], table: SlotTable) -> Check:
     """Write to every group through every node, until all have answered OK."""
     begun = time.monotonic()
     waits = [
@@ -99,16 +99,16 @@ async def check_alive(addresses: Mapping[int, Address], groups: int) -> Check:
             RECOVERY_SECONDS,
             f"node {node} answers OK to a write to group {group}",
             lambda address=address, group=group: _write_once(  # type: ignore[misc]  # mypy infers no lambda with defaults
-                address, key_of_group(group, groups)
+                address, key_of_group(group, table)
             ),
         )
         for node, address in addresses.items()
-        for group in range(1, groups + 1)
+        for group in table.groups
     ]
     answers = await asyncio.gather(*waits)
     seconds = time.monotonic() - begun
     problems = [answer for answer in answers if isinstance(answer, str)]
-    examined = f"all {groups} groups committed through all {len(addresses)} nodes"
+    examined = f"all {len(table.groups)} groups committed through all {len(addresses)} nodes"
     return Check("liveness", f"{examined} after {seconds:.1f} s", problems)
 
 

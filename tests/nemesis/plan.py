@@ -27,8 +27,17 @@ NODE_FAULTS = (
 NETWORK_FAULTS = ("partition", "one-way")
 GROWTH_FAULTS = ("join", "remove", "replace")
 """Those with nodes that come and go."""
-FAULTS = (*NODE_FAULTS, *NETWORK_FAULTS, "disk", "join")
-FAULTS_OF_ONE_NODE = ("kill", "kill-shard", "pause", "pause-shard", "sync", "roll", "disk")
+FAULTS = (*NODE_FAULTS, *NETWORK_FAULTS, "disk", "join", "reshard")
+FAULTS_OF_ONE_NODE = (
+    "kill",
+    "kill-shard",
+    "pause",
+    "pause-shard",
+    "sync",
+    "roll",
+    "disk",
+    "reshard",
+)
 """The faults that need no other node."""
 
 SECONDS_OF_FAULT = {
@@ -45,6 +54,7 @@ SECONDS_OF_FAULT = {
     "one-way": (2.0, 9.0),
     "disk": (4.0, 14.0),
     "join": (3.0, 10.0),
+    "reshard": (0.2, 3.0),
     "remove": (0.0, 1.0),
     "replace": (0.2, 4.0),
 }
@@ -207,7 +217,7 @@ class _Draft:
             return (self._small_disk,)
         if fault in {"lose", *GROWTH_FAULTS}:
             return (generator.choice(nodes),)
-        if fault in {"move", "roll"}:
+        if fault in {"move", "roll", "reshard"}:
             return tuple(generator.sample(nodes, len(nodes)))
         if fault == "one-way":
             return tuple(generator.sample(nodes, generator.randint(2, len(nodes))))
@@ -231,4 +241,6 @@ def _clash(one: Event, other: Event) -> bool:
 
 
 def _sort(event: Event) -> str:
-    return "network" if event.fault in NETWORK_FAULTS else event.fault * (event.fault == "disk")
+    if event.fault in NETWORK_FAULTS:
+        return "network"
+    return event.fault if event.fault in {"disk", "reshard"} else ""

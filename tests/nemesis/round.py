@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from rafter_kv.slot_table import founding_table
 from tests.cluster.kit import HOST, STOP_SECONDS
 from tests.linear.history import History, Outcome
 from tests.nemesis import judge
@@ -20,6 +21,7 @@ from tests.nemesis.cluster import Ground, running_ground
 from tests.nemesis.faults import FaultRecord, Nemesis
 from tests.nemesis.judge import Check
 from tests.nemesis.plan import GROWTH_FAULTS, Plan
+from tests.nemesis.resharding import final_table
 from tests.nemesis.restoring import Backup
 from tests.nemesis.status import LeaderWatch, Led
 from tests.nemesis.workload import SUMS, TEAM_CLIENTS, Team
@@ -149,9 +151,13 @@ async def _run_clients(
     result.ended = recorder.now()
     objects = [each for team in teams for each in team.objects]
     addresses = {node.node: (HOST, node.client_port) for node in ground.cluster}
+    table = founding_table(plan.shape.groups)
+    if "reshard" in plan.faults:
+        table = await asyncio.to_thread(final_table, ground)
+        result.checks.append(Check("slots", f"at rest at epoch {table.epoch}", []))
     if {*plan.faults} & {*GROWTH_FAULTS}:
         result.checks.append(await judge.check_places(addresses))
-    result.checks.append(await judge.check_alive(addresses, plan.shape.groups))
+    result.checks.append(await judge.check_alive(addresses, table))
     check, final = await judge.read_back(addresses, objects, recorder)
     result.checks.append(check)
     check, result.applied = await judge.check_replicas(addresses)

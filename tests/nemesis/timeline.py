@@ -39,6 +39,7 @@ FAULT_COLOURS = {
     "lose": "#843c39",
     "partition": "#ff7f0e",
     "one-way": "#ffbb78",
+    "reshard": "#e7ba52",
     "join": "#1f77b4",
     "remove": "#9edae5",
     "replace": "#393b79",

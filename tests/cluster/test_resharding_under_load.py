@@ -1,0 +1,143 @@
+"""Three nodes go from 1 group to 8, 3 and 1, while clients check every reply."""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+
+from tests.cluster.exact_clients import (
+    PLAIN_WORKLOADS,
+    STILL_DATABASES,
+    Clients,
+    Steps,
+    cluster_client,
+    fill_still,
+    names,
+    read_still,
+)
+from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
+
+RESHARD_SECONDS = 180.0
+THINK_SECONDS = 0.03
+
+
+@contextmanager
+def working(workloads: list[Steps]) -> Iterator[Callable[[], None]]:
+    """Run each workload in a thread. Yields a function that raises the error of a failed one."""
+    is_over = threading.Event()
+
+    def work(steps: Steps) -> None:
+        while not is_over.wait(THINK_SECONDS):
+            next(steps)
+        next(steps)
+
+    def check() -> None:
+        for future in futures:
+            if future.done():
+                future.result()
+
+    for steps in workloads:
+        next(steps)
+    with ThreadPoolExecutor(len(workloads)) as pool:
+        futures = [pool.submit(work, steps) for steps in workloads]
+        try:
+            yield check
+        finally:
+            is_over.set()
+    check()
+
+
+@contextmanager
+def idle_clients(clients: Clients) -> Iterator[None]:
+    """Check that clients which wait throughout are served in order, and see no event meanwhile."""
+    client, listener, reader = clients.open(), clients.raw(), clients.raw()
+    database, streams = STILL_DATABASES[0], names("idle stream", 4)
+    listener.send_command("PSUBSCRIBE", f"__keyspace@{database}__:*")
+    listener.read_response()
+    reader.send_command("XREAD BLOCK 0 STREAMS", *streams, *"$$$$")
+    line = [clients.raw() for _ in range(3)]
+    for blocked, waiter in enumerate(line, 2):
+        waiter.send_command("BLPOP", *names("idle", 4), 0)
+        wait_for(partial(has_blocked, client, blocked), "the client is blocked")
+    yield
+    for item, waiter in zip(names("idle", 3), line, strict=True):
+        client.rpush(item, item)
+        assert waiter.read_response() == [item, item]
+    entry = client.xadd(streams[1], {"f": "v"})
+    assert reader.read_response() == [[streams[1], [[entry, [b"f", b"v"]]]]]
+    clients.open(database).set("last", 1)
+    assert listener.read_response()[2:] == [b"__keyspace@%d__:last" % database, b"set"]
+
+
+def has_blocked(client: Any, count: int) -> bool:
+    return bool(client.info("clients")["blocked_clients"] == count)
+
+
+def reshard(
+    cluster: Cluster, admin: Any, groups: int, victims: list[Node], check: Callable[[], None]
+) -> None:
+    """Reshard, and once kill a victim that leads the source or the target of a migration."""
+    spared = {node.node for node in victims}
+
+    def final_state() -> dict[bytes, Any] | None:
+        check()
+        try:
+            reply = admin.execute_command("RAFTER.RESHARD", "STATE")
+        except redis.ResponseError:
+            assert victims, "only a lost leader of group 0 excuses an error"
+            return None
+        state = dict(zip(reply[::2], reply[1::2], strict=True))
+        for role in (b"source", b"target"):
+            if (
+                spared
+                and state[b"migration"]
+                and (node := cluster.leader_of(state[role])) in spared
+            ):
+                spared.clear()
+                cluster[node].kill()
+                cluster[node].start()
+                cluster[node].wait_ready()
+        return None if state[b"running"] else state
+
+    admin.execute_command("RAFTER.RESHARD", groups)
+    state = wait_for(final_state, f"there are {groups} groups", RESHARD_SECONDS)
+    assert (state[b"active_groups"], state[b"error"]) == (groups, b"")
+    assert not spared, "no node was killed"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("has_kills", [False, True], ids=["calm", "kills"])
+def test_clients_get_exact_replies(tmp_path: Path, has_kills: bool) -> None:
+    extra = {"client": 'notify_keyspace_events = "KA"'}
+    with (
+        running_cluster(tmp_path, 3, groups=1, shards_of_node={2: 2}, extra=extra) as cluster,
+        ExitStack() as stack,
+    ):
+        wait_for(lambda: cluster.leader_of(1) == 2, "the preferred node leads")
+        # A client of a killed node could not know its last outcome; the nemesis has those.
+        nodes = [cluster[3]] if has_kills else [*cluster]
+        victims = [node for node in cluster if node not in nodes]
+        clients = [
+            stack.enter_context(Clients(node.client_port, has_kills=has_kills)) for node in nodes
+        ]
+        still = [clients[0].open(database) for database in STILL_DATABASES]
+        for client in still:
+            fill_still(client)
+        before = [*map(read_still, still)]
+        kinds = PLAIN_WORKLOADS if has_kills else [*PLAIN_WORKLOADS, cluster_client]
+        workloads = [kind(clients[at % len(clients)]) for at, kind in enumerate(kinds)]
+        with idle_clients(clients[-1]), working(workloads) as check:
+            for groups in (8, 3, 1):
+                reshard(cluster, still[0], groups, victims, check)
+                assert [*map(read_still, still)] == before
+        assert not re.findall(r".*(?:Traceback|bad frame).*", "".join(map(Node.log, cluster)))
