@@ -15,6 +15,7 @@ words are not ordered against each other: values that belong together are packed
 | the feature level of the cluster (`feature_level`), the nodes (`add_node`) | shard 0 |
 | whether this node was removed from the cluster (`is_removed`) | shard 0 |
 | what CONFIG SET has changed (`settings_words`) | the shard that executes the command |
+| the slot table and its migrations (`sharding_words`) | shard 0 |
 | which groups exist (`add_groups`) | any shard: each byte only ever changes from 0 to 1 |
 | all words of a dead shard (`clear_shard`) | the supervisor |
 """
@@ -31,7 +32,7 @@ from typing import Final
 from rafter_core.membership import MEMBERS_MAX
 from rafterd.placement import GROWN_GROUPS_MAX, shard_of_group
 from rafterd.shared_text import SharedText
-from rafterd.words import Counter, GroupWord
+from rafterd.words import Counter, GroupWord, ShardingWord
 
 COUNTER_WORDS: Final = 128
 GROUP_WORDS: Final = 43
@@ -99,7 +100,7 @@ class SharedState:
         self._level_at = self._origins_base + shards * (COUNTER_WORDS + STATISTICS_WORDS)
         # Pages without a write take no memory.
         self._removed_at = self._level_at + 1 + SETTINGS_WORDS
-        self._nodes_base = self._removed_at + 1
+        self._nodes_base = self._removed_at + 1 + len(ShardingWord)
         self._exists_at = (self._nodes_base + NODES_MAX) * WORD_BYTES
         self._map = mmap.mmap(-1, self._exists_at + (capacity // WORD_BYTES + 1) * WORD_BYTES)
         self.add_groups(groups)
@@ -150,6 +151,10 @@ class SharedState:
     def set_removed(self, *, is_removed: bool = True) -> None:
         """Store whether this node has left the cluster. Only shard 0 may call this."""
         self._words[self._removed_at] = int(is_removed)
+
+    def sharding_words(self) -> memoryview:
+        """Return the words that `ShardingWord` names. Only shard 0 may write them."""
+        return self._words[self._removed_at + 1 : self._nodes_base]
 
     def settings_words(self) -> memoryview:
         """Return the words for settings of the node that clients have changed."""

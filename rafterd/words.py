@@ -119,6 +119,18 @@ class GroupWord(IntEnum):
     """Those of them that each replica has to execute."""
 
 
+class ShardingWord(IntEnum):
+    """The words about the cluster's slots, from the committed map."""
+
+    EPOCH = 0
+    ACTIVE_GROUPS = 1
+    IS_AUTOMATIC = 2
+    IS_RUNNING = 3
+    COMPLETED_TOTAL = 4
+    ABORTED_TOTAL = 5
+    MOVED_BYTES_TOTAL = 6
+
+
 class PeerWord(IntEnum):
     """The words of one shard about its links to one node. The node may be its own."""
 

@@ -40,7 +40,12 @@ def balance(settings: Settings, nodes: bool) -> None:
     }
     loads = {group: _load(each) for group, each in groups.items()}
     copies = number_of(status.others.get("replication"))
-    moves = [*all_moves(places, zones, copies, moving, loads)]
+    # As the cluster does, plan the groups without slots separately.
+    unused = {group: places[group] for group, each in groups.items() if each.get("slot_count") == 0}
+    used = {group: nodes for group, nodes in places.items() if group not in unused}
+    moves = [*all_moves(used, zones, copies, moving, loads)]
+    if unused:
+        moves += all_moves(unused, zones, copies, moving, {})
     after = places | {move.group: move.nodes for move in moves}
     output = settings.output(default="table")
     if nodes:

@@ -23,6 +23,7 @@ from rafter_kv.cli.import_file import import_file
 from rafter_kv.cli.leaders import leader
 from rafter_kv.cli.nodes import node, replicas
 from rafter_kv.cli.output import cell_text, escaped
+from rafter_kv.cli.reshard import reshard
 from rafter_kv.cli.restore import restore
 from rafter_kv.cli.settings import BYTES, SECONDS, VARIABLES, Settings, common_options
 from rafter_kv.cli.status import fetch_status, write_status
@@ -290,6 +291,7 @@ cli.add_command(leader)
 cli.add_command(node)
 cli.add_command(replicas)
 cli.add_command(balance)
+cli.add_command(reshard)
 
 
 @cli.command(name="version")

@@ -21,6 +21,9 @@ SHARD_COLUMNS: Final = (
 )  # fmt: skip
 GROUP_COLUMNS: Final = ("group", "slots", "members", "leader", "term")
 REPLICA_COLUMNS: Final = ("node", "role", "state", "commit", "applied", "last_index", "keys")
+LOAD_COLUMNS: Final = (
+    "group", "slot_count", "data_bytes", "commands_per_second", "writes_per_second",
+)  # fmt: skip
 
 NO_LEADER_TEXT: Final = "none"
 
@@ -66,24 +69,26 @@ def fetch_status(client: Client) -> ClusterStatus:
 
 def parse_status(reply: object) -> ClusterStatus:
     """Read a RESP3 reply, or a RESP2 one, whose maps are flat arrays."""
-    top = _record(reply)
-    nodes, shards, groups = (_records(top.pop(key, [])) for key in ("nodes", "shards", "groups"))
+    top = record_of(reply)
+    nodes, shards, groups = (records_of(top.pop(key, [])) for key in ("nodes", "shards", "groups"))
     for group in groups:
-        group["replicas"] = _records(group.get("replicas", []))
+        group["replicas"] = records_of(group.get("replicas", []))
     return ClusterStatus(nodes, shards, groups, top)
 
 
-def _records(value: object) -> list[Record]:
+def records_of(value: object, command: str = "RAFTER.STATUS") -> list[Record]:
+    """Read an array of maps in the reply to a command. Raises ServerError."""
     if not isinstance(value, list):
-        raise ServerError("ERR unexpected reply to RAFTER.STATUS: expected an array of maps")
-    return [_record(item) for item in value]
+        raise ServerError(f"ERR unexpected reply to {command}: expected an array of maps")
+    return [record_of(item, command) for item in value]
 
 
-def _record(value: object) -> Record:
+def record_of(value: object, command: str = "RAFTER.STATUS") -> Record:
+    """Read a map in the reply to a command. Raises ServerError."""
     if isinstance(value, list) and len(value) % 2 == 0:
         value = dict(zip(map(cell_text, value[::2]), value[1::2], strict=True))
     if not isinstance(value, dict):
-        raise ServerError("ERR unexpected reply to RAFTER.STATUS: expected a map")
+        raise ServerError(f"ERR unexpected reply to {command}: expected a map")
     return {cell_text(key): item for key, item in value.items()}
 
 
@@ -114,13 +119,16 @@ def write_status(status: ClusterStatus, output: Output) -> None:
     nodes = [_cells(node, NODE_COLUMNS) for node in status.nodes]
     shards = [_cells(shard, SHARD_COLUMNS) for shard in status.shards]
     groups = [row for group in status.groups for row in _group_rows(group)]
+    loads = [_cells(group, LOAD_COLUMNS) for group in status.groups if group.get("slot_count")]
     if output.format == "table":
         output.table("Nodes", NODE_COLUMNS, nodes, STYLES)
         output.table("Shards", SHARD_COLUMNS, shards, STYLES)
         output.table("Groups", GROUP_COLUMNS + REPLICA_COLUMNS, groups, STYLES)
+        if loads:
+            output.table("Size and load", LOAD_COLUMNS, loads)
         if level is not None:
             output.line(f"Feature level of the cluster: {cell_text(level)}")
-        for line in (*_held_keys(status), *_troubles(status)):
+        for line in (*_sharding(status.others), *_held_keys(status), *_troubles(status)):
             output.line(line)
         return
     for kind, rows in (("node", nodes), ("shard", shards), ("group", groups)):
@@ -128,6 +136,19 @@ def write_status(status: ClusterStatus, output: Output) -> None:
             output.line("\t".join((kind, *row)))
     if level is not None:
         output.line(f"cluster\t{cell_text(level)}")
+
+
+def _sharding(fields: Record) -> Iterator[str]:
+    """Yield who decides on the slots, and how often commands need several groups."""
+    if "sharding" not in fields:
+        return
+    progress = ", slots are moving" if fields.get("resharding") else ""
+    yield f"Sharding: {cell_text(fields['sharding'])}{progress}"
+    keyed = number_of(fields.get("keyed_per_second"))
+    share = number_of(fields.get("cross_group_per_second")) / max(1, keyed)
+    yield f"Cross-group commands: {share:.0%} of {keyed} commands with keys a second"
+    if fields.get("resharding_error"):
+        yield f"The last resharding has stopped: {cell_text(fields['resharding_error'])}"
 
 
 def _held_keys(status: ClusterStatus) -> Iterator[str]:

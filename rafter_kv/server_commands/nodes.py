@@ -68,6 +68,6 @@ SPECS: Final[tuple[CommandSpec, ...]] = (
         "Moves slots between groups, or returns the progress of that.",
         since="7.2.4",
         flags=_ADMIN,
-        differs="See [operations](operations.md).",
+        differs="See [operations](operations.md#resharding).",
     ),
 )

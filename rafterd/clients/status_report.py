@@ -27,7 +27,14 @@ from rafterd.shared import TERM_BITS, TERM_MASK, SharedState
 from rafterd.words import Counter, GroupState, GroupWord, ShardState
 
 _SHARD_FIELDS = ("shard", "state", "clients", "commands", "cpu_microseconds", "memory_bytes")
-_NEWER_SHARD_FIELDS = ("disk_full", "map_damaged", "transactions_holding", "waiting_for_keys")
+_RATE_FIELDS = ("keyed_per_second", "cross_group_per_second")
+_NEWER_SHARD_FIELDS = (
+    "disk_full",
+    "map_damaged",
+    "transactions_holding",
+    "waiting_for_keys",
+    *_RATE_FIELDS,
+)
 """Fields that nodes of earlier versions do not report.
 
 The reply lists only the groups of clients, so the state of the cluster's map is in the row of its
@@ -75,17 +82,19 @@ def local_report(shared: SharedState) -> list[Any]:
             int(is_map_damaged and shard == map_shard),
             shared.get(shard, Counter.TRANSACTIONS_HOLDING),
             shared.get(shard, Counter.WAITING_FOR_KEYS),
+            shared.get(shard, Counter.KEYED_PER_SECOND),
+            shared.get(shard, Counter.CROSS_GROUP_PER_SECOND),
         ]
         for shard in range(shared.shards)
     ]
     # Word by word, since there may be thousands of groups. More may be created meanwhile.
     words = (
         GroupWord.ROUTE, GroupWord.COMMIT, GroupWord.APPLIED, GroupWord.LAST_INDEX, GroupWord.KEYS,
-        GroupWord.STATE,
+        GroupWord.STATE, GroupWord.DATA_BYTES,
     )  # fmt: skip
     groups = [
-        [group, route >> TERM_BITS, route & TERM_MASK, commit, applied, last_index, keys, state]
-        for group, (route, commit, applied, last_index, keys, state) in enumerate(
+        [group, route >> TERM_BITS, route & TERM_MASK, *indexes, keys, state, data_bytes]
+        for group, (route, *indexes, keys, state, data_bytes) in enumerate(
             zip(*map(shared.of_groups, words), strict=False)
         )
         if state and group != SYSTEM_GROUP
@@ -154,6 +163,7 @@ def status_reply(
         b"sharding": sharding.mode.name.lower().encode(),
         b"resharding": int(sharding.is_running),
         b"resharding_error": sharding.error.encode(),
+        **{name: sum(row.get(name, 0) for row in shards) for name in map(str.encode, _RATE_FIELDS)},
     }
 
 
@@ -186,19 +196,27 @@ def _group_rows(
     replicas: dict[int, dict[int, dict[str, int]]] = {}
     for node, report in reports.items():
         for row in report[2]:
-            fields = dict(zip(_GROUP_FIELDS, row, strict=False))
+            fields = dict(zip((*_GROUP_FIELDS, "data_bytes"), row, strict=False))
             replicas.setdefault(fields["group"], {})[node] = fields
             yield STEPS_OF_ROW
     moving = {item.group for item in places.unsettled}
     rows = []
     slots: dict[int, list[str]] = {}
+    counts = Counts[int]()
     for group, first, last in table.ranges:
+        counts[group] += last - first + 1
         slots.setdefault(group, []).append(f"{first}-{last}")
         yield STEPS_OF_ROW
     for group in range(1, max(places.count, table.groups[-1]) + 1):
         found = _group_row(places, group, ",".join(slots.get(group, ())), replicas.get(group, {}))
         found[b"moving"] = int(group in moving)
         found |= zip(_LOAD_FIELDS, shared.load(group), strict=True)
+        # The size in the load is some seconds old, and rounded. Older versions report no other.
+        sizes = [
+            row["data_bytes"] for row in replicas.get(group, {}).values() if "data_bytes" in row
+        ]
+        found[b"data_bytes"] = max(sizes, default=found[b"data_bytes"])
+        found[b"slot_count"] = counts[group]
         rows.append(found)
         yield STEPS_OF_ROW * len(found)
     return rows

@@ -203,7 +203,7 @@ class Resharder:
         if target not in state.groups:
             return self._create(state, move, max(target, last_group))
         if move.nodes:
-            if {*move.nodes} != {*self._members(state, target)}:
+            if [*move.nodes] != self._members(state, target):
                 return PlaceGroup(target, [*move.nodes])
             if not placement_of(state, target).is_settled:
                 return None

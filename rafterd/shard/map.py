@@ -27,7 +27,7 @@ from rafterd.cluster_map.records import MapState, Replacement
 from rafterd.cluster_map.replacing import NodeReplacer
 from rafterd.cluster_map.requests import MapRequests
 from rafterd.cluster_map.resharder import Resharder
-from rafterd.cluster_map.sharding import Sharding
+from rafterd.cluster_map.sharding import Mode, Sharding
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.cluster_map.system_members import SystemMembers
 from rafterd.engine.engine import Engine
@@ -35,6 +35,7 @@ from rafterd.engine.replica import Replica
 from rafterd.host.replica_making import RecoveredReplica
 from rafterd.placement import SYSTEM_GROUP
 from rafterd.shard.startup import initial_membership
+from rafterd.words import ShardingWord
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -96,6 +97,7 @@ class ShardMap:
             config, self.requests, lambda: self._distribution.publication
         )
         self._places = places
+        self._sharding_version = -1
         self._layout: LayoutRecord | None = None
         self._on_places_changed = on_places_changed
         self._on_groups_created = on_groups_created
@@ -195,6 +197,7 @@ class ShardMap:
             self._take_layout()
         if self._boot.shard == 0:
             self._publish_feature_level()
+            self._publish_sharding()
         rejecting = self._exchanger.nodes_rejecting_us()
         if not self._is_given_up:
             self._look_whether_given_up()
@@ -253,6 +256,22 @@ class ShardMap:
         if level > shared.feature_level:
             shared.set_feature_level(level)
             logger.info(LogEvent("feature level raised", feature_level=level))
+
+    def _publish_sharding(self) -> None:
+        """Store the metrics of the slot table and its migrations when they change."""
+        sharding = self.sharding
+        if sharding.version == self._sharding_version:
+            return
+        self._sharding_version = sharding.version
+        table = sharding.slot_table(self._boot.config.cluster.groups)
+        words = self._boot.shared.sharding_words()
+        words[ShardingWord.EPOCH] = table.epoch
+        words[ShardingWord.ACTIVE_GROUPS] = len(table.groups)
+        words[ShardingWord.IS_AUTOMATIC] = sharding.mode is Mode.AUTO
+        words[ShardingWord.IS_RUNNING] = sharding.is_running
+        words[ShardingWord.COMPLETED_TOTAL] = sharding.completed
+        words[ShardingWord.ABORTED_TOTAL] = sharding.aborted
+        words[ShardingWord.MOVED_BYTES_TOTAL] = sharding.moved_bytes
 
     def advance_members(self) -> None:
         """Replace nodes and move replicas, step by step, in the groups that this shard leads."""

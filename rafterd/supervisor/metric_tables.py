@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from rafterd.words import Counter, GroupState, GroupWord, PeerWord
+from rafterd.words import Counter, GroupState, GroupWord, PeerWord, ShardingWord
 
 MICROSECONDS = 1e-6
 
@@ -341,3 +341,14 @@ PEER_GAUGES = (
         MICROSECONDS,
     ),
 )
+
+SHARDING_METRICS = {
+    ShardingWord.EPOCH: ("rafter_slot_table_epoch", "The migration that made the slot table."),
+    ShardingWord.ACTIVE_GROUPS: ("rafter_groups_with_slots", "Groups that own slots."),
+    ShardingWord.IS_AUTOMATIC: ("rafter_sharding_automatic", "1 if the load decides on groups."),
+    ShardingWord.IS_RUNNING: ("rafter_resharding", "1 while slots are moving."),
+    ShardingWord.COMPLETED_TOTAL: ("rafter_migrations_completed", "Completed slot migrations."),
+    ShardingWord.ABORTED_TOTAL: ("rafter_migrations_aborted", "Failed or cancelled migrations."),
+    ShardingWord.MOVED_BYTES_TOTAL: ("rafter_migrated_bytes", "Bytes of completed migrations."),
+}
+"""Name and documentation of the metrics that are the same on all nodes of a cluster."""

@@ -34,6 +34,7 @@ from rafterd.supervisor.metric_tables import (
     PEER_GAUGES,
     SHARD_COUNTERS,
     SHARD_GAUGES,
+    SHARDING_METRICS,
 )
 from rafterd.words import Counter
 
@@ -66,6 +67,9 @@ class NodeCollector(Collector):
         )
         level.add_metric([], self._shared.feature_level)
         yield level
+        for word, (name, documentation) in SHARDING_METRICS.items():
+            kind = CounterMetricFamily if word.name.endswith("_TOTAL") else GaugeMetricFamily
+            yield kind(name, documentation, value=self._shared.sharding_words()[word])
         yield from self._collect_shard_health()
         yield from self._collect_shards()
         yield from collect_client_metrics(self._counts)

@@ -81,10 +81,10 @@ def test_a_node_reports_what_is_in_its_shared_words(config: Config, shared: Shar
     shared.set_group(1, GroupWord.STATE, GroupState.STARTING)
     version, shards, groups, _ = local_report(shared)
     assert isinstance(version, str)
-    assert shards == [[0, ShardState.DRAINING, 3, 0, 0, 0, 0, 0, 0, 0]]
+    assert shards == [[0, ShardState.DRAINING, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0]]
     assert groups == [
-        [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING],
-        [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED],
+        [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, 0],
+        [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, 0],
     ]
 
 
@@ -166,3 +166,26 @@ def test_a_long_reply_is_made_in_slices_and_is_the_same_in_both_protocols(config
     for protocol in (2, 3):
         text = finish(encode_in_slices(reply, protocol))
         assert text == encode(reply, protocol)
+
+
+def test_the_reply_has_the_table_all_groups_and_the_cross_group_rate(
+    config: Config, shared: SharedState
+) -> None:
+    view, places = MapView(), Places(config)
+    view.sharding = Sharding(1, table=b"4 1:9 3:19 1:16383", created=[[1]])
+    places.take_created(view.sharding.created)
+    shared.add_groups(3)
+    shared.set_group(3, GroupWord.STATE, GroupState.SERVING)
+    shared.set_group(3, GroupWord.DATA_BYTES, 77)
+    shared.set_counter(0, Counter.KEYED_PER_SECOND, 40)
+    shared.set_counter(0, Counter.CROSS_GROUP_PER_SECOND, 10)
+    reports = dict.fromkeys((1, 2), local_report(shared))
+    reply = reply_with(config, registry_of(config), view, places, reports, shared)
+    assert [
+        (row[b"slots"], row[b"slot_count"], row[b"data_bytes"]) for row in reply[b"groups"]
+    ] == [
+        (b"0-9,20-16383", 16374, 0),
+        (b"", 0, 0),
+        (b"10-19", 10, 77),
+    ]
+    assert (reply[b"keyed_per_second"], reply[b"cross_group_per_second"]) == (80, 20)

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any, cast
+from unittest.mock import Mock
+
+import pytest
 
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.front_end.reply_slot import ReplySlot
@@ -53,7 +56,7 @@ class Bench:
         self.posted: list[tuple[int, int, Any]] = []
         self.has_links = True
         self.timers: list[Callable[[], None]] = []
-        self.scheduled = 0
+        self.scheduled = self.level = 0
         self.requests = MapRequests(
             node=1,
             shard=shard,
@@ -61,7 +64,7 @@ class Bench:
             sender=self,
             call_later=lambda _, action, *arguments: self.timers.append(lambda: action(*arguments)),
             schedule=self._schedule,
-            publication=lambda: Publication(1, NODES),
+            publication=lambda: Publication(1, NODES, feature_level=self.level),
         )
 
     def _schedule(self) -> None:
@@ -190,3 +193,28 @@ def test_progress_reaches_the_leader_of_the_system_group() -> None:
     here.requests.send_to_leader(report)
     here.requests.receive(2, 0, report)
     assert system.reports == [report, report]
+
+
+@pytest.mark.parametrize(
+    ("line", "reply"), [(b"STATE", {b"a": 1}), (b"2 DRYRUN", [{b"b": b"c"}]), (b"1 DRYRUN", [])]
+)
+def test_a_query_about_resharding_is_answered_over_a_link(line: bytes, reply: object) -> None:
+    asking, leader = Bench(shard=1), Bench()
+    asking.level = 2
+    leader.requests.system = Mock()
+    leader.requests.resharder = Mock(describe=lambda *_: reply, plan=lambda *_: reply)
+    slot = ReplySlot(RespConnection(FakeFrontEnd()), 1, 0)
+    asking.requests.reshard(line.split(), slot, 0)
+    leader.requests.receive(1, 1, asking.posted[0][2])
+    asking.requests.receive(1, 0, leader.posted[0][2])
+    assert slot.replies == [reply]
+
+
+def test_no_request_to_reshard_is_sent_below_level_2() -> None:
+    bench = Bench(leader=2)
+    slot = ReplySlot(RespConnection(FakeFrontEnd()), 1, 0)
+    bench.requests.reshard([b"2"], slot, 0)
+    for _ in range(ATTEMPTS):
+        bench.pass_time()
+    assert bench.posted == []
+    assert "needs feature level 2" in str(slot.replies[0])
