@@ -49,6 +49,8 @@ class Lane(IntEnum):
 
     EXCHANGE = 0
     EXPRESS = 1
+    PROBE = 254
+    """Always refused: the reason is the answer. See probe.py."""
 
 
 class Hello(NamedTuple):

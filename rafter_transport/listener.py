@@ -267,6 +267,11 @@ class AcceptedConnection:
             return
         open_lane = listener.lanes.get(remote.lane)
         refusal = self._check_hello(remote)
+        if refusal is not None and remote.lane == Lane.PROBE and refusal.code == "cluster":
+            # Each founder of a new cluster gets this answer, so it is no cause for a warning.
+            self.link.send(encode_refused(refusal))
+            self.link.close()
+            return
         if refusal is not None:
             self._refuse(refusal, peer=remote.node_id, peer_shard=remote.shard)
             return

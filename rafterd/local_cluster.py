@@ -198,7 +198,6 @@ listen = "127.0.0.1:{base_port + 10_000 + offset}"
 listen = "127.0.0.1:{base_port + 2_000 + offset}"
 [cluster]
 name = "local"
-groups = 8
 replication = 3
 initial = [{initial}]
 """

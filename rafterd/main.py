@@ -21,6 +21,7 @@ from rafterd.config.loading import ConfigError, LoadedConfig, load_config
 from rafterd.config.schema import is_secret
 from rafterd.config.sources import ignored_variables
 from rafterd.config.warnings import config_warnings, password_warnings
+from rafterd.supervisor.founding import with_stored_groups
 
 EXIT_USAGE = 2
 
@@ -227,7 +228,7 @@ def _load(
     path: Path | None, overrides: dict[str, str], environment: dict[str, str] | None = None
 ) -> LoadedConfig:
     try:
-        return load_config(
+        config, origins = load_config(
             path,
             environment=os.environ if environment is None else environment,
             overrides=overrides,
@@ -236,6 +237,7 @@ def _load(
         for problem in error.problems:
             logs.print_error(printable(problem))
         sys.exit(EXIT_USAGE)
+    return LoadedConfig(with_stored_groups(config), origins)
 
 
 def _parse_assignments(assignments: tuple[str, ...]) -> dict[str, str]:

@@ -30,6 +30,8 @@ def to_toml(config: Config, origins: Mapping[str, str]) -> str:
         for field in msgspec.structs.fields(section.type):
             key = f"{section.name}.{field.name}"
             value = getattr(content, field.name)
+            if key == "cluster.groups" and config.cluster.is_automatic:
+                value = 0
             line = f"{field.name} = {_toml_value(NOT_SHOWN if value and is_secret(key) else value)}"
             if key in origins:
                 line += f"  # {printable(origins[key])}"

@@ -19,7 +19,7 @@ from rafter_kv.command_line.file_names import at_home
 from rafterd.config.check import Problem, check_config
 from rafterd.config.describe import describe_type
 from rafterd.config.joining import read_token
-from rafterd.config.schema import FILE_KEYS, Config
+from rafterd.config.schema import FILE_KEYS, Config, OpenCluster
 from rafterd.config.sources import (
     Setting,
     key_types,
@@ -126,7 +126,10 @@ def _build(sections: dict[str, dict[str, object]]) -> Config:
         sections["cluster"]["replication"] = max(1, min(REPLICATION_DEFAULT, len(ids)))
     config = msgspec.convert(sections, Config)
     node = msgspec.structs.replace(config.node, shards=shard_count(config.node.shards))
-    return msgspec.structs.replace(config, node=node)
+    cluster = config.cluster
+    if not cluster.groups:
+        cluster = msgspec.convert(sections["cluster"] | {"groups": 1}, OpenCluster)
+    return msgspec.structs.replace(config, node=node, cluster=cluster)
 
 
 def _take_token(cluster: dict[str, object], node: dict[str, object]) -> None:
@@ -137,7 +140,7 @@ def _take_token(cluster: dict[str, object], node: dict[str, object]) -> None:
             token = read_token(text)
             node.setdefault("id", token.node)
             cluster.setdefault("name", token.name)
-            cluster.setdefault("groups", token.groups)
+            cluster["groups"] = cluster.get("groups") or token.groups
             cluster.setdefault("replication", token.replication)
 
 

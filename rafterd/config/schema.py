@@ -26,6 +26,8 @@ from rafterd.placement import group_members
 
 SHARDS_MAX = 64
 GROUPS_MAX = 16383
+EARLIER_GROUPS = 8
+"""What earlier versions founded a cluster with when `cluster.groups` was not set."""
 NODES_MAX = MEMBERS_MAX
 """Each node is a member of the system group."""
 
@@ -226,11 +228,11 @@ class ClusterSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """[cluster]: the same for all founders of a cluster, and fixed by their first start.
 
     Only `away_seconds` may change: after so long a node that is down counts as lost, and others get
-    its replicas; 0: never.
+    its replicas; 0: never. `load_config` replaces a section with `groups` = 0 by an `OpenCluster`.
     """
 
     name: Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$")] = "rafter"
-    groups: Annotated[int, Meta(ge=1, le=GROUPS_MAX)] = 8
+    groups: Annotated[int, Meta(ge=0, le=GROUPS_MAX)] = 0
     replication: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 1
     initial: Annotated[list[str], Meta(max_length=NODES_MAX)] = []
     away_seconds: Annotated[float, Meta(ge=0, le=31_536_000)] = 600.0
@@ -241,6 +243,23 @@ class ClusterSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def joining(self) -> JoinToken | None:
         """What the token says, None without one. Raises ValueError before `check_config`."""
         return read_token(self.token) if self.token else None
+
+    @property
+    def is_automatic(self) -> bool:
+        """Whether the cluster splits and merges its groups without having been told to."""
+        return False
+
+
+class OpenCluster(ClusterSection, frozen=True):
+    """[cluster] without a number of groups. `groups` is the number that it was founded with.
+
+    That is 1, unless `rafterd.supervisor.founding` finds that an earlier version has founded it.
+    """
+
+    @property
+    def is_automatic(self) -> bool:
+        """Whether the cluster was founded with one group."""
+        return self.groups == 1
 
 
 class RaftSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from rafterd.config.address import Address
 from rafterd.config.schema import (
+    EARLIER_GROUPS,
     ClientSection,
     ClusterSection,
     Config,
@@ -92,6 +93,7 @@ class NodeConfig:
             ),
             cluster=ClusterSection(
                 name=self.cluster,
+                groups=EARLIER_GROUPS,  # only a part of the cluster id and the identity
                 initial=[f"{node}@{address}" for node, address in sorted(self.peers.items())],
             ),
             raft=RaftSection(tick_milliseconds=round(1000 * self.tick_seconds)),

@@ -136,7 +136,7 @@ class ShardServices:
         founding = initial_membership(self._config, SYSTEM_GROUP)
         resharder = Resharder(
             self._sharding.advisor,
-            is_automatic=False,
+            is_automatic=self._config.cluster.is_automatic,
             present=self.exchanger.present_hellos,
             lead=self.host.leadership.request_takeover,
             now_seconds=self._loop.time,

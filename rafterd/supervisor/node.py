@@ -5,6 +5,7 @@ A start that must fail fails here, before the first fork, with exit code 1 and t
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import logging
 import os
@@ -33,6 +34,12 @@ from rafterd.config.tls import NodeTls
 from rafterd.config.users import UsersError, read_users
 from rafterd.config.warnings import config_warnings
 from rafterd.shared import SharedState
+from rafterd.supervisor.founding import (
+    FoundingWatch,
+    correct_identity,
+    with_founding_groups,
+    with_stored_groups,
+)
 from rafterd.supervisor.http_handler import make_http_handler
 from rafterd.supervisor.node_identity import describe_mismatch, identity_from_config
 from rafterd.supervisor.notify import Notifier, watchdog_seconds
@@ -83,8 +90,24 @@ def run_node(
         directory = _lock_data_directory(Path(config.node.data_dir))
     except StorageError as error:
         return _refuse(error)
+    status = None
+    while status is None:
+        status = _serve(config, directory, reload, show_banner, run_shard)
+    directory.release()
+    return status
+
+
+def _serve(
+    config: Config,
+    directory: DataDirectory,
+    reload: Callable[[], LoadedConfig],
+    show_banner: bool,
+    run_shard: RunShard,
+) -> int | None:
+    """Run the node on its locked directory. Return its exit code, or None to start it again."""
     notifier = Notifier(os.environ)
     try:
+        config = with_founding_groups(config, directory)
         identity = _load_identity(config, directory)
         ports = listening_ports(config)
         check_ports_are_free(ports)
@@ -93,10 +116,8 @@ def run_node(
         complete_config = _complete(config)
         http_listener = open_listener(ports[-1])
     except OtherIdentityError as error:
-        directory.release()
         return _refuse(describe_mismatch(config, error))
     except _REFUSALS as error:
-        directory.release()
         return _refuse(error)
     shared = SharedState(config.node.shards, config.cluster.groups, config.nodes)
 
@@ -128,18 +149,25 @@ def run_node(
             data_dir=config.node.data_dir,
         )
     )
-    status = _run(supervisor)
-    logger.info(LogEvent("node stopped", status=status))
-    directory.release()
-    return status
+    watch = FoundingWatch(config, shared, tls)
+    status = _run(supervisor, watch)
+    if not watch.is_mistaken:
+        logger.info(LogEvent("node stopped", status=status))
+        return status
+    try:
+        correct_identity(config, directory, identity)
+    except StorageError as error:
+        return _refuse(error)
+    return None
 
 
-def _run(supervisor: Supervisor) -> int:
+def _run(supervisor: Supervisor, watch: FoundingWatch) -> int:
     # Garbage collections write to all objects that they look at. They pass over these from now on,
     # so the shards go on sharing them with the supervisor.
     gc.collect()
     gc.freeze()
-    return supervisor.run()
+    with contextlib.closing(watch):
+        return supervisor.run(watch.poll)
 
 
 def _load_identity(config: Config, directory: DataDirectory) -> Identity:
@@ -173,7 +201,7 @@ def _lock_data_directory(path: Path) -> DataDirectory:
 
 def _reload_log_level(running: Config, reload: Callable[[], LoadedConfig]) -> str:
     """Read the configuration again and apply `log.level`. Log each other key that has changed."""
-    config = reload().config
+    config = with_stored_groups(reload().config)
     for section in config.__struct_fields__:
         new, old = getattr(config, section), getattr(running, section)
         for key in new.__struct_fields__:

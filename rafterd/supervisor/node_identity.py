@@ -39,6 +39,8 @@ def identity_from_config(config: Config) -> Identity:
 def describe_mismatch(config: Config, error: OtherIdentityError) -> str:
     """Return a line for each key that differs from the data directory, and one with the remedy."""
     found, configured = error.found, error.configured
+    if config.cluster.is_automatic and found.groups != configured.groups:
+        configured = configured._replace(groups=0)
     place = f"the data in {config.node.data_dir} were made with"
     lines = [
         f"{key} is {json.dumps(new)}, but {place} {json.dumps(old)}"

@@ -131,18 +131,19 @@ class Supervisor:
             HttpLimits(limits.connections_max, limits.request_bytes_max, limits.request_seconds),
         )
 
-    def run(self) -> int:
+    def run(self, must_end: Callable[[], bool] = lambda: False) -> int:
         """Start the shards and supervise them until the node stops; return its exit code.
 
         The exit code is 0 if the node was told to stop and every shard exited with 0, else 1. All
-        shard processes have ended on return.
+        shard processes have ended on return. When `must_end()` is true they are killed, and the
+        service manager is not told.
         """
         self._signals = SignalPipe(HANDLED_SIGNALS)
         self._selector.register(self._signals.descriptor, selectors.EVENT_READ, self._on_signals)
         self._checked_at = time.monotonic()
         try:
             self._start_all()
-            while not self._is_finished():
+            while not self._is_finished() and (self.is_stopping or not must_end()):
                 run_once(self._selector, self._timeout())
                 self._on_time(time.monotonic())
         finally:

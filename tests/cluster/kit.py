@@ -225,6 +225,7 @@ class Cluster:
     ) -> None:
         """Write the configurations. `extra` maps sections to further lines of TOML.
 
+        With `groups` 0 the files name none.
         A group has `replication` replicas, or one on each node if there are not so many.
         `peer_host` is where the nodes look for each other: with another host of loopback than the
         one they listen on, something else can stand between them.
@@ -314,6 +315,7 @@ def _config(
             "'", '"'
         ),
     }
+    sections["cluster"] = sections["cluster"].removeprefix("groups = 0\n")
     if SEGMENT_BYTES is not None and "segment_bytes" not in extra.get("storage", ""):
         sections["storage"] = f"segment_bytes = {SEGMENT_BYTES}"
     for section, lines in extra.items():

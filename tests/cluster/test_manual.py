@@ -313,3 +313,17 @@ def test_an_entry_is_listed_before_it_is_skipped(tmp_path: Path) -> None:
         recipe = recipe.replace("/etc/rafterd/rafterd.toml", str(node.config_path))
         recipe = recipe.replace("/var/lib/rafterd/data", str(node.data_directory))
         assert "RAFTER.MARK fatal" in run_shell(recipe, tmp_path)
+
+
+def test_a_new_cluster_is_automatic_with_one_group_and_is_resharded(tmp_path: Path) -> None:
+    recipe = block(OPERATIONS, "Resharding", "rafter-cli reshard")
+    with running_cluster(tmp_path, 1, groups=0) as cluster:
+        node = cluster[1]
+        wait_for(lambda: node.metric("rafter_sharding_automatic"), "it is automatic")
+        assert node.metric("rafter_groups_with_slots") == 1
+        told = f'rafter-cli() {{ command rafter-cli --endpoints {node.endpoint} "$@"; }}\n'
+        shown = run_shell(f"{told}{recipe}\nrafter-cli status", tmp_path)
+        assert "OK\nOK\nOK\n" in shown
+        assert "Cross-group commands: 0%" in shown
+        assert node.metric("rafter_groups_with_slots") == 3
+        assert node.metric("rafter_migrations_completed_total") == 2

@@ -196,7 +196,7 @@ def descriptors(boot: ShardBoot) -> int:
 
 def main() -> None:
     behaviour, *options = sys.argv[1:]
-    overrides = {"storage.segment_bytes": str(SEGMENT_BYTES)}
+    overrides = {"storage.segment_bytes": str(SEGMENT_BYTES), "cluster.groups": "8"}
     overrides |= dict(option.split("=", 1) for option in options)
 
     def reload() -> LoadedConfig:

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from rafterd.config.schema import ClusterSection
 from tests.cluster.kit import Cluster, running_cluster
 
 
@@ -12,10 +11,10 @@ from tests.cluster.kit import Cluster, running_cluster
 def lasting_cluster(
     pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Cluster]:
-    """As many nodes as `--program-nodes` says, with the default number of groups."""
+    """As many nodes as `--program-nodes` says, with eight groups."""
     nodes = pytestconfig.getoption("--program-nodes")
     directory = tmp_path_factory.mktemp("programs")
-    with running_cluster(directory, nodes, groups=ClusterSection().groups) as cluster:
+    with running_cluster(directory, nodes, groups=8) as cluster:
         yield cluster
 
 

@@ -58,7 +58,8 @@ def test_without_any_source_the_embedded_default_runs_one_node() -> None:
     assert config.client.listen == "127.0.0.1:7379"
     assert config.peer.listen == "127.0.0.1:17379"
     assert config.http.listen == "127.0.0.1:9379"
-    assert (config.cluster.groups, config.cluster.replication) == (8, 1)
+    assert (config.cluster.groups, config.cluster.replication) == (1, 1)
+    assert config.cluster.is_automatic
 
 
 def test_the_example_of_deploy_has_every_key_with_its_default() -> None:
@@ -154,7 +155,7 @@ def test_all_wrong_keys_are_reported_at_once_with_their_lines(write: Write) -> N
         ("[node]\ndrain_seconds = nan", "allowed: a number from 0 to 3600"),
         ("[node]\ndrain_seconds = -1", "allowed: a number from 0 to 3600"),
         ('[node]\ndata_dir = ""', "allowed: a string of 1 to 1024 characters"),
-        ("[cluster]\ngroups = 16384", "allowed: an integer from 1 to 16383"),
+        ("[cluster]\ngroups = 16384", "allowed: an integer from 0 to 16383"),
         ("[peer]\ninsecure = 1", "allowed: true or false"),
         ("[client]\nlisten = 7379", "allowed: a string"),
         ('[client]\nlisten = "7379"', "the port is missing; allowed: host:port"),

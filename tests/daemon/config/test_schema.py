@@ -17,8 +17,9 @@ def load(**settings: str) -> Config:
 
 def test_the_cluster_id_is_stable_for_good() -> None:
     """It is on disk and in the handshake: a change of these figures breaks every cluster."""
-    assert load().cluster_id == 17818683967665171186
-    assert load(cluster__initial=THREE).cluster_id == 14130399435323557091
+    assert load().cluster_id == 7402853083814023589
+    assert load(cluster__groups="8").cluster_id == 17818683967665171186
+    assert load(cluster__initial=THREE, cluster__groups="8").cluster_id == 14130399435323557091
 
 
 def test_all_nodes_agree_on_the_cluster_id_in_whatever_order_they_list_themselves() -> None:

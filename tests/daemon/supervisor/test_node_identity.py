@@ -13,6 +13,7 @@ INITIAL = "1@127.0.0.1:17379,2@127.0.0.1:17479"
 
 def config_of(path: Path, **changes: str) -> Config:
     overrides = {"node.data_dir": str(path), "cluster.initial": INITIAL, "cluster.replication": "2"}
+    overrides["cluster.groups"] = "8"
     return load_config(
         overrides=overrides | {key.replace("__", "."): value for key, value in changes.items()}
     ).config

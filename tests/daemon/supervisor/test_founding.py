@@ -1,0 +1,97 @@
+"""The number of groups when the configuration names none. tests/cluster has real peers."""
+
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+from click.testing import CliRunner
+
+from rafter_storage.data_directory import DataDirectory
+from rafter_storage.errors import DataDirectoryError
+from rafter_storage.identity import Identity
+from rafterd.config.schema import Config
+from rafterd.config.tls import NodeTls
+from rafterd.library.config import NodeConfig
+from rafterd.main import main
+from rafterd.shared import SharedState
+from rafterd.supervisor import founding
+from rafterd.supervisor.founding import FoundingWatch, correct_identity, with_stored_groups
+from rafterd.supervisor.node import _load_identity
+from rafterd.supervisor.notify import Notifier
+from rafterd.supervisor.resharding import reshard
+from rafterd.words import GroupState, GroupWord
+from tests.daemon.shard_kit import make_config
+from tests.daemon.supervisor.test_node import vote
+
+
+def found(config: Config) -> tuple[DataDirectory, Identity]:
+    directory = DataDirectory.acquire(Path(config.node.data_dir))
+    identity = reshard(config, directory, _load_identity(config, directory), Notifier({}))
+    directory.release()
+    return directory, identity
+
+
+@pytest.mark.parametrize(
+    ("stored", "configured", "expected"),
+    [
+        (0, 0, (1, True)),
+        (1, 0, (1, True)),
+        (8, 0, (8, False)),
+        (1, 1, (1, False)),
+        (8, 1, (1, False)),
+    ],
+)
+def test_the_data_directory_decides_unless_the_configuration_does(
+    tmp_path: Path, stored: int, configured: int, expected: tuple[int, bool]
+) -> None:
+    if stored:
+        found(make_config(tmp_path, groups=stored))
+    cluster = with_stored_groups(make_config(tmp_path, groups=configured)).cluster
+    assert (cluster.groups, cluster.is_automatic) == expected
+
+
+@pytest.mark.parametrize(("stored", "shown"), [(1, 0), (8, 8)])
+def test_offline_commands_use_the_stored_number(tmp_path: Path, stored: int, shown: int) -> None:
+    directory, _ = found(make_config(tmp_path, groups=stored))
+    result = CliRunner().invoke(
+        main, ["config", "show", "--set", f"node.data_dir={directory.path}"]
+    )
+    assert f"\ngroups = {shown}\n" in result.output
+
+
+def test_the_library_keeps_its_cluster_id(tmp_path: Path) -> None:
+    config = NodeConfig(node_id=1, data=tmp_path, peers={1: "127.0.0.1:17379"})
+    assert config.as_server().cluster.groups == 8
+
+
+def test_only_an_unused_directory_changes_its_cluster(tmp_path: Path) -> None:
+    config = make_config(tmp_path, nodes=3, groups=0)
+    directory, identity = found(config)
+    correct_identity(config, directory, identity)
+    assert _load_identity(with_stored_groups(config), directory).groups == 8
+    identity.store(directory)
+    vote(tmp_path, 1, 0)
+    with pytest.raises(DataDirectoryError, match="move the directory away"):
+        correct_identity(config, directory, identity)
+    assert with_stored_groups(config) == config
+
+
+@pytest.mark.parametrize(
+    ("state", "term", "is_asked"),
+    [
+        (GroupState.SERVING, 0, True),
+        (GroupState.SERVING, 1, False),
+        (GroupState.STARTING, 0, False),
+    ],
+)
+def test_peers_are_asked_only_before_the_first_election(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: GroupState, term: int, is_asked: bool
+) -> None:
+    fork = Mock(return_value=0)
+    monkeypatch.setattr(founding, "_fork_probe", fork)
+    monkeypatch.setattr(founding, "PROBE_SECONDS", 0)
+    config, shared = make_config(tmp_path, nodes=3, groups=0), SharedState(1, 1)
+    shared.set_group(0, GroupWord.STATE, state)
+    shared.set_group(0, GroupWord.TERM, term)
+    FoundingWatch(config, shared, NodeTls(config)).poll()
+    assert fork.called is is_asked
