@@ -58,11 +58,10 @@ def best_cut(
     """Return about `part` of a group's `slots` by weight, or None if it cannot be divided."""
     owned = {*slots}
     uses = [use for use in uses if not owned.isdisjoint(use.slots)]
-    linked = [use for use in uses if len(use.slots) > 1]
     total = sum(weights[slot] for slot in slots)
-    if not total or _load(linked) > LINKED_SHARE_MAX * _load(uses):
+    if not total or linked_share(uses) > LINKED_SHARE_MAX:
         return None
-    staying = _hubs(linked)
+    staying = _hubs([use for use in uses if len(use.slots) > 1])
     heaviest = max(slots, key=weights.__getitem__)
     if weights[heaviest] >= HEAVY_SHARE * total:
         staying.add(heaviest)
@@ -79,6 +78,11 @@ def best_cut(
             share = max(_cross_share(half, uses) for half in ({*moved}, owned.difference(moved)))
             cuts.append(Cut(tuple(moved), weight / total, share))
     return min(cuts, key=lambda cut: cut.cross_share, default=None)
+
+
+def linked_share(uses: Sequence[Use]) -> float:
+    """Return the share of the load that comes from operations on several slots."""
+    return _load([use for use in uses if len(use.slots) > 1]) / _load(uses) if uses else 0.0
 
 
 def _load(uses: Sequence[Use]) -> float:

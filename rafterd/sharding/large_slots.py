@@ -18,7 +18,7 @@ _KEY_BYTES_MAX: Final = 4096
 
 
 def large_slots(databases: Databases) -> dict[int, int]:
-    """Return the estimated bytes of the large slots of a group. Takes a few milliseconds.
+    """Return the estimated bytes of the large slots of a group. Takes up to about 10 ms.
 
     Buckets are independent of slots, so the first buckets are a random sample, which reveals hash
     tags with many keys. Large values tend to be old, so the oldest key of each bucket is examined

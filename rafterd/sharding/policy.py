@@ -8,7 +8,7 @@ from statistics import fmean
 from typing import Final, NamedTuple
 
 from rafterd.config.schema import ShardingSection
-from rafterd.sharding.cuts import PART_MIN, best_cut, slot_loads, slots_of
+from rafterd.sharding.cuts import PART_MIN, best_cut, linked_share, slot_loads, slots_of
 from rafterd.sharding.moves import Move, slot_sizes
 from rafterd.sharding.reports import REVERSALS_MAX, History, Place, newest, thinned
 from rafterd.sharding.room import NoRoomError, Room, capacity_bytes, fitted
@@ -169,6 +169,7 @@ class Policy:
         if reason == LOAD:
             gap = figures.cpu(figures.leaders[group]) - figures.cpu(place)
             weights, part = slot_loads(slots, uses), min(part, max(PART_MIN, gap / 2 / trend.cpu))
+        facts["multi_slot_share"] = linked_share(uses)
         cut = best_cut(slots, weights, part, uses)
         if cut is None:
             return "one slot dominates it, or its keys are used together"
