@@ -158,6 +158,8 @@ def _findings(config: Config, recovery: Recovery) -> Iterator[str]:
             salvaged.group, salvaged.last_term, last_index, commit, last_index - commit
         )
     yield ""
+    if recovery.slots is not None:
+        yield from recovery.slots.notices
     if not others:
         return
     yield (

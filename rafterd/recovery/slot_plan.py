@@ -34,7 +34,8 @@ class SlotPlan:
     """Gives each slot one owner.
 
     `table` has a higher epoch than any migration that the node knows of. `groups` is the highest
-    group that anything here refers to. `losses` has a sentence for each known loss of data.
+    group that anything here refers to. `losses` has a sentence for each known loss of data,
+    and `notices` one for each import that is aborted.
     """
 
     def __init__(self, holdings: Mapping[int, Holding], published: SlotTable, number: int) -> None:
@@ -54,6 +55,7 @@ class SlotPlan:
             if loss:
                 lost.setdefault(loss.format(owner), []).extend(slots)
         self.losses = [f"Slots {_ranges_text(slots)} {loss}" for loss, slots in lost.items()]
+        self.notices = [*self._aborted_imports()]
         self.groups = max(self._named_groups())
 
     def proposals(self, group: int) -> list[Proposal]:
@@ -109,6 +111,17 @@ class SlotPlan:
             table.epoch >= own.table.epoch and table.group_by_slot[slot] != group
             for table in self._tables
         )
+
+    def _aborted_imports(self) -> Iterator[str]:
+        owners = self.table.group_by_slot
+        for group, holding in self._holdings.items():
+            partial = (slot for slot, copy in enumerate(holding.copies) if copy == Copy.PARTIAL)
+            slots = [slot for slot in partial if owners[slot] != group]
+            if slots and holding.number > holding.table.epoch:
+                yield (
+                    f"The unfinished copy of slots {_ranges_text(slots)} in group {group} is "
+                    "dropped, with any writes that the log of their owner lacks here."
+                )
 
     def _resolutions(self, group: int, holding: Holding) -> Iterator[list[Arguments]]:
         """Abort a prepared handover, and end the transactions of a group that loses slots.

@@ -45,7 +45,7 @@ def check_lags(logs: Logs) -> None:
     after = {key: value for each in machines.values() for key, value in stored(each).items()}
     assert after.keys() == {key for each in before for key in each}
     if any(after[key] < value for each in before for key, value in each.items()):
-        assert plan.losses, "an old complete copy was preferred to a partial one"
+        assert plan.losses or plan.notices, "newer keys of a partial copy are dropped silently"
     owners = [
         applied(log) for group, log in logs.items() if group == 1 or holding(group, log).table.epoch
     ]
@@ -78,6 +78,14 @@ def test_losses_are_named_by_their_slots(phases: tuple[str, ...], owner: int, lo
     plan, _ = recovered({at: history()[each].get(at, ()) for at, each in enumerate(phases, 1)})
     assert plan.table.group_by_slot[9000] == owner
     assert [loss in each for each in plan.losses] == ([True] if loss else [])
+
+
+def test_an_import_that_is_ahead_of_its_source_is_not_dropped_silently() -> None:
+    whole = history()["1 swept"]
+    plan, _ = recovered({1: whole[1][:3], 2: whole[2][:5]})
+    (notice,) = plan.notices
+    assert "copy of slots 8192 to 16383 in group 2 is dropped" in notice
+    assert recovered(history()["3 handed over"])[0].notices == []
 
 
 def test_a_transaction_in_doubt_commits_before_its_group_loses_slots() -> None:
