@@ -48,11 +48,13 @@ class Shard(RunningServices):
         assert (report.is_committed, report.error) == (True, "")
 
     async def ask(self, *lines: str | list[str]) -> list[Any]:
-        """Send a pipeline on a new connection, and return the replies; errors as text."""
+        """Send a pipeline on a new connection, and return the replies."""
         reader, writer = await asyncio.open_connection(HOST, self.config.client.port)
-        commands = [tuple(each.split() if isinstance(each, str) else each) for each in lines]
+        commands: list[Any] = [
+            tuple(each.split() if isinstance(each, str) else each) for each in lines
+        ]
         writer.write(b"".join(map(hiredis.pack_command, commands)))
-        parser, replies = hiredis.Reader(replyError=str), list[Any]()
+        parser, replies = hiredis.Reader(), list[Any]()
         try:
             while len(replies) < len(lines):
                 reply = parser.gets()

@@ -39,7 +39,7 @@ def test_a_pipeline_caught_by_a_split_or_a_merge_gets_its_usual_replies(
         reset, router = ("FLUSHALL", "SCRIPT FLUSH", "MSET e 1 f 1"), shard.host.router
         await shard.ask(*reset)
         expected = await shard.ask(*lines)
-        assert not any(isinstance(reply, str) for reply in expected)
+        assert not any(isinstance(reply, Exception) for reply in expected)
         for slots, target in [(LOWER, 2), (UPPER, 1), (LOWER[:5000], 1)]:
             await shard.ask(*reset)
             migration, epoch = shard.plan(slots, target), router.epoch
