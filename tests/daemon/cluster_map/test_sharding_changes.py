@@ -4,8 +4,9 @@ import pytest
 
 from rafter_core.state_machine import Update
 from rafter_kv.slot_table import founding_table
-from rafterd.cluster_map.layout import Stage, StageNode
+from rafterd.cluster_map.layout import LabelNode, Stage, StageNode
 from rafterd.cluster_map.machine import ClusterMapMachine, apply_command
+from rafterd.cluster_map.planner import Planner
 from rafterd.cluster_map.records import (
     Command,
     CreateMap,
@@ -130,3 +131,12 @@ def test_a_group_that_is_about_to_get_slots_is_in_use() -> None:
     state = after(founded(), CREATE)
     assert unused_groups(state) == {2}
     assert unused_groups(after(state, SPREAD)) == unused_groups(after(state, START)) == set()
+
+
+def test_groups_without_slots_are_no_counterweight_to_those_with_slots() -> None:
+    members = [[2, 3, 1], [1, 2, 3], [1, 2, 3], [3, 1, 2], [3, 1, 2]]
+    state = after(founded(), LabelNode(1, "a"), CreateGroups(2, members), ForceTable(SPLIT.pack()))
+    planner = Planner(0, lambda: 0.0)
+    move = next(filter(None, (planner.next_change(state, {1, 2, 3}) for _ in range(100))))
+    assert move.group in (1, 2)
+    assert move.nodes[0] != 2

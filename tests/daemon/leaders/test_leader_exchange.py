@@ -188,3 +188,12 @@ def test_items_of_other_names_and_unknown_groups_are_ignored() -> None:
     nodes = make_nodes(2)
     nodes[0].news.receive(2, [["status", 1], ["leaders", 0, [99, 1, 1, 1, 2, 3], "more"]])
     assert nodes[0].shared.newest_route(1) == (2, 3)
+
+
+def test_the_leader_of_a_new_group_is_kept_until_the_map_has_the_group() -> None:
+    early, late = nodes = make_nodes(2, groups=1)
+    early.shared.add_groups(2)
+    early.shared.set_route(2, 1, 5)
+    tick(nodes)
+    late.shared.add_groups(2)
+    assert late.shared.newest_route(2) == (1, 5)

@@ -104,3 +104,12 @@ def test_only_a_full_node_tells_the_leaders_of_its_groups() -> None:
     bench.memory.publish()
     bench.memory.tell_leaders(replicas)
     assert bench.sent == [(2, 1, Channel.ADMIN, ["memory-full", 1])]
+
+
+def test_a_group_that_is_opened_while_a_node_is_full_does_not_grow() -> None:
+    bench = Bench(0)
+    service = bench.services.pop(1)
+    bench.memory.receive(2, [["memory-full", 1]])
+    bench.memory.publish()
+    bench.services[1] = service
+    assert bench.growing() == [2]
