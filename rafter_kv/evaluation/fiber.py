@@ -83,7 +83,7 @@ class Fiber:
 
     def rest(self) -> Work:
         """Resume the fiber after each pause, until it ends or waits."""
-        while not self.is_done:
+        while not (self.is_done or self._is_cancelled):  # it may run slices while it unwinds
             began_seconds = thread_time()
             self._resume()
             self.cpu_seconds += thread_time() - began_seconds

@@ -103,3 +103,19 @@ def test_a_fiber_within_another_suspends_both_and_can_be_cancelled_alone(
     getattr(guest if target == "guest" else host, action)()
     loop.run()
     assert (ended, host.is_done, guest.is_done, loop.errors) == (expected, True, True, [])
+
+
+def test_a_fiber_that_runs_slices_while_it_is_cancelled_does_not_resume_itself() -> None:
+    loop = Loop()
+    fiber = Fiber(loop.slices)
+
+    def work() -> None:
+        try:
+            fiber.pause()
+        finally:
+            loop.slices.let_go([[1]])
+
+    fiber.start(work)
+    fiber.cancel()
+    loop.run()
+    assert (fiber.is_done, loop.errors) == (True, [])
