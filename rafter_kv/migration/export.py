@@ -74,12 +74,12 @@ class Export(KeyObserver):
         self._touched: dict[bytes, bool] = {}
         self._records: Generator[bytes, None, None] = self._all_keys()
 
-    def next_chunk(self) -> bytes:
+    def next_chunk(self, cost_max: int = CHUNK_BYTES) -> bytes:
         """Return the next chunk of the round, which takes a few milliseconds. It may be empty."""
         self._end_command()
         records: list[bytes] = []
         cost = 0
-        while cost < CHUNK_BYTES:
+        while cost < cost_max:
             record = next(self._records, None)
             if record is None:
                 self.is_round_over = True

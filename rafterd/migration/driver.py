@@ -34,7 +34,7 @@ from rafter_kv.migration.commands import (
     SWEEP,
     prepared_handover,
 )
-from rafter_kv.migration.export import Export
+from rafter_kv.migration.export import CHUNK_BYTES, Export
 from rafter_kv.slot_table import MigrationReport
 from rafter_kv.state.keyspace import BUCKET_COUNT
 from rafterd.migration.step_sender import StepError, StepSender, words
@@ -117,7 +117,7 @@ class Driver:
             self._migrate()
         except _Abort as abort:
             reason = str(abort)
-        is_committed = self._clean_up() >= number
+        is_committed = self._clean_up() == number
         self.report = self.report._replace(
             is_committed=is_committed, is_over=True, error="" if is_committed else reason
         )
@@ -128,6 +128,9 @@ class Driver:
             self._attempt += 1
             try:
                 self._resolve_handover()
+                if self._machine.epoch > self._migration.number:
+                    # The map here is outdated, and this migration may have been aborted.
+                    raise _Abort("a later migration has committed")
                 if self._machine.epoch < self._migration.number:
                     self._copy_and_hand_over()
             except StepError as error:
@@ -178,7 +181,7 @@ class Driver:
         before, after = self._migration.before, self._migration.after
         if self._is_cancelled:
             raise _Abort("cancelled")
-        if self._sweep(self._source) >= after.epoch:
+        if self._sweep(self._source) == after.epoch:
             return
         self._sweep(self._target)
         mask = bytes(map(int.__ne__, before.group_by_slot, after.group_by_slot))
@@ -230,9 +233,13 @@ class Driver:
             export.begin_round()
         while not export.is_round_over:
             self._check_source()
-            self._send(export.next_chunk(), 0)
+            self._send(self._next_chunk(export), 0)
             self.report = self.report._replace(percent=99 * export.walked // BUCKET_COUNT, error="")
         return self._chunks - first
+
+    def _next_chunk(self, export: Export) -> bytes:
+        is_small = self._host.buggify("migration.small_chunk")
+        return export.next_chunk(CHUNK_BYTES // 256 if is_small else CHUNK_BYTES)
 
     def _send(self, chunk: bytes, time_ms: int) -> None:
         self._execute(self._target, COPY, self._chunks, time_ms, chunk)
@@ -273,14 +280,14 @@ class Driver:
         """Complete the copy while both groups are locked, unless that takes too many chunks."""
         self._check_source()
         export.begin_round()
-        chunk = export.next_chunk()
+        chunk = self._next_chunk(export)
         while not export.is_round_over:
             self._send(chunk, 0)
             chunks_max -= 1
             if not chunks_max:
                 return False
             self._check_source()
-            chunk = export.next_chunk()
+            chunk = self._next_chunk(export)
         is_emptied = self._source not in self._migration.after.groups
         export.begin_rest(has_scripts=is_emptied, has_functions=self._is_target_empty)
         self._send(chunk + export.next_chunk(), self._service.now_ms())

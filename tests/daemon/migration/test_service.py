@@ -41,3 +41,15 @@ def test_a_leader_with_an_outdated_map_cannot_revive_an_aborted_migration(tmp_pa
         assert shard.machine(1).epoch == shard.machine(2).epoch == 0
 
     on_shard(tmp_path, test)
+
+
+def test_a_later_commit_does_not_make_an_aborted_migration_look_committed(tmp_path: Path) -> None:
+    async def test(shard: Shard) -> None:
+        aborted = shard.plan(UPPER, 1)
+        await shard.finish(aborted._replace(is_cancelled=True))
+        await shard.move(LOWER[:10], 2)
+        shard.reports.clear()
+        await shard.until(aborted, lambda: shard.reports and shard.reports[-1].error)
+        assert not any(report.is_committed for report in shard.reports)
+
+    on_shard(tmp_path, test)
