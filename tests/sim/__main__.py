@@ -11,11 +11,14 @@ from pathlib import Path
 import click
 
 from tests.sim.campaign import Run, Summary, run_seed, run_seeds
+from tests.sim.migrator import COMMITTED
+from tests.sim.ownership import REROUTED
 from tests.sim.plans import (
     Plan,
     quick,
     small,
     with_leases,
+    with_migrations,
     with_moves,
     with_shape,
     with_transactions,
@@ -35,6 +38,7 @@ from tests.sim.simulation import Simulation
 @click.option("--leases", is_flag=True, help="All of them with reads by leases.")
 @click.option("--moves", is_flag=True, help="All of them with nodes that come and go.")
 @click.option("--transactions", is_flag=True, help="All of them with transactions over groups.")
+@click.option("--migrations", is_flag=True, help="All of them with slots that move between groups.")
 @click.option("--trace", is_flag=True, help="Print a line for each event of --seed.")
 @click.option(
     "--history", type=click.Path(path_type=Path), help="Save the operations of --seed in a file."
@@ -51,6 +55,7 @@ def main(
     leases: bool,
     moves: bool,
     transactions: bool,
+    migrations: bool,
     trace: bool,
     history: Path | None,
 ) -> None:
@@ -61,7 +66,8 @@ def main(
         (with_leases, leases),
         (with_transactions, transactions),
         (with_moves, moves),
-        (quick, is_quick and not moves),  # which has few operations anyway
+        (functools.partial(with_migrations, has_moves=moves), migrations),
+        (quick, is_quick and not (moves or migrations)),  # which have few operations anyway
     )
     change = functools.partial(changed, changes=[each for each, is_wanted in wanted if is_wanted])
     if seed is not None:
@@ -74,6 +80,8 @@ def main(
             report(run)
     for line in summary.lines():
         click.echo(line)
+    if migrations and not (summary.tally[COMMITTED] and summary.tally[REROUTED]):
+        sys.exit("no migration overtook a command, so these seeds show nothing: run more")
     sys.exit(1 if summary.violated else 0)
 
 

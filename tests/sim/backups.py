@@ -56,10 +56,9 @@ class Backup:
     It is of a moment between `invoked` and `completed`, by the clock of histories.
     """
 
-    def __init__(self, world: World, client: Any, groups: int, images: Images) -> None:
+    def __init__(self, world: World, client: Any, images: Images) -> None:
         self._world = world
         self._client = client
-        self._groups = groups
         self._images = images
         self._name = b""
         self.invoked = self.completed = 0
@@ -81,8 +80,8 @@ class Backup:
             self._world.after(LOOK_SECONDS, self._await_reply)
 
     def _look_at_images(self) -> None:
-        is_executed = self._client.answered.pop(EXEC, None) == [self._groups]
-        self.is_whole = is_executed and len(self._images.get(self._name, ())) == self._groups
+        groups = len(self._images.get(self._name, ()))
+        self.is_whole = self._client.answered.pop(EXEC, None) == [groups]
         if not self.is_whole:
             self._client.move_on()  # maybe it has a shard's own port, or its node is cut off
             self._world.after(RETRY_SECONDS, self.begin)

@@ -11,10 +11,13 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from tests.sim.backups import RESTORED
+from tests.sim.census import COUNTED
 from tests.sim.checks import ASLEEP
 from tests.sim.faults import KINDS
 from tests.sim.growth import JOINED, REMOVED
+from tests.sim.migrator import ABORTED, COMMITTED, CREATED
 from tests.sim.mover import MOVED
+from tests.sim.ownership import KEYS_MOVED, MIGRATION_STEPS, REROUTED
 from tests.sim.plans import Plan
 from tests.sim.simulation import ALONE, Simulation
 from tests.sim.steps import STEPS
@@ -26,6 +29,7 @@ SEEDS_PER_PROCESS = 20
 PAIRS = frozenset(" + ".join(pair) for pair in itertools.combinations(sorted(KINDS), 2))
 STRUCK = frozenset(f"{kind} while {step}" for kind in KINDS for step in STEPS)
 """Each kind of fault during each step of a cluster that changes."""
+AIMED = frozenset(f"{kind} while {step}" for kind in KINDS for step in MIGRATION_STEPS)
 
 
 class Run(NamedTuple):
@@ -124,6 +128,11 @@ class Summary:
             yield "rare ways: " + ", ".join(f"{name[8:]} {self.tally[name]}" for name in rare)
         yield f"pairs of faults: {self._rarest(PAIRS)}"
         yield f"faults while nodes and replicas move: {self._rarest(STRUCK)}"
+        if self.tally[COMMITTED] or self.tally[ABORTED]:
+            counted = (COMMITTED, ABORTED, CREATED, KEYS_MOVED, REROUTED, COUNTED)
+            yield ", ".join(f"{name} {self.tally[name]}" for name in counted)
+            strikes = sum(self.tally[name] for name in AIMED)
+            yield f"{strikes} faults aimed at steps of migrations: {self._rarest(AIMED)}"
         speed = self.operations / self.cpu_seconds if self.cpu_seconds else 0.0
         yield (
             f"{self.operations} operations in {self.cpu_seconds:.0f} s of CPU, {speed:.0f} a second"

@@ -22,6 +22,7 @@ from rafterd.engine.replica import Replica
 from rafterd.placement import node_of
 from rafterd.testing.world import World
 from tests.sim.backups import Images
+from tests.sim.ownership import REROUTED, Ownership
 
 _OF_LEADERS = frozenset(
     (
@@ -51,8 +52,9 @@ ASLEEP = "replica fell asleep"
 class Checks:
     """What was seen so far, and whether it goes together."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, groups: int = 1) -> None:
         self._world = world
+        self.ownership = Ownership(world, groups)
         self._leaders: dict[tuple[int, int], int] = {}
         self._elected: set[tuple[int, int, int]] = set()
         self._electors: dict[tuple[int, int, int], Membership] = {}
@@ -82,6 +84,10 @@ class Checks:
     def saw_sleep(self, count: int) -> None:
         """Count replicas that have fallen asleep: a campaign without any would not test sleep."""
         self._world.tally[ASLEEP] += count
+
+    def saw_rerouted(self, count: int) -> None:
+        """Count commands that a group has refused for their outdated slot table."""
+        self._world.tally[REROUTED] += count
 
     def saw_message(self, group: int, message: Message) -> None:
         """Look at a message that has arrived."""
@@ -247,6 +253,7 @@ class Checks:
         """Look at entries that a state machine has just applied, and at its state."""
         self.same_entries(node, group, updates)
         last = updates[-1].index
+        self.ownership.applied(node, group, last, machine)
         # Drawn from the index: replicas look at the same places.
         if xxh3_64_intdigest(b"%d %d" % (group, last)) % 1000 < 1000 * HASH_CHANCE:
             self.same_state(node, group, last, machine.hash())

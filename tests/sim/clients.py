@@ -148,6 +148,12 @@ class SimClient(asyncio.Protocol):
         self.left -= count
         self._send([self._workload.next(self._number, self.database) for _ in range(count)])
 
+    def hurry(self) -> None:
+        """Send a burst now, in addition to the planned ones."""
+        if not self._is_choosing:
+            count = min(self._world.draw.randint(1, self._depth), self._depth - len(self._calls))
+            self.ask([self._workload.next(self._number, self.database) for _ in range(count)])
+
     @property
     def _is_connected(self) -> bool:
         return self._transport is not None and not self._transport.is_closing()
@@ -185,6 +191,9 @@ class SimClient(asyncio.Protocol):
     def _lose_patience(self, call: Call) -> None:
         if call in self._calls and self._transport is not None:
             self._world.note(f"client {self._number} waits no longer")
+            is_patient = self._patience_seconds == PATIENCE_SECONDS
+            if self._plan.expects_no_errors and is_patient and call.intent.command[0] != b"BLPOP":
+                self._world.violated(f"client {self._number}: {self._calls[0].intent} hangs")
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
@@ -202,7 +211,9 @@ class SimClient(asyncio.Protocol):
                 self.database = int(call.intent.command[1])
         if isinstance(reply, hiredis.ReplyError):
             text = str(reply).encode()
-            if b"user_script" in text or text.startswith((b"RAFTER.", b"NOSCRIPT")):
+            is_internal = b"user_script" in text or text.startswith((b"RAFTER.", b"NOSCRIPT"))
+            is_of_operator = call.intent.command[0].startswith(b"RAFTER.")
+            if is_internal or (self._plan.expects_no_errors and not is_of_operator):
                 self._world.violated(f"client {self._number}: {call.intent} failed with {text!r}")
             is_failed = any(each in text for each in NOT_EXECUTED)
             self._record(call, Outcome.FAILED if is_failed else Outcome.UNKNOWN, None)

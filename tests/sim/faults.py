@@ -25,7 +25,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from rafter_core import Message, MessageKind
-from rafterd.placement import node_of
+from rafterd.placement import node_of, shard_of_group
 from rafterd.testing.fake_file_system import FakeFileSystem
 from rafterd.testing.network import Network
 from rafterd.testing.world import World
@@ -70,6 +70,9 @@ class Faults:
         self._active: dict[int, tuple[str, End]] = {}
         self._damaged = world.draw.randint(1, plan.nodes)
         self._walls: dict[int, float] = {}
+        # The node and the group that the fault which is beginning is aimed at.
+        self._aim: SimNode | None = None
+        self._aimed_group = 0
 
     def start(self) -> None:
         """Begin; the first one comes soon."""
@@ -92,8 +95,19 @@ class Faults:
     def _begin(self) -> None:
         if self._is_over:
             return
+        self._world.after(self._next_seconds(), self._begin)
+        self._begin_one(set())
+
+    def strike(self, node: int, group: int, step: str) -> None:
+        """Begin a fault now, if possible at the shard that has this replica."""
+        victim = self._nodes.get(node)
+        if self._plan.fault_kinds and not self._is_over and victim is not None and victim.is_up:
+            self._aim, self._aimed_group = victim, group
+            self._begin_one({step})
+            self._aim = None
+
+    def _begin_one(self, steps: set[str]) -> None:
         world = self._world
-        world.after(self._next_seconds(), self._begin)
         kind = world.draw.choice(self._plan.fault_kinds)
         end = KINDS[kind](self)
         if end is None:
@@ -103,7 +117,7 @@ class Faults:
         for other in sorted({name for name, _ in self._active.values()} | {kind}):
             if other != kind:
                 world.tally[" + ".join(sorted((kind, other)))] += 1
-        world.tally.update(f"{kind} while {step}" for step in sorted(self._steps()))
+        world.tally.update(f"{kind} while {step}" for step in sorted(steps | self._steps()))
         number = next(self._number)
         self._active[number] = (kind, end)
         world.after(world.between(0.2, 6.0), self._end, number)
@@ -117,16 +131,18 @@ class Faults:
     # ---- drawing ------------------------------------------------------------------------------
 
     def _node(self) -> SimNode:
-        return self._nodes[self._world.draw.choice(sorted(self._nodes))]
+        return self._aim or self._nodes[self._world.draw.choice(sorted(self._nodes))]
 
     def _up_node(self) -> SimNode | None:
         up = [node for number, node in sorted(self._nodes.items()) if node.is_up]
-        return self._world.draw.choice(up) if up else None
+        return self._aim or (self._world.draw.choice(up) if up else None)
 
     def _shard(self) -> SimShard | None:
         node = self._up_node()
         if node is None or not node.shards:
             return None
+        if node is self._aim:
+            return node.shards.get(shard_of_group(self._aimed_group, node.shard_count))
         return node.shards[self._world.draw.choice(sorted(node.shards))]
 
     # ---- messages and links -------------------------------------------------------------------
@@ -163,6 +179,8 @@ class Faults:
         if len(self._nodes) < 2:
             return None
         source, target = self._world.draw.sample(sorted(self._nodes), 2)
+        if self._aim is not None and self._aim.node != target:
+            source = self._aim.node
         return self._cut([(self._nodes[source].host, self._nodes[target].host)])
 
     def partition(self) -> End | None:
@@ -171,6 +189,9 @@ class Faults:
             return None
         self._world.draw.shuffle(hosts)
         middle = self._world.draw.randint(1, len(hosts) - 1)
+        if self._aim is not None:
+            hosts.remove(self._aim.host)
+            hosts, middle = [self._aim.host, *hosts], 1
         return self._cut(
             [
                 way
@@ -235,6 +256,8 @@ class Faults:
             return None
         draw = self._world.draw
         victims = draw.sample(up, draw.choice((1, len(up), draw.randint(1, len(up)))))
+        if self._aim is not None and self._aim not in victims:
+            victims[0] = self._aim
         for node in victims:
             node.is_kept_down = True
             node.lose_power()

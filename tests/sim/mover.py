@@ -12,12 +12,13 @@ from rafterd.cluster_map.layout import AS_FOUNDED, Stage
 from rafterd.cluster_map.layout_changes import placement_of, replication_of, serving_nodes
 from rafterd.cluster_map.records import MapState
 from rafterd.cluster_map.requests import ATTEMPT_SECONDS, ATTEMPTS
+from rafterd.cluster_map.sharding_changes import unused_groups
 from rafterd.placement import node_of
 from rafterd.testing.world import World
 from tests.sim.clients import SimClient
 from tests.sim.growth import Growth
 from tests.sim.intents import Intent
-from tests.sim.nodes import SimNode
+from tests.sim.nodes import SimNode, newest_map
 from tests.sim.plans import Plan
 from tests.sim.steps import under_way
 
@@ -96,7 +97,7 @@ class Mover:
         invitation = self._growth.invitation
         if invitation is not None and invitation.command in self._client.answered:
             self._growth.welcome(self._client.answered[invitation.command])
-        state = self.newest_map()
+        state = newest_map(self._nodes)
         if state is not None:
             self._growth.look(state)
             self._count(state)
@@ -110,18 +111,9 @@ class Mover:
                 self._settled[group] = placement.version
                 self._world.tally[MOVED] += 1
 
-    def newest_map(self) -> MapState | None:
-        """Return the newest map that a node has."""
-        states = [node.map_state for node in self._nodes.values()]
-        return max(
-            (state for state in states if state is not None),
-            key=lambda state: state.version,
-            default=None,
-        )
-
     def steps(self) -> set[str]:
         """Return what is under way, by the newest map."""
-        state = self.newest_map()
+        state = newest_map(self._nodes)
         return set() if state is None else under_way(state)
 
     def finish(self) -> None:
@@ -140,7 +132,7 @@ class Mover:
 
     def _insist(self) -> None:
         """Ask for what is not yet as it should be, again and again."""
-        state = self.newest_map()
+        state = newest_map(self._nodes)
         if state is None:
             return
         drained = [
@@ -164,7 +156,7 @@ class Mover:
 
     def _unfinished(self) -> str:
         """Return what is not as it should be, empty if nothing is."""
-        state = self.newest_map()
+        state = newest_map(self._nodes)
         if state is None or replication_of(state) != self._replication(state):
             return "another number of replicas is wanted"
         if self._growth.invitation is not None:
@@ -179,9 +171,11 @@ class Mover:
             if not placement.is_settled:
                 return f"group {group} is not settled: {placement}"
             members[group] = [*map(node_of, placement.replicas)]
-        if state.layout != AS_FOUNDED:
-            move = next_move(members, dict.fromkeys(self._nodes, ""), self._replication(state))
-            if move is not None:
+        unused = unused_groups(state)
+        for groups in filter(None, (members.keys() - unused, unused)):  # each spread by itself
+            spread = {group: members[group] for group in sorted(groups)}
+            move = next_move(spread, dict.fromkeys(self._nodes, ""), self._replication(state))
+            if move is not None and state.layout != AS_FOUNDED:
                 return f"{move} is left"
         for number, node in self._nodes.items():
             present = {group for shard in node.shards.values() for group in _groups(shard)}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 import functools
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -185,7 +186,8 @@ class SimNode:
         return links
 
     def _buggify(self, point: str) -> bool:
-        if self.world.chance(self.plan.buggify_chance):
+        is_seldom_reached = point.startswith("migration.")
+        if self.world.chance(0.4 if is_seldom_reached else self.plan.buggify_chance):
             self.world.tally[f"buggify {point}"] += 1
             return True
         return False
@@ -297,3 +299,9 @@ class SimNode:
         """Let the host boot, and the node start."""
         self.network.host_up(self.host)
         self.start()
+
+
+def newest_map(nodes: Mapping[int, SimNode]) -> MapState | None:
+    """Return the newest map that a node has."""
+    states = [state for node in nodes.values() if (state := node.map_state) is not None]
+    return max(states, key=lambda state: state.version, default=None)

@@ -11,7 +11,7 @@ from rafterd.cluster_map.records import MapState
 from rafterd.testing.world import World
 from tests.sim.clients import SimClient
 from tests.sim.intents import Intent
-from tests.sim.nodes import SimNode
+from tests.sim.nodes import SimNode, newest_map
 
 START_SECONDS = (0.05, 5.0)
 ASK_SECONDS = 1.0
@@ -91,12 +91,7 @@ class Operator:
 
     def _newest_map(self) -> MapState | None:
         """Return the newest map that a node has, None if there has been a newer one."""
-        states = [node.map_state for node in self._nodes.values()]
-        newest = max(
-            (state for state in states if state is not None),
-            key=lambda state: state.version,
-            default=None,
-        )
+        newest = newest_map(self._nodes)
         if newest is None or newest.version < self._version:
             return None
         self._version = newest.version

@@ -75,6 +75,13 @@ class Plan:
     """Whether nodes come and go, and replicas are moved between them, all the time."""
     has_transactions: bool = False
     """Whether further clients run transactions, on keys of any groups."""
+    has_migrations: bool = False
+    """Whether slots move between groups all the time. Clients then start once the cluster is up."""
+
+    @property
+    def expects_no_errors(self) -> bool:
+        """Whether only migrations disturb the clients, which must notice nothing but latency."""
+        return self.has_migrations and not (self.fault_kinds or self.has_moves)
 
     @property
     def ends_alone(self) -> bool:
@@ -125,6 +132,7 @@ class Plan:
             f"{', upgraded' if self.starts_old else ''}"
             f"{f', {self.databases} databases' if self.databases > 1 else ''}"
             f"{', moves' if self.has_moves else ''}"
+            f"{', migrations' if self.has_migrations else ''}"
             f"{', transactions' if self.has_transactions else ''}; "
             f"faults: {', '.join(self.fault_kinds) or 'none'}"
         )
@@ -180,6 +188,32 @@ def with_transactions(plan: Plan) -> Plan:
 def quick_with_transactions(plan: Plan) -> Plan:
     """Return the plan of `--quick --small --transactions`."""
     return quick(with_transactions(small(plan)))
+
+
+def with_migrations(plan: Plan, has_moves: bool = False) -> Plan:
+    """Return a plan in which slots move. Most of its faults and load are aimed at the handovers."""
+    settings = dict(plan.settings)
+    for name, least in (("snapshot.log_entries", 50), ("snapshot.log_bytes", 32 << 10)):
+        settings[name] = max(int(settings[name]), least)  # or snapshots take most of the time
+    if not plan.fault_kinds:
+        settings["client.request_timeout_seconds"] = 5.0
+    return dataclasses.replace(
+        plan,
+        depth=min(max(plan.depth // 4, 4), 16),
+        operations=100 + plan.operations % 100,
+        fault_seconds=0.6 * plan.fault_seconds,
+        fault_interval_seconds=2 * plan.fault_interval_seconds,
+        settings=settings,
+        starts_old=False,
+        has_moves=has_moves,
+        has_transactions=plan.has_transactions or plan.starts_old,
+        has_migrations=True,
+    )
+
+
+def small_with_migrations(plan: Plan) -> Plan:
+    """Return the plan of `--small --migrations`."""
+    return with_migrations(small(plan))
 
 
 def host_of(node: int) -> str:

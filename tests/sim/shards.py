@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from rafter_core import Membership, Message, StateMachine
 from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
+from rafter_kv.slot_table import MOVED
 from rafter_storage.errors import CorruptionError
 from rafter_transport.handshake import LEVEL_VERSION
 from rafterd.boot import ShardBoot
@@ -86,10 +87,16 @@ class WatchedMachine(KeyValueMachine):
         self._node = node
         self._group = group
 
+    def _count_rerouted(self, update: Update, outcomes: Any) -> None:
+        if self.epoch and update.context is not None:  # at the leader
+            self._checks.saw_rerouted(sum(each.results.count(MOVED) for each in outcomes))
+
     def update(self, updates: list[Update]) -> list[object]:
         for keyspace in self._databases.used():
             keyspace.live_bytes_max = LIVE_BYTES_MAX
         results = super().update(updates)
+        for update, outcomes in zip(updates, results, strict=False):
+            self._count_rerouted(update, outcomes)
         if len(results) == len(updates):
             self._checks.applied(self._node, self._group, updates, self)
         elif results:
@@ -98,6 +105,7 @@ class WatchedMachine(KeyValueMachine):
 
     def update_in_slices(self, update: Update) -> Generator[int, None, list[BatchOutcome]]:
         outcomes = yield from super().update_in_slices(update)
+        self._count_rerouted(update, outcomes)
         self._checks.applied(self._node, self._group, [update], self)
         return outcomes
 
@@ -142,6 +150,7 @@ class SimHost(GroupHost):
             hello = surroundings.hello._replace(version_max=LEVEL_VERSION - 1, feature_level=0)
             surroundings = surroundings._replace(hello=hello)
         super().__init__(surroundings, *rest, **more)
+        self.rerouter.listeners.append(functools.partial(checks.ownership.routes_by, self._node))
 
     def _make_engine(self, engine_type: type[Engine] = SimEngine) -> Engine:
         engine = super()._make_engine(engine_type)

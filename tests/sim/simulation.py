@@ -25,13 +25,15 @@ from tests.linear.history import History
 from tests.linear.member_models import MemberSet, Pool, Queue
 from tests.linear.models import AppendList, Batch, Counter, Model, Register
 from tests.sim.backups import RESTORED, Backup
+from tests.sim.census import Census
 from tests.sim.checks import Checks
 from tests.sim.clients import SimClient
 from tests.sim.faults import KINDS, Faults
 from tests.sim.growth import Growth
 from tests.sim.intents import Intent
+from tests.sim.migrator import GROUPS_MAX, Migrator
 from tests.sim.mover import Mover
-from tests.sim.nodes import SimNode
+from tests.sim.nodes import SimNode, newest_map
 from tests.sim.operator import Operator
 from tests.sim.plans import LEAD_SECONDS, Invitation, Plan, make_plan
 from tests.sim.scripts import cancel_fibers
@@ -49,6 +51,7 @@ a second before its next attempt."""
 DRAIN_SECONDS = 30.0
 READ_BACK_DEPTH = 16
 TAKERS = 3
+CENSUS_CHANCE = 0.4
 ALONE = "node went on alone"
 MODELS: dict[str, Model] = {
     "register": Register(),
@@ -116,7 +119,8 @@ class Cluster:
         self.plan = plan
         self.world.note(str(self.plan))
         self.network = Network(self.world, self.plan.delay_seconds)
-        self.checks = Checks(self.world)
+        self.checks = Checks(self.world, plan.groups)
+        self._group_of = self.checks.ownership.group_of
         self._founders = range(1, self.plan.nodes + 1)
         self.nodes = {node: self._make_node(node) for node in self._founders}
         self.operator = Operator(self.world, self.nodes, self._make_idle_client)
@@ -125,13 +129,14 @@ class Cluster:
         )
         self.workload = Workload(
             self.world.draw,
-            self.plan.groups,
+            max(plan.groups, GROUPS_MAX) if plan.has_migrations else plan.groups,
             self.plan.clients * self.plan.depth,
             OLD_KINDS if self.plan.starts_old else KEY_KINDS,
             self.plan.databases,
             has_scripts=plan.has_transactions,
         )
         self.clients: list[SimClient] = []
+        self._census: Census | None = None
         self._mover = self._make_mover() if plan.has_moves else None
         self._transactors = self._make_transactors() if plan.has_transactions else None
 
@@ -156,16 +161,21 @@ class Cluster:
         world, plan = self.world, self.plan
         for node in self.nodes.values():
             world.after(world.draw.uniform(0.0, 0.5), node.start)
+        if plan.has_migrations:
+            self._await_start()
         self.clients = [self._make_client(number) for number in range(plan.clients)]
         takers = self._make_takers()
         if self._transactors is not None:
             self._transactors.begin()
-        world.run_until(LEAD_SECONDS * world.draw.random())
+        migrator = self._begin_migrations() if plan.has_migrations else None
+        world.run_until(max(world.now, LEAD_SECONDS * world.draw.random()))
         self.faults.start()
         backup = self._begin_backup() if plan.ends_restored else None
         world.run_until(world.now + plan.fault_seconds)
         world.note("calm")
         self.faults.calm()
+        if migrator is not None:
+            migrator.stop()
         self._come_back()
         if self._mover is not None:
             self._replace_damaged()
@@ -173,6 +183,10 @@ class Cluster:
         self._upgrade()
         if self._mover is not None:
             self._mover.finish()
+        if migrator is not None:
+            migrator.finish()
+            if self._mover is not None:
+                self._mover.finish()  # groups may have been created or emptied
         if backup is not None:
             self._await_backup(backup)
         self._finish_clients()
@@ -184,9 +198,32 @@ class Cluster:
             self._lose_all_but_one()
             self._read_back()
             self._compare_replicas()
+        if migrator is not None:
+            migrator.check_end()
         if backup is not None and backup.is_whole:
             self._restore(backup)
         self._check_history()
+
+    def _await_start(self) -> None:
+        """Wait until every shard takes all commands."""
+
+        def is_up() -> bool:
+            return all(
+                node.shards and node._shared.feature_level == FEATURE_LEVEL
+                for node in self.nodes.values()
+            )
+
+        self.world.wait(DRAIN_SECONDS, lambda: is_up() and not self._groups_without_leader())
+
+    def _begin_migrations(self) -> Migrator:
+        migrator = Migrator(
+            self.world, self.plan, self.nodes, self.checks.ownership, self.faults,
+            self._make_idle_client(), self.workload.tags,
+        )  # fmt: skip
+        migrator.begin(self.clients)
+        if self.world.chance(CENSUS_CHANCE):
+            self._census = Census(self.world, self._make_loop("census"), self.plan, self.nodes)
+        return migrator
 
     def _make_node(self, node: int, invitation: Invitation | None = None) -> SimNode:
         return SimNode(self.world, self.network, self.checks, self.plan, node, invitation)
@@ -206,7 +243,8 @@ class Cluster:
         )  # fmt: skip
 
     def _make_transactors(self) -> Transactors:
-        return Transactors(self.world, self._make_loop("of transactions"), self.plan, self.nodes)
+        loop = self._make_loop("of transactions")
+        return Transactors(self.world, loop, self.plan, self.nodes, self._group_of)
 
     def _make_client(self, number: int) -> SimClient:
         loop = self._make_loop(str(number))
@@ -269,9 +307,15 @@ class Cluster:
                     found[number] = replica
         return found
 
+    def _groups(self) -> list[int]:
+        """Return the data groups, including those without slots."""
+        state = newest_map(self.nodes)
+        created = 0 if state is None else len(state.sharding.created)
+        return [*range(1, self.plan.groups + created + 1)]
+
     def _members(self, group: int) -> Collection[int]:
         """Return the nodes that are to have a replica of a group."""
-        state = None if self._mover is None else self._mover.newest_map()
+        state = newest_map(self.nodes) if self.plan.has_moves or self.plan.has_migrations else None
         if state is None or not state.groups:
             return group_members(group, self._founders, self.plan.replication)
         placement = placement_of(state, group)
@@ -284,7 +328,7 @@ class Cluster:
         rotten |= self._lost_nodes()
         return [
             group
-            for group in range(1, self.plan.groups + 1)
+            for group in self._groups()
             if 2 * len(set(members := self._members(group)) - rotten) > len(members)
         ]
 
@@ -299,9 +343,9 @@ class Cluster:
         """Whether every live group has answered a probe."""
         if not prober.is_idle:
             return False
-        done = prober.succeeded
-        live = {self.workload.probe_key(group) for group in self._live_groups()}
-        left = live - done
+        live = self._live_groups()
+        tags = [tag for tag in self.workload.tags if self._group_of(tag) in live]
+        left = {*map(self.workload.probe_key, tags)} - prober.succeeded
         if left and prober.node in self._lost_nodes():
             # It takes no part before it has its place again.
             prober.move_on()
@@ -364,10 +408,12 @@ class Cluster:
                 self.world.violated("a command was never answered, and its connection never closed")
         if self._transactors is not None:
             self._transactors.finish(DRAIN_SECONDS)
+        if self._census is not None:
+            self._census.finish(DRAIN_SECONDS)
 
     def _await_transactions(self) -> None:
         """See that no group holds keys, or keeps an outcome, if all are there to end them."""
-        if len(self._live_groups()) == self.plan.groups:
+        if self._live_groups() == self._groups():
             self.world.wait(DRAIN_SECONDS, lambda: not self._groups_in_transactions())
             for group in self._groups_in_transactions():
                 self.world.violated(f"group {group} has a transaction that nobody ends")
@@ -375,16 +421,22 @@ class Cluster:
     def _groups_in_transactions(self) -> list[int]:
         return [
             group
-            for group in range(1, self.plan.groups + 1)
+            for group in self._groups()
             for replica in self.live_replicas(group).values()
             if isinstance(machine := replica.machine, KeyValueMachine)
             and (machine.holds or machine.outcomes)
+        ] + [
+            group
+            for node in self.nodes.values()
+            for shard in node.shards.values()
+            for group, service in shard.services.host.services.items()
+            if not service.held_keys.is_idle
         ]
 
     def _finish_takers(self, takers: Takers) -> None:
         """See that those who wait get what there is, in their order."""
         live = set(self._live_groups())
-        tags = [tag for tag in self.workload.tags if self.workload.group_of_tag(tag) in live]
+        tags = [tag for tag in self.workload.tags if self._group_of(tag) in live]
         if not takers.clients or not tags or not self._is_level_raised:
             return
         self.clients += takers.clients
@@ -394,7 +446,7 @@ class Cluster:
         # A command begins to wait only when its node has learned that the cluster takes it.
         self.world.wait(SETTLE_SECONDS, lambda: self._levels() == {FEATURE_LEVEL})
         tag = self.world.draw.choice(tags)
-        group = self.workload.group_of_tag(tag)
+        group = self._group_of(tag)
         takers.judge_order(
             tag, feeder, lambda: self._leader(group), lambda key: self._count_waiting(group, key)
         )
@@ -433,7 +485,7 @@ class Cluster:
         intents = [
             intent
             for intent in self.workload.readback(database)
-            if self.workload.group_of(intent) in live
+            if self._group_of(intent.command[1]) in live
             and (self._is_level_raised or intent.key.startswith(OLD_KINDS))
         ]
         self._ask_all(reader, database, intents)
@@ -524,12 +576,12 @@ class Cluster:
             node.is_lost = False
 
     def _begin_backup(self) -> Backup:
-        backup = Backup(self.world, self._make_idle_client(), self.plan.groups, self.checks.images)
+        backup = Backup(self.world, self._make_idle_client(), self.checks.images)
         self.world.after(self.world.draw.uniform(0.0, self.plan.fault_seconds), backup.begin)
         return backup
 
     def _await_backup(self, backup: Backup) -> None:
-        if len(self._live_groups()) == self.plan.groups and self._is_level_raised:
+        if self._live_groups() == self._groups() and self._is_level_raised:
             self.world.wait(2 * DRAIN_SECONDS, lambda: backup.is_whole)
             if not backup.is_whole:
                 self.world.violated("no backup can be taken, long after the last fault")
@@ -541,8 +593,9 @@ class Cluster:
             node.retire()
         nodes, groups = self.world.draw.randint(1, 3), self.world.draw.randint(1, 3)
         plan = dataclasses.replace(
-            self.plan, nodes=nodes, replication=nodes, groups=groups, shards=1, has_moves=False
-        )
+            self.plan, nodes=nodes, replication=nodes, groups=groups, shards=1, has_moves=False,
+            has_migrations=False,
+        )  # fmt: skip
         other = Cluster(self.world, plan)
         for node in other.nodes.values():
             node.start()

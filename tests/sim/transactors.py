@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 
-from rafter_kv.slots import group_by_slot, slot_of
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import NANOSECONDS, World
 from tests.linear.history import History, Outcome
@@ -34,12 +33,18 @@ class Transactors:
     """Some clients that compete for the same objects until the last fault, and what they saw."""
 
     def __init__(
-        self, world: World, loop: SimLoop, plan: Plan, nodes: Mapping[int, SimNode]
+        self,
+        world: World,
+        loop: SimLoop,
+        plan: Plan,
+        nodes: Mapping[int, SimNode],
+        group_of: Callable[[bytes], int],
     ) -> None:
         self._world = world
         self._loop = loop
         self._plan = plan
         self._nodes = nodes
+        self._group_of = group_of
         sorts = world.draw.sample(OF_SEVERAL_GROUPS, len(OF_SEVERAL_GROUPS))
         self._team = Team(int(plan.databases > 1), world.draw, sorts)
         self._recorder = Recorder(lambda: int(world.now * NANOSECONDS))
@@ -75,6 +80,11 @@ class Transactors:
         """Let the clients have their last answers."""
         for task in self._tasks:
             self._await(task, seconds, "a client of transactions does not end")
+        for error in self._recorder.errors:
+            # These clients give up sooner than a slow cluster answers.
+            is_unexpected = self._plan.expects_no_errors and error != "no answer in time"
+            if is_unexpected or error.startswith("RAFTER."):
+                self._world.violated(f"a transaction failed with {error}")
         wide = {each.name for each in self._team.objects if len(self._groups_of(each)) > 1}
         self._world.tally[EXECUTED] += sum(
             each.key in wide and each.outcome is Outcome.OK and each.kind in WRITES
@@ -91,8 +101,7 @@ class Transactors:
         self._read(others._team.objects, seconds)
 
     def _groups_of(self, target: Object) -> set[int]:
-        table = group_by_slot(self._plan.groups)
-        return {table[slot_of(key)] for key in keys_of(target.sort, target.name)}
+        return {*map(self._group_of, keys_of(target.sort, target.name))}
 
     def _read(self, objects: list[Object], seconds: float) -> None:
         async def insist(target: Object) -> None:

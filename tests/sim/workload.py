@@ -222,20 +222,15 @@ class Workload:
         self._count += 1
         value = b"probe %d" % self._count
         return [
-            Intent(
-                self.probe_key(group), "write", (value,), (b"SET", b"{" + tag + b"}probe", value)
-            )
-            for group, tag in self._tags.items()
+            Intent(self.probe_key(tag), "write", (value,), (b"SET", b"{" + tag + b"}probe", value))
+            for tag in self.tags
         ]
 
-    def probe_key(self, group: int) -> str:
-        """Return the key of the probe of a group."""
-        return f"probe{self._tags[group].decode()}.0"
+    def probe_key(self, tag: bytes) -> str:
+        """Return the key of the probe with a hash tag."""
+        return f"probe{tag.decode()}.0"
 
     def group_of(self, intent: Intent) -> int:
-        """Return the group of an operation's key."""
-        return self.group_of_tag(intent.command[1][1:].partition(b"}")[0])
-
-    def group_of_tag(self, tag: bytes) -> int:
-        """Return the group of a hash tag."""
+        """Return the group of an operation's key, as long as no slots have moved."""
+        tag = intent.command[1][1:].partition(b"}")[0]
         return next(group for group, each in self._tags.items() if each == tag)

@@ -1,0 +1,70 @@
+"""Mutants of slot migration: shortcuts in the handover and in the rerouting of commands."""
+
+from __future__ import annotations
+
+from tests.mutants.mutant import Mutant, Sim
+from tests.mutants.patching import Change
+from tests.sim.plans import small_with_migrations
+
+DRIVER = "rafterd.migration.driver:Driver."
+NO_FAULTS = Sim((), change=small_with_migrations)
+
+MUTANTS = (
+    Mutant(
+        "rerouted-after-timeout",
+        "a batch with an unknown outcome is sent to the new owner, and executed twice",
+        (
+            Change(
+                "rafterd.routing.router:Router._fail",
+                "if error == UNKNOWN_OUTCOME:",
+                "if self.is_draining and outbound.route is self._routes[outbound.route.group]:\n"
+                "        outbound.moved = [*range(len(outbound.slots))]\n"
+                "        self.refused.append(outbound)\n"
+                "    if error == UNKNOWN_OUTCOME:",
+            ),
+        ),
+        Sim(("one-way cut",), change=small_with_migrations),
+    ),
+    Mutant(
+        "overtakes-unanswered",
+        "commands go to the new owner while the old one has not answered earlier ones",
+        (
+            Change(
+                "rafterd.routing.router:Router.end_drain",
+                "route.outstanding or route.commands",
+                "route.commands",
+            ),
+        ),
+        NO_FAULTS,
+    ),
+    Mutant(
+        "handover-without-last-changes",
+        "the target takes over without what was written between the last round and the lock",
+        (Change(DRIVER + "_send_last_changes", "export.begin_round()", "pass"),),
+        NO_FAULTS,
+    ),
+    Mutant(
+        "unlocked-without-asking",
+        "a new leader of the source gives up a prepared handover without asking the target",
+        (
+            Change(
+                DRIVER + "_resolve_handover",
+                "self._steps.call(self._target, words(RESOLVE, number, self._source))[0]",
+                "0",
+            ),
+        ),
+        Sim(("leader transfer",), change=small_with_migrations),
+    ),
+    Mutant(
+        "epoch-not-checked",
+        "a group executes commands that were routed before its slots moved",
+        (
+            Change(
+                "rafterd.routing.group_service:GroupService._check_epoch",
+                "request.refuse(MOVED)",
+                "pass",
+            ),
+        ),
+        NO_FAULTS,
+    ),
+)

@@ -1,0 +1,163 @@
+"""The invariants of slot migration, checked whenever a group applies an entry for the first time.
+
+- Every slot has an owner, and at most one that is not locked for a handover.
+- At the commit point the target has exactly the keys, values and deadlines that the source had when
+  it was locked, and its clock is not behind.
+- Shards route only by committed tables.
+- A group stores no visible key of a slot that it does not own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.migration.commands import prepared_handover
+from rafter_kv.slot_table import SlotTable, founding_table
+from rafter_kv.slots import SLOT_COUNT, slot_of
+from rafter_kv.state.snapshots import collection_digest
+from rafterd.testing.world import World
+
+COPYING = "a chunk is copied"
+SOURCE_LOCKED = "the source is locked"
+TARGET_LOCKED = "the target is locked"
+COPIED = "the last changes are copied"
+DECIDED = "the target has decided"
+FINISHED = "the source has finished"
+MIGRATION_STEPS = (COPYING, SOURCE_LOCKED, TARGET_LOCKED, COPIED, DECIDED, FINISHED)
+KEYS_MOVED = "keys moved"
+REROUTED = "commands rerouted"
+
+Contents = dict[tuple[int, bytes], tuple[bytes | int, int | None]]
+"""By database and key: the string or the digest of the collection, and the deadline."""
+
+
+class _Group(NamedTuple):
+    """A group after the newest entry that any of its replicas has applied."""
+
+    applied: int
+    table: SlotTable
+    handover: int = 0
+    chunks: int = 0
+
+
+class Ownership:
+    """Follows the groups of one cluster, which was founded with `groups` of them."""
+
+    def __init__(self, world: World, groups: int) -> None:
+        self._world = world
+        self.table = founding_table(groups)
+        """The newest committed table."""
+        self.on_step: Callable[[str, int, int], None] = lambda _step, _node, _group: None
+        """Called with each of the MIGRATION_STEPS, within the turn of the node that applied it."""
+        self._tables = {0: self.table}
+        self._groups = {group: _Group(0, self.table) for group in self.table.groups}
+        self._locked: dict[int, tuple[Contents, int]] = {}
+        """By handover: the contents and the time of its source."""
+
+    def group_of(self, key: bytes) -> int:
+        return self.table.group_by_slot[slot_of(key)]
+
+    def routes_by(self, node: int, table: SlotTable) -> None:
+        """Check a table that a shard installs."""
+        if self._tables.get(table.epoch) != table:
+            self._world.violated(f"node {node} routes by {table}, which was never committed")
+
+    def applied(self, node: int, group: int, index: int, machine: KeyValueMachine) -> None:
+        """Check a machine that has applied all entries up to `index`."""
+        state = machine.migration
+        before = self._groups.get(group) or _Group(0, self._tables[0])
+        if not state.number or index <= before.applied:
+            return
+        now = self._groups[group] = _Group(
+            index,
+            state.table or self._tables[0],
+            prepared_handover(machine.holds),
+            0 if state.moving is None else state.moving.chunks,
+        )
+        if (now.table.epoch, now.handover) != (before.table.epoch, before.handover):
+            self._check_owners()
+            self.check_keys(node, group, machine)
+        if now.table.epoch > self.table.epoch:
+            self._commit(now.table, before.handover, machine)
+            self.on_step(DECIDED, node, group)
+        elif now.table.epoch > before.table.epoch:
+            self.on_step(FINISHED, node, group)
+        elif now.handover not in (0, before.handover):
+            is_source = machine.holds[now.handover].home != group
+            if is_source:
+                self._locked[now.handover] = _contents(machine), machine.stamp_ms
+            self.on_step(SOURCE_LOCKED if is_source else TARGET_LOCKED, node, group)
+        elif now.chunks > before.chunks:
+            self.on_step(COPIED if now.handover else COPYING, node, group)
+
+    def check_keys(self, node: int, group: int, machine: KeyValueMachine) -> None:
+        """Check that exactly the foreign keys of a machine are hidden, and counted as hidden."""
+        state, owned = machine.migration, 0
+        owners, moving = (state.table or self._tables[0]).group_by_slot, state.moving
+        for _, key in _keys(machine):
+            is_hidden = moving is not None and moving.is_hidden and moving.has(key)
+            owned += not is_hidden
+            if is_hidden == (owners[slot_of(key)] == group):
+                fault = "hides its own" if is_hidden else "has the foreign"
+                self._world.violated(f"group {group}: node {node} {fault} key {key!r}")
+        if machine.key_count != owned:
+            self._world.violated(
+                f"group {group}: node {node} counts {machine.key_count} keys, and has {owned}"
+            )
+
+    def _check_owners(self) -> None:
+        owned = served = 0
+        for group, state in self._groups.items():
+            slots = int.from_bytes(state.table.mask_of(group))
+            owned |= slots
+            if not state.handover:
+                if served & slots:
+                    self._world.violated(f"two owners: group {group} serves another group's slots")
+                served |= slots
+        if owned.bit_count() != SLOT_COUNT:
+            self._world.violated(f"{SLOT_COUNT - owned.bit_count()} slots have no owner")
+
+    def _commit(self, table: SlotTable, handover: int, target: KeyValueMachine) -> None:
+        old, new = self.table.group_by_slot, table.group_by_slot
+        self.table = self._tables[table.epoch] = table
+        if handover not in self._locked:
+            self._world.violated(f"migration {table.epoch} commits without locking its source")
+            return
+        at_source, source_ms = self._locked.pop(handover)
+        if target.stamp_ms < source_ms:
+            self._world.violated(f"migration {table.epoch} sets the time of its keys back")
+        sent, arrived = (
+            {
+                (database, key): (value, deadline_ms)
+                for (database, key), (value, deadline_ms) in contents.items()
+                if old[slot_of(key)] != new[slot_of(key)]
+                and (deadline_ms is None or deadline_ms > target.stamp_ms)
+            }
+            for contents in (at_source, _contents(target))
+        )
+        self._world.tally[KEYS_MOVED] += len(sent)
+        for name in sorted({name for name, _ in sent.items() ^ arrived.items()}):
+            self._world.violated(
+                f"migration {table.epoch} changes {name} "
+                f"from {sent.get(name)} to {arrived.get(name)}"
+            )
+
+
+def _keys(machine: KeyValueMachine) -> Iterator[tuple[int, bytes]]:
+    for database, keyspace in machine.databases.numbered():
+        for bucket in filter(None, keyspace.buckets):
+            yield from ((database, key) for key in bucket)
+
+
+def _contents(machine: KeyValueMachine) -> Contents:
+    return {
+        (database, key): (
+            value if isinstance(value, bytes) else collection_digest(value, 0),
+            keyspace.deadline_ms(key),
+        )
+        for database, keyspace in machine.databases.numbered()
+        for bucket in filter(None, keyspace.buckets)
+        for key, value in bucket.items()
+    }
