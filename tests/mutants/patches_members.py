@@ -80,7 +80,7 @@ MUTANTS = (
         "what SPOP removes depends on the reads of the replica",
         (
             Change(
-                "rafter_kv.state.keyspace:KeySpace.chance_of_write",
+                "rafter_kv.state.keyspace:KeySpace._next_seed",
                 "self.entry << 24 ^ self._draws",
                 "self.entry << 24 ^ self._draws + self.hits",
             ),
