@@ -26,7 +26,7 @@ from rafter_core.quiesce import (
     wake_up_messages,
 )
 from rafter_core.raft import Raft
-from rafter_core.reads import request_read
+from rafter_core.reads import answer_at_once, has_quorum_with, request_read
 from rafter_core.ready import Ready, SoftState
 from rafter_core.reconfiguration import apply_change
 from rafter_core.replication import report_unreachable
@@ -190,6 +190,16 @@ class RawNode:
         """
         raft = self._awake()
         request_read(raft, context)
+        self._guard.check(raft)
+
+    def has_quorum_with(self, follower: int, term: int) -> bool:
+        """Tell whether reads need no round that began before `follower` was seen in `term`."""
+        return has_quorum_with(self._raft, follower, term)
+
+    def read_at_once(self, context: bytes) -> None:
+        """Do as `read_index` without a round, for reads that `has_quorum_with` has just allowed."""
+        raft = self._awake()
+        answer_at_once(raft, context)
         self._guard.check(raft)
 
     def void_lease(self) -> None:

@@ -9,6 +9,10 @@ Until the leader has committed an entry of its own term it may not know the comm
 are held back. When leadership is lost they are dropped without an answer. A follower forwards reads
 to the leader. The response may get lost, so the requester must ask again after a while.
 
+A follower can confirm in advance: it sends its term along with reads that have already begun. That
+says as much as the echo of a heartbeat would. If it is a quorum together with the leader, as in a
+group of three, these reads need no round (`has_quorum_with`).
+
 In the lease mode every heartbeat carries a number. A node that echoes it heard from the leader
 after the heartbeat was *sent*, and votes for nobody for an election timeout after that
 (`Raft.guards_leader`). So once a quorum has echoed it, no other node can become leader in that
@@ -30,6 +34,7 @@ from rafter_core.entries import NO_NODE
 from rafter_core.errors import ReadDropped, StepError
 from rafter_core.messages import READ_INDEX, READ_INDEX_RESPONSE, Message
 from rafter_core.progress import Progress
+from rafter_core.quorum import VoteResult, quorum_vote
 from rafter_core.raft import Raft
 from rafter_core.read_queue import PendingRead
 from rafter_core.ready import ReadState
@@ -47,6 +52,20 @@ def request_read(raft: Raft, context: bytes) -> None:
         forward_read(raft, Message(kind=READ_INDEX, sender=raft.node_id, context=context))
     else:
         raise ReadDropped(f"node {raft.node_id} knows no leader of term {raft.term}")
+
+
+def has_quorum_with(raft: Raft, follower: int, term: int) -> bool:
+    """Tell whether this node leads in `term`, knows its commit index, and needs only `follower`."""
+    if raft.role is not LEADER or raft.term != term or raft.log.committed < raft.term_start_index:
+        return False
+    votes = {raft.node_id: True, follower: True}
+    return quorum_vote(raft.tracker.membership.halves, votes) is VoteResult.WON
+
+
+def answer_at_once(raft: Raft, context: bytes) -> None:
+    """As the leader: answer a read of this node that a quorum has confirmed in advance."""
+    raft.idle_ticks = 0
+    _answer(raft, raft.log.committed, context, raft.node_id)
 
 
 def forward_read(raft: Raft, message: Message) -> None:

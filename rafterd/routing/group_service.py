@@ -10,7 +10,8 @@ alone never enters the log:
   is needed.
 - otherwise one ReadIndex round serves all reads that have gathered (Raft thesis, 6.4). It confirms
   the present commit index; a read behind a write of its own router that is still in flight waits
-  for that entry, too.
+  for that entry, too. Reads that a follower has confirmed in advance get their index at once, if
+  leader and follower are a quorum (`rafter_core.reads`).
 
 An entry that was *already sent* when a read arrived proves nothing: its acknowledgements may have
 been under way before a newer leader was elected, and acknowledged a write that this replica does
@@ -439,7 +440,7 @@ class GroupService(GroupAnswers):
             if not self._form_entry():
                 return
         if self._queue and not self._queued_writes:
-            self._start_read_round()
+            self._start_reads()
 
     def term_applied(self) -> None:
         """Begin to serve: the entries of the leaders before are applied, which may hold keys."""
@@ -653,20 +654,46 @@ class GroupService(GroupAnswers):
 
     # Reads ------------------------------------------------------------------------------------
 
-    def _start_read_round(self) -> None:
-        if len(self._read_rounds) >= READ_ROUNDS_IN_FLIGHT_MAX:
+    def confirm(self, leader: int) -> tuple[int, int] | None:
+        """Return the id and the term of this replica, if it follows the node `leader` now."""
+        replica = self._replica
+        if replica.is_condemned or replica.leader != leader:
+            return None
+        return replica.node.node_id, replica.node.term
+
+    def _start_reads(self) -> None:
+        """Start the reads in the queue, which has no writes."""
+        node, rounds = self._replica.node, len(self._read_rounds)
+        if rounds > READ_ROUNDS_IN_FLIGHT_MAX:
             return
-        requests = list(self._queue)
+        confirmed: list[Request] = []
+        others: list[Request] = []
+        for request in self._queue:
+            by = request.confirmation
+            is_confirmed = by is not None and node.has_quorum_with(by[0], by[1])
+            (confirmed if is_confirmed else others).append(request)
         self._queue.clear()
+        if confirmed:
+            node.read_at_once(self._add_round(confirmed))
+        if rounds == READ_ROUNDS_IN_FLIGHT_MAX:
+            self._queue.extend(others)
+        elif others:
+            self._start_read_round(others)
+
+    def _add_round(self, requests: list[Request]) -> bytes:
+        """Keep reads until `read_confirmed` is called with the result."""
         self._round_number += 1
-        number = self._round_number
+        self._read_rounds[self._round_number] = _ReadRound(requests, tuple(self.in_flight))
+        return self._round_number.to_bytes(8, "little")
+
+    def _start_read_round(self, requests: list[Request]) -> None:
         try:
-            self._replica.node.read_index(number.to_bytes(8, "little"))
+            self._replica.node.read_index(self._add_round(requests))
         except ReadDropped:
+            del self._read_rounds[self._round_number]
             for request in requests:
                 self.answer(request, ReplyStatus.NOT_LEADER)
             return
-        self._read_rounds[number] = _ReadRound(requests, tuple(self.in_flight))
         self._counters[Counter.READ_INDEX_ROUNDS_TOTAL] += 1
 
     def finish_round(self, number: int) -> None:

@@ -16,10 +16,13 @@ from rafter_kv.machine.batch import Batch, BatchError, CheckCommands, batch_in_s
 from rafter_kv.machine.steps import keys_of
 from rafter_kv.slot_table import unpack_table
 from rafter_transport.payload import PayloadError
+from rafterd.placement import node_of
 
 REQUEST_FIELDS: Final = 2
 """Fields of a REQUEST item before those of its batch."""
-_FIELDS_WITH_EPOCH: Final = 10
+_PLAIN_FIELDS: Final = 9
+"""The epoch may follow them, or the epoch and the two numbers of a confirmation."""
+CONFIRMATION_LEVEL: Final = 2
 RESULTS_BYTES_PER_ITEM = 512 << 10
 _INSPECTED_BYTES_MAX: Final = 64 << 10
 _VALUE_BYTES: Final = 512
@@ -51,6 +54,9 @@ class Request:
     is the group's time at which it has waited for long enough. `opens` is the transaction that an
     OPEN locks keys for. While it `has_scripts` it cannot be proposed; `stamp_ms` is the time of its
     evaluation, 0 before. `epoch` is that of the slot table which has routed it.
+
+    Reads may have a `confirmation`: the id and the term of the follower in the router's shard, at a
+    moment after all of them began.
     """
 
     __slots__ = (
@@ -58,6 +64,7 @@ class Request:
         "_keys_batch",
         "attempt",
         "batch",
+        "confirmation",
         "epoch",
         "has_scripts",
         "holds_for",
@@ -81,6 +88,7 @@ class Request:
         self.is_read = batch.write_positions == []
         self.size_bytes = len(batch.blob)
         self.epoch = 0
+        self.confirmation: tuple[int, int] | None = None
         self.refusal = ""
         self.holds_for = 0
         self.waits_until_ms = 0
@@ -164,9 +172,11 @@ def not_executed(request: Request, status: ReplyStatus, leader: int, term: int) 
 
 
 def encode_request(request: Request) -> list[Any]:
-    """Return the REQUEST item: ticket, attempt, batch, and the epoch unless it is 0."""
+    """Return the REQUEST item: ticket, attempt, batch, and the epoch and confirmation if any."""
     item = [request.ticket, request.attempt, *request.batch.to_wire()]
-    if request.epoch:
+    if request.confirmation is not None:
+        item += [request.epoch, *request.confirmation]
+    elif request.epoch:
         item.append(request.epoch)
     return item
 
@@ -203,7 +213,7 @@ def decode_in_slices(
 def _batch_fields(item: object) -> list[Any]:
     if not isinstance(item, list) or len(item) < REQUEST_FIELDS:
         raise PayloadError("a request is an array that begins with ticket and attempt")
-    return item[REQUEST_FIELDS:-1] if len(item) == _FIELDS_WITH_EPOCH else item[REQUEST_FIELDS:]
+    return item[REQUEST_FIELDS:_PLAIN_FIELDS]
 
 
 def _request(item: list[Any], batch: Batch, origin: tuple[int, int]) -> Request:
@@ -213,10 +223,17 @@ def _request(item: list[Any], batch: Batch, origin: tuple[int, int]) -> Request:
     if not batch.commands:
         raise PayloadError("a request has at least one command")
     request = Request(batch, ticket, attempt, origin)
-    if len(item) == _FIELDS_WITH_EPOCH:
+    if len(item) == _PLAIN_FIELDS + 1:
         if type(item[-1]) is not int or item[-1] < 1:
             raise PayloadError("a request's epoch is an integer of at least 1")
         request.epoch = item[-1]
+    elif len(item) > _PLAIN_FIELDS:
+        numbers = item[_PLAIN_FIELDS:]
+        if len(numbers) != 3 or any(type(number) is not int or number < 0 for number in numbers):
+            raise PayloadError("a request's epoch, follower and term are integers of at least 0")
+        if node_of(numbers[1]) != origin[0]:
+            raise PayloadError(f"node {origin[0]} confirms reads in the name of another node")
+        request.epoch, request.confirmation = numbers[0], (numbers[1], numbers[2])
     return request
 
 

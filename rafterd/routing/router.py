@@ -48,7 +48,7 @@ from rafterd.routing.batch_forming import BATCH_COMMANDS_MAX, NO_WRITES, form_ba
 from rafterd.routing.group_service import GroupService
 from rafterd.routing.leader_lookup import LeaderLookup
 from rafterd.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
-from rafterd.routing.requests import Reply, ReplyStatus, Request, encode_request
+from rafterd.routing.requests import CONFIRMATION_LEVEL, Reply, ReplyStatus, Request, encode_request
 from rafterd.shared import SharedState
 from rafterd.words import Counter
 
@@ -390,6 +390,8 @@ class Router:
         target = (node, shard_of_group(route.group, shards))
         request = Request(outbound.batch, outbound.ticket, outbound.attempt + 1, None)
         request.epoch = outbound.epoch
+        if outbound.is_read and node != self._node:
+            request.confirmation = self._confirmation(outbound, node)
         if target == (self._node, self._shard):
             service = self._services.get(route.group)
             if service is None:  # the leader that others name ended with the process before
@@ -403,6 +405,14 @@ class Router:
             self._counters[Counter.FORWARDED_TOTAL] += len(outbound.slots)
         else:
             self._leaders.pass_over(route, node)
+
+    def _confirmation(self, outbound: OutboundBatch, leader: int) -> tuple[int, int] | None:
+        """Return what may spare reads their round, unless they would overtake an earlier batch."""
+        route = outbound.route
+        if self._shared.feature_level < CONFIRMATION_LEVEL or route.outstanding[0] is not outbound:
+            return None
+        service = self._services.get(route.group)
+        return None if service is None else service.confirm(leader)
 
     def _count_attempt(self, outbound: OutboundBatch, target: tuple[int, int]) -> None:
         outbound.attempt += 1

@@ -46,6 +46,19 @@ def ask(driven: Driven, context: bytes) -> bytes:
 # ---- on the leader -----------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize(("count", "is_quorum"), [(2, True), (3, True), (4, False), (5, False)])
+def test_one_follower_confirms_in_advance_only_among_three_voters_at_most(
+    count: int, is_quorum: bool
+) -> None:
+    node = leader(count).node
+    assert node.has_quorum_with(2, node.term) == is_quorum
+
+
+def test_a_follower_has_no_quorum_with_another() -> None:
+    node = Driven(membership=Membership((1, 2, 3))).node
+    assert not node.has_quorum_with(2, node.term)
+
+
 def test_the_heartbeats_of_a_read_carry_its_number_in_eight_little_endian_bytes() -> None:
     driven = leader()
     driven.node.read_index(b"a")

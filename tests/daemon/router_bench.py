@@ -63,6 +63,10 @@ class FakeService(GroupService):
         self._bench = bench
         self.denial: tuple[int, int] | None = None
 
+    def confirm(self, leader: int) -> tuple[int, int] | None:
+        known, term = self._bench.shared.route(GROUP)
+        return (1, term) if known == leader else None
+
     def submit(self, request: Request) -> None:
         self._bench.post.sent.append(Sent((1, 0), request))
         if self.denial is not None:

@@ -25,6 +25,7 @@ from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slots import owned_slots
 from rafter_kv.transactions.coordinator import Coordinator
+from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.payload import Channel
 from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.replica import Replica
@@ -446,6 +447,7 @@ class Cluster:
     def start(self, node: int) -> None:
         count = self.fabric.shards[node]
         shared = SharedState(count, len(self.members))
+        shared.set_feature_level(FEATURE_LEVEL)
         for shard in range(count):
             process = self.shards[node, shard] = Shard(self, (node, shard), shared)
             self.clients += [Client(self, process) for _ in range(2)]
