@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 from rafter_core.slices import Slices
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.evaluation.script_run import ScriptEnvironment
+from rafter_kv.front_end.front_end import ClientRegistry
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.front_end.scan_walks import ScanWalks
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
@@ -110,6 +111,7 @@ def script_environment(
 ) -> ScriptEnvironment:
     """Return an environment whose front end has only what scripts and coordinators use."""
     front_end: Any = SimpleNamespace(
+        clients=ClientRegistry(1),
         lanes=lanes,
         slices=slices,
         feature_level=FEATURE_LEVEL,
