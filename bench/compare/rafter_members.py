@@ -68,7 +68,7 @@ class RafterMembers:
 
     def leader_of(self, key: bytes) -> Leader:
         """Return the node that leads a key."""
-        group = group_by_slot(self.cluster.groups)[slot_of(key)]
+        group = group_by_slot(self.cluster.groups or 1)[slot_of(key)]
         leader = self.cluster.leader_of(group)
         others = [node.endpoint for node in self.cluster if node.node != leader]
         return Leader(others, self.cluster[leader].kill)
@@ -97,7 +97,7 @@ def running_rafter(
 
 def _options(lines: Sequence[str]) -> dict[str, Any]:
     """Return the arguments of `running_cluster` for lines of configuration; raise ValueError."""
-    options: dict[str, Any] = {"shards": 0, "groups": 1, "replication": 3}
+    options: dict[str, Any] = {"shards": 0, "groups": 0, "replication": 3}
     extra: dict[str, str] = {}
     for line in lines:
         section, dot, rest = line.partition(".")
