@@ -415,6 +415,7 @@ class Cluster:
 
     def __init__(self, seed: int, shards: dict[int, int], members: dict[int, tuple[int, ...]]):
         self.generator = random.Random(seed)
+        self.routers_level = FEATURE_LEVEL if seed % 2 else 0  # with confirmed reads, or without
         self.members = members
         self.fabric = Fabric(shards, self.generator)
         self.fabric.delay_steps_max = self.generator.choice((1, 2, 4))
@@ -447,7 +448,7 @@ class Cluster:
     def start(self, node: int) -> None:
         count = self.fabric.shards[node]
         shared = SharedState(count, len(self.members))
-        shared.set_feature_level(FEATURE_LEVEL)
+        shared.set_feature_level(self.routers_level)
         for shard in range(count):
             process = self.shards[node, shard] = Shard(self, (node, shard), shared)
             self.clients += [Client(self, process) for _ in range(2)]

@@ -182,6 +182,8 @@ def descriptors(boot: ShardBoot) -> int:
     own = {boot.control.fileno(), 0, 1, 2}
     for end in boot.links.values():
         own.update(descriptors_of(end))
+    assert boot.mailboxes is not None
+    own.update(end.fileno() for pair in boot.mailboxes._pairs for end in pair)
     foreign = []
     for name in os.listdir("/proc/self/fd"):
         try:
