@@ -64,7 +64,16 @@ class RecentEntries:
         self._batches.append((first_index, size_bytes))
         self._bytes += size_bytes
         if self._bytes > self._bytes_max:
-            self._evict()
+            # One sixteenth at once. With less, a full cache would move its list with each small
+            # append. With more, an append could take longer than a sync.
+            self._evict(self._bytes_max - self._bytes_max // 16)
+
+    def shrink(self, bytes_max: int) -> None:
+        """Evict the oldest batches, or all of them, until at most `bytes_max` bytes are left."""
+        if self._bytes > bytes_max:
+            self._evict(bytes_max)
+        if self._bytes > bytes_max:
+            self.restart(self.first_index + len(self._entries) - 1)
 
     def slice(self, low: int, high: int) -> list[Entry]:
         """Return the entries [low, high); `low` must be at `first_index` or above."""
@@ -76,10 +85,7 @@ class RecentEntries:
         while self._batches[-1][0] >= first_index:
             self._bytes -= self._batches.pop()[1]
 
-    def _evict(self) -> None:
-        # One sixteenth is evicted at once. If it were less, a full cache would move its list with
-        # each small append. If it were more, an append could take longer than a sync.
-        bytes_target = self._bytes_max - self._bytes_max // 16
+    def _evict(self, bytes_target: int) -> None:
         batches = self._batches
         while len(batches) > 1 and self._bytes > bytes_target:
             self._bytes -= batches.popleft()[1]

@@ -239,6 +239,16 @@ class SegmentManager:
         """Return the counts so far."""
         return self._counters.statistics(self._groups, self._space, self._keeper)
 
+    def shrink_tails(self, bytes_max: int) -> int:
+        """Evict cached entries until all groups hold at most `bytes_max`; return what they hold."""
+        tails = [state.recent for state in self._groups.values()]
+        total = sum([tail.size_bytes for tail in tails])
+        if total <= bytes_max:
+            return total
+        for tail in tails:
+            tail.shrink(tail.size_bytes * bytes_max // total)
+        return sum([tail.size_bytes for tail in tails])
+
     def _check_group(self, group: int) -> None:
         if self.shard_damage is not None:
             raise CorruptionError(self.shard_damage, None)

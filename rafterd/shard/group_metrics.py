@@ -44,6 +44,7 @@ class GroupMetrics:
         pending = 0
         self.key_counts.begin(now_seconds)
         self.unfinished.clear()
+        live_bytes_max = min(LIVE_BYTES_MAX, self._memory.cache_bytes_max())
         for replica in self._engine.active:
             pending += replica.proposals_count
             machine = replica.machine
@@ -51,7 +52,7 @@ class GroupMetrics:
                 continue
             group = replica.group
             self.key_counts.publish(group, replica.node.applied, machine, replica.words)
-            if machine.rest(LIVE_BYTES_MAX // len(self._engine.active)):
+            if machine.rest(live_bytes_max // len(self._engine.active)):
                 self.unfinished.add(group)
             self._count_sessions(group, machine.session_count)
             used_bytes = machine.used_bytes

@@ -7,6 +7,9 @@ The smaller of the two is right within a few percent.
 The limit is for the whole node, so the sum over its shards counts. A group may grow only while
 every node with a replica of the group is below its limit. A node above its limit tells the leaders
 of its groups once a second. Older versions ignore this message.
+
+Caches give way to data. Log tails and unpacked collections may each take a third of the room that
+the data leaves, so they are gone before a write is refused.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -21,11 +24,15 @@ from rafterd.shared import SharedState
 from rafterd.words import Counter
 
 SLACK_BYTES: Final = 24 << 20
-"""The memory that a shard needs for buffers and snapshots, besides its data and log tails."""
+"""The memory that a shard needs for buffers and snapshots, besides its data and log tails.
+
+All shards together reserve at most a quarter of the limit.
+"""
 FULL_SECONDS: Final = 3.0
 """How long a node counts as full after it has said so."""
 
 _NAME: Final = "memory-full"
+_UNLIMITED: Final = 1 << 60
 
 
 class ShardMemory:
@@ -45,6 +52,7 @@ class ShardMemory:
         members: Callable[[int], Iterable[int]],
         links: PeerLinks,
         shard_counts: ShardCounts,
+        shrink_tails: Callable[[int], int],
         now_seconds: Callable[[], float],
     ) -> None:
         """With `bytes_max` 0 this node has no limit, but those of other nodes still count."""
@@ -56,6 +64,7 @@ class ShardMemory:
         self._members = members
         self._links = links
         self._shard_counts = shard_counts
+        self._shrink_tails = shrink_tails
         self._now_seconds = now_seconds
         self._group_bytes: dict[int, int] = {}
         self._data_bytes = 0
@@ -68,10 +77,22 @@ class ShardMemory:
         self._data_bytes += used_bytes - self._group_bytes.get(group, 0)
         self._group_bytes[group] = used_bytes
 
+    def cache_bytes_max(self) -> int:
+        """Return how much memory each kind of cache may take in this shard."""
+        if not self._bytes_max:
+            return _UNLIMITED
+        shared = self._shared
+        needed = shared.total(Counter.MEMORY_USED_BYTES) - shared.total(Counter.WAL_TAIL_BYTES)
+        return max(0, self._bytes_max - max(0, needed)) // (3 * shared.shards)
+
     def publish(self) -> None:
         """Publish the memory in use, and update `may_grow` of the groups. Call it every 100 ms."""
         counters = self._counters
-        known_bytes = self._data_bytes * 21 // 20 + counters[Counter.WAL_TAIL_BYTES] + SLACK_BYTES
+        slack_bytes = SLACK_BYTES
+        if self._bytes_max:
+            slack_bytes = min(slack_bytes, self._bytes_max // (4 * self._shared.shards))
+            counters[Counter.WAL_TAIL_BYTES] = self._shrink_tails(self.cache_bytes_max())
+        known_bytes = self._data_bytes * 21 // 20 + counters[Counter.WAL_TAIL_BYTES] + slack_bytes
         counters[Counter.MEMORY_USED_BYTES] = min(
             counters[Counter.MEMORY_GROWTH_BYTES], known_bytes
         )

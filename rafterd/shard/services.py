@@ -309,6 +309,7 @@ class ShardServices:
             members=self.places.members,
             links=self.exchanger,
             shard_counts=self.host.registry,
+            shrink_tails=self.host.store.shrink_tails,
             now_seconds=self._loop.time,
         )
 

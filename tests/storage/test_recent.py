@@ -91,3 +91,15 @@ def test_cache_is_always_a_suffix_of_the_log_and_within_its_bound(
         assert held(recent) == log[recent.first_index - 1 :]
         size = sum(len(e.payload) + ENTRY_OVERHEAD_BYTES for e in held(recent))
         assert size <= bytes_max
+
+
+def test_a_cache_that_shrinks_still_ends_where_the_log_does() -> None:
+    recent = RecentEntries(1 << 20)
+    add(recent, entries(1, 3))
+    add(recent, entries(4, 5))
+    recent.shrink(recent.size_bytes - 1)
+    assert held(recent) == entries(4, 5)
+    recent.shrink(0)
+    assert (recent.size_bytes, recent.first_index) == (0, 6)
+    add(recent, entries(6, 7))
+    assert held(recent) == entries(6, 7)

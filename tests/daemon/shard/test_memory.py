@@ -23,6 +23,7 @@ class Bench:
         self.shared = SharedState(2, 2)
         self.services = {group: SimpleNamespace(may_grow=True) for group in MEMBERS}
         self.now_seconds = 0.0
+        self.tail_bytes = 0
         self.sent: list[tuple[int, int, Channel, Any]] = []
         self.memory = ShardMemory(
             node=1,
@@ -33,12 +34,17 @@ class Bench:
             members=MEMBERS.__getitem__,
             links=self,
             shard_counts=self,
+            shrink_tails=self.shrink_tails,
             now_seconds=lambda: self.now_seconds,
         )
 
     def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:
         self.sent.append((node, shard, channel, item))
         return True
+
+    def shrink_tails(self, bytes_max: int) -> int:
+        self.tail_bytes = min(self.tail_bytes, bytes_max)
+        return self.tail_bytes
 
     def flush(self) -> None:
         """Nothing waits."""
@@ -100,6 +106,7 @@ def test_only_a_full_node_tells_the_leaders_of_its_groups() -> None:
     bench.memory.publish()
     bench.memory.tell_leaders(replicas)
     assert bench.sent == []
+    bench.memory.count(1, 10 * MIB)
     bench.grow(20 * MIB)
     bench.memory.publish()
     bench.memory.tell_leaders(replicas)
@@ -113,3 +120,19 @@ def test_a_group_that_is_opened_while_a_node_is_full_does_not_grow() -> None:
     bench.memory.publish()
     bench.services[1] = service
     assert bench.growing() == [2]
+
+
+def test_log_tails_shrink_as_the_data_grows() -> None:
+    bench = Bench(100 * MIB)
+    bench.grow(200 * MIB)
+    for data_mib in range(83):
+        bench.tail_bytes = 96 * MIB
+        bench.memory.count(1, data_mib * MIB)
+        assert bench.growing() == [1, 2]
+    assert 0 < bench.tail_bytes < MIB
+
+
+def test_a_node_without_data_is_not_full_however_low_its_limit() -> None:
+    bench = Bench(SLACK_BYTES // 2)
+    bench.grow(200 * MIB)
+    assert bench.growing() == [1, 2]
