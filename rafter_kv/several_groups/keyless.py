@@ -60,7 +60,7 @@ def ask_groups(
     view = front_end.cluster_view()
     in_doubt = groups_in_doubt(view)
     if not in_doubt or slot.connection.is_transaction:
-        return _ask(front_end, spec, command, slot, position, _of_shard(view, slot))
+        return _ask(front_end, spec, command, slot, position, _of_shard(view, spec, slot))
     slot.connection.hold()
     election = _WaitForLeaders(front_end, spec, command, slot, position, len(in_doubt))
     for part, group in enumerate(in_doubt):
@@ -68,13 +68,16 @@ def ask_groups(
     return 0
 
 
-def _of_shard(view: ClusterView, slot: ReplySlot) -> list[int]:
+def _of_shard(view: ClusterView, spec: CommandSpec, slot: ReplySlot) -> list[int]:
     """Return the groups that a shard's port answers for.
 
     A client that takes this shard for the only primary asks no other, even after a leader change.
+    After a split it may learn of others on another connection: then a flush is only repeated,
+    but keys would be counted twice.
     """
-    if len(view.groups) == 1 and slot.connection.listed_slots == ALL_SLOTS:
-        return [view.groups[0].group]
+    is_flush = spec.name in (b"FLUSHALL", b"FLUSHDB")
+    if (is_flush or len(view.groups) == 1) and slot.connection.listed_slots == ALL_SLOTS:
+        return sorted({each.group for each in view.groups})
     return own_groups(view)
 
 
@@ -113,7 +116,7 @@ class _WaitForLeaders(Replies):
         if error is not None:
             deliver((slot,), (position,), (error,))
         else:
-            groups = _of_shard(front_end.cluster_view(), slot)
+            groups = _of_shard(front_end.cluster_view(), self._spec, slot)
             if _ask(front_end, self._spec, self._command, slot, position, groups):
                 deliver((slot,), (position,), (slot.replies[position],))
             elif _is_transaction(self._spec, slot) or self._spec.name == b"KEYS":
@@ -129,7 +132,7 @@ def _ask_again(
     front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
 ) -> None:
     is_own = slot.connection.answers_for_shard
-    groups = _of_shard(front_end.cluster_view(), slot) if is_own else front_end.groups
+    groups = _of_shard(front_end.cluster_view(), spec, slot) if is_own else front_end.groups
     if groups:
         _gather(front_end, spec, command, slot, position, groups)
     else:

@@ -124,3 +124,15 @@ def test_the_former_leader_of_the_only_group_still_answers_for_it_on_older_conne
         assert older.dbsize() == len(older.keys()) == len(older.scan()[1]) == GROUPS
         assert older.flushall()
     assert front_end.keyspaces[2].key_count == 0
+
+
+def test_a_cluster_client_that_has_missed_the_first_split_still_flushes_all_keys(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    front_end.move(range(16384), 2)
+    with redis.Redis(port=shard.port) as client:
+        client.ping()
+        front_end.move(range(8192), 1)
+        assert client.dbsize() < GROUPS
+        assert client.flushall()
+    assert front_end.keyspaces[1].key_count == front_end.keyspaces[2].key_count == 0
