@@ -4,10 +4,16 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Sim
 from tests.mutants.patching import Change
-from tests.sim.plans import small_with_migrations
+from tests.sim.plans import Plan, small_with_migrations
 
 DRIVER = "rafterd.migration.driver:Driver."
 NO_FAULTS = Sim((), change=small_with_migrations)
+
+
+def times_out_soon(plan: Plan) -> bool:
+    """Take plans whose routers give up while their replies are lost."""
+    return plan.nodes > 1 and plan.settings["client.request_timeout_seconds"] == 0.5
+
 
 MUTANTS = (
     Mutant(
@@ -23,7 +29,7 @@ MUTANTS = (
                 "    if error == UNKNOWN_OUTCOME:",
             ),
         ),
-        Sim(("one-way cut",), change=small_with_migrations),
+        Sim(("split reads",), times_out_soon, small_with_migrations),
     ),
     Mutant(
         "overtakes-unanswered",

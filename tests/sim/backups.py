@@ -18,6 +18,7 @@ from rafterd.clients.backup_images import SnapshotLender
 from rafterd.testing.loops import EXECUTOR_SECONDS, SimLoop
 from rafterd.testing.world import NANOSECONDS, World
 from tests.sim.intents import Intent
+from tests.sim.plans import CLIENT_PORT
 
 RESTORED = "backup restored"
 LOOK_SECONDS = 0.02
@@ -65,6 +66,10 @@ class Backup:
         self.is_whole = False
 
     def begin(self) -> None:
+        if self._client.port != CLIENT_PORT:  # a shard's own port covers only its groups
+            self._client.move_on()
+            self._world.after(5 * LOOK_SECONDS, self.begin)
+            return
         if self._client.is_ready:
             self.invoked = int(self._world.now * NANOSECONDS)
             self._name = b"%d" % self.invoked
@@ -83,7 +88,7 @@ class Backup:
         groups = len(self._images.get(self._name, ()))
         self.is_whole = self._client.answered.pop(EXEC, None) == [groups]
         if not self.is_whole:
-            self._client.move_on()  # maybe it has a shard's own port, or its node is cut off
+            self._client.move_on()  # maybe its node is cut off
             self._world.after(RETRY_SECONDS, self.begin)
 
     def commands(self, database: int) -> Iterator[Intent]:

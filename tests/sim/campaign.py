@@ -15,6 +15,7 @@ from tests.sim.census import COUNTED
 from tests.sim.checks import ASLEEP
 from tests.sim.faults import KINDS
 from tests.sim.growth import JOINED, REMOVED
+from tests.sim.message_faults import REPLIES_LOST
 from tests.sim.migrator import ABORTED, COMMITTED, CREATED
 from tests.sim.mover import MOVED
 from tests.sim.ownership import KEYS_MOVED, MIGRATION_STEPS, REROUTED
@@ -129,7 +130,7 @@ class Summary:
         yield f"pairs of faults: {self._rarest(PAIRS)}"
         yield f"faults while nodes and replicas move: {self._rarest(STRUCK)}"
         if self.tally[COMMITTED] or self.tally[ABORTED]:
-            counted = (COMMITTED, ABORTED, CREATED, KEYS_MOVED, REROUTED, COUNTED)
+            counted = (COMMITTED, ABORTED, CREATED, KEYS_MOVED, REROUTED, REPLIES_LOST, COUNTED)
             yield ", ".join(f"{name} {self.tally[name]}" for name in counted)
             strikes = sum(self.tally[name] for name in AIMED)
             yield f"{strikes} faults aimed at steps of migrations: {self._rarest(AIMED)}"

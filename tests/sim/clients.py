@@ -69,6 +69,7 @@ class SimClient(asyncio.Protocol):
         self._patience_seconds = READER_PATIENCE_SECONDS if is_reader else PATIENCE_SECONDS
         self.node = 0
         """Which one it has dialled last."""
+        self.port = CLIENT_PORT
         self._depth = min(plan.depth, READER_DEPTH) if is_reader else plan.depth
         self._world = world
         self._loop = loop
@@ -93,11 +94,11 @@ class SimClient(asyncio.Protocol):
     async def _dial(self) -> None:
         node = self.node = self._world.draw.choice(sorted(self._nodes))
         host = self._nodes[node].host
-        shard = self._world.draw.randint(0, self._plan.shards)
+        self.port = CLIENT_PORT + self._world.draw.randint(0, self._plan.shards)
         self._connection += 1000
         try:
             async with asyncio.timeout(CONNECT_SECONDS):
-                await self._loop.create_connection(lambda: self, host, CLIENT_PORT + shard)
+                await self._loop.create_connection(lambda: self, host, self.port)
         except (OSError, TimeoutError):
             self._loop.call_later(0.1, self._connect)
 

@@ -12,6 +12,7 @@ from rafter_core import Message, MessageKind
 from rafterd.testing.world import World
 
 ONCE: Sequence[float] = (0.0,)
+REPLIES_LOST = "replies lost"
 
 
 class MessageFaults:
@@ -24,12 +25,21 @@ class MessageFaults:
         self.delay_chance = 0.0
         # Up to some election timeouts: what comes late may be of another term.
         self.delay_seconds = (1e-3, 5.0)
+        self.loses_replies_until = 0.0
         self.on_arrival: Callable[[Message], None] | None = None
         """Told of every message, before its fate is decided."""
 
     def calm(self) -> None:
         """Let all messages through from now on."""
         self.drop_chance = self.double_chance = self.delay_chance = 0.0
+        self.loses_replies_until = 0.0
+
+    def loses_reply(self) -> bool:
+        """Tell whether replies to a router are lost, as when the leader's link to it breaks."""
+        is_lost = self._world.now < self.loses_replies_until
+        if is_lost:
+            self._world.tally[REPLIES_LOST] += 1
+        return is_lost
 
     def fates(self, _group: int, message: Message) -> Sequence[float]:
         """Return after how many seconds each copy of a message arrives; none if it is lost."""

@@ -14,7 +14,7 @@ from tests.sim.clients import SimClient
 from tests.sim.faults import Faults
 from tests.sim.intents import Intent
 from tests.sim.nodes import SimNode, newest_map
-from tests.sim.ownership import Ownership
+from tests.sim.ownership import COPYING, Ownership
 from tests.sim.plans import Plan
 
 COMMITTED = "migrations committed"
@@ -30,6 +30,8 @@ CANCEL_CHANCE = 0.15
 STRIKE_CHANCE = 0.15
 BURST_CHANCE = 0.6
 """Both for each step of a migration."""
+LOST_REPLIES_CHANCE = 0.2
+"""For each chunk."""
 
 
 class Migrator:
@@ -127,10 +129,23 @@ class Migrator:
             client = world.draw.choice(self._load)
             for _ in range(2):
                 world.after(world.between(1e-4, 0.1), client.hurry)
+        if step == COPYING and self._plan.fault_kinds and world.chance(LOST_REPLIES_CHANCE):
+            self._lose_replies()
         if world.chance(STRIKE_CHANCE):
             group, node = world.draw.choice([*self._leaders.items()][-2:])
             delay_seconds = world.draw.choice((0.0, world.between(1e-4, 0.02)))
             world.after(delay_seconds, self._faults.strike, node, group, step)
+
+    def _lose_replies(self) -> None:
+        """Have commands executed before the handover, and their router ask again after it."""
+        world = self._world
+        node = self._nodes.get(world.draw.choice(self._load).node)
+        if node is not None:
+            world.note(f"node {node.node} loses replies")
+            node.message_faults.loses_replies_until = world.now + world.between(0.1, 1.5)
+            for client in self._load:
+                if client.node == node.node:
+                    world.after(0.0, client.hurry)
 
     def finish(self) -> None:
         """Check that the last resharding ends by itself, and leaves nothing behind."""

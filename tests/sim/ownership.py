@@ -51,6 +51,8 @@ class Ownership:
         """The newest committed table."""
         self.on_step: Callable[[str, int, int], None] = lambda _step, _node, _group: None
         """Called with each of the MIGRATION_STEPS, within the turn of the node that applied it."""
+        self.is_recovering = False
+        """Whether `rafterd recover` may once give the same table a higher epoch."""
         self._tables = {0: self.table}
         self._groups = {group: _Group(0, self.table) for group in self.table.groups}
         self._locked: dict[int, tuple[Contents, int]] = {}
@@ -61,6 +63,7 @@ class Ownership:
 
     def routes_by(self, node: int, table: SlotTable) -> None:
         """Check a table that a shard installs."""
+        self._note_recovery(table)
         if self._tables.get(table.epoch) != table:
             self._world.violated(f"node {node} routes by {table}, which was never committed")
 
@@ -76,6 +79,7 @@ class Ownership:
             prepared_handover(machine.holds),
             0 if state.moving is None else state.moving.chunks,
         )
+        self._note_recovery(now.table)
         if (now.table.epoch, now.handover) != (before.table.epoch, before.handover):
             self._check_owners()
             self.check_keys(node, group, machine)
@@ -106,6 +110,13 @@ class Ownership:
             self._world.violated(
                 f"group {group}: node {node} counts {machine.key_count} keys, and has {owned}"
             )
+
+    def _note_recovery(self, table: SlotTable) -> None:
+        if self.is_recovering and table.epoch > self.table.epoch:
+            if table.ranges != self.table.ranges:
+                self._world.violated(f"the recovery turns {self.table} into {table}")
+            self.table = self._tables[table.epoch] = table
+            self.is_recovering = False
 
     def _check_owners(self) -> None:
         owned = served = 0

@@ -152,6 +152,10 @@ class SimHost(GroupHost):
         super().__init__(surroundings, *rest, **more)
         self.rerouter.listeners.append(functools.partial(checks.ownership.routes_by, self._node))
 
+    def _receive_replies(self, node: int, shard: int, items: list[Any]) -> None:
+        if node == self._node or not self._faults.loses_reply():
+            super()._receive_replies(node, shard, items)
+
     def _make_engine(self, engine_type: type[Engine] = SimEngine) -> Engine:
         engine = super()._make_engine(engine_type)
         assert isinstance(engine, SimEngine)

@@ -564,6 +564,7 @@ class Cluster:
         self.world.tally[ALONE] += 1
         for node in self.nodes.values():
             node.kill()
+        self.checks.ownership.is_recovering = True
         survivor.go_on_alone()
         survivor.start()
         for node in self.nodes.values():
