@@ -10,7 +10,7 @@ _HEXADECIMAL: Final = re.compile(
     rb"[+-]?0[xX](?:[0-9a-fA-F]++\.?[0-9a-fA-F]*+|\.[0-9a-fA-F]+)(?:[pP][+-]?[0-9]+)?"
 )
 _NAMED: Final = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
-_NOT_ZERO: Final = re.compile(rb"[+-]?(?:0[xX][0.]*[1-9a-fA-F]|[0.]*[1-9])")
+_NOT_ZERO: Final = re.compile(rb"[+-]?(?:0[xX][0.]*+[1-9a-fA-F]|[0.]*+[1-9])")
 DIGITS_MAX: Final = 300
 """No number of so many digits is too large, or too small."""
 _SPACES: Final = b" \t\n\v\f\r"
