@@ -4,6 +4,7 @@ from pathlib import Path
 
 from rafter_storage.errors import StorageError
 from rafter_storage.file_system import FileSystem
+from rafter_storage.index_dump import dumped_sequence_of
 from rafter_storage.segment import SegmentHeader, create_segment, sequence_of
 
 
@@ -23,6 +24,26 @@ def create_log(files: FileSystem, directory: Path, header: SegmentHeader) -> Non
         files.close(create_segment(files, directory, header))
     except OSError as error:
         raise StorageError(f"cannot make the log in {directory}: {error}") from error
+
+
+def restart_log(files: FileSystem, directory: Path, seed: int, segment_bytes: int) -> list[Path]:
+    """Empty a log atomically, by a new segment that needs no older one; durable on return.
+
+    Returns the old segments and indexes. The log retires the segments that the caller leaves.
+    Raises `StorageError`.
+    """
+    try:
+        old = {
+            directory / name: sequence
+            for name in files.names(directory)
+            if (sequence := sequence_of(name) or dumped_sequence_of(name))
+        }
+        first = max(old.values(), default=0) + 1
+        header = SegmentHeader(first, seed, 0, 0, segment_bytes, first)
+        files.close(create_segment(files, directory, header))
+    except OSError as error:
+        raise StorageError(f"cannot begin a new log in {directory}: {error}") from error
+    return sorted(old)
 
 
 def remove_unfinished(files: FileSystem, directory: Path) -> None:

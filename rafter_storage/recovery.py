@@ -192,6 +192,8 @@ class Recovery:
                 self.groups.pop(group, None)
                 self.damaged.pop(group, None)
                 continue
+            if section.is_reset and section.fault is None:
+                self.damaged.pop(group, None)  # the damaged records are void
             state = self.groups.get(group)
             if state is None or (section.is_reset and group not in self.damaged):
                 state = self.groups[group] = GroupLogState(group, self._tail_bytes_max)

@@ -139,6 +139,8 @@ def scan_tail(
                 body = data[offset + PREFIX_BYTES : offset + prefix.length]
             _enter(path, index, prefix, offset, body)
             proved_offset = max(proved_offset, prefix.synced_offset)
+            if faults and prefix.kind == RecordKind.REMOVED:
+                faults = [fault for fault in faults if fault.group != prefix.group]
             if prefix.kind == RecordKind.MARK:
                 is_marked = True
                 first_sequence = prefix.first_index

@@ -31,7 +31,7 @@ from rafter_storage.group_state import (
 )
 from rafter_storage.housekeeping import Housekeeper
 from rafter_storage.log_appender import LogAppender
-from rafter_storage.log_directory import create_log, remove_unfinished
+from rafter_storage.log_directory import create_log, remove_unfinished, restart_log
 from rafter_storage.log_space import LogSpace
 from rafter_storage.log_tail import open_tail, reopen_direct, write_mark
 from rafter_storage.reader import RecordReader
@@ -166,6 +166,24 @@ class SegmentManager:
             self.close()
             raise
 
+    def discard(self) -> list[Path]:
+        """Empty a log that has `shard_damage`; see `restart_log`. May run on any thread.
+
+        No replica that has written to the log may run again. Call `reopen` next.
+        """
+        assert self.shard_damage is not None, "a log that is in use cannot be discarded"
+        return restart_log(self._files, self._directory, self._draw(), self._segment_bytes)
+
+    def reopen(self) -> None:
+        """Open the log after `discard`. Raises as `open` does."""
+        assert self.shard_damage is not None, "the log is in use"
+        self._reader.close()
+        self._reader = RecordReader(self._files)
+        self._cleaner = Cleaner(self._reader)
+        self._space = LogSpace(self._segment_bytes)
+        self._is_opened = False
+        self.open()
+
     def _open_tail(self, tail: Tail) -> None:
         """Open the last segment for appending, durable up to its end."""
         space = self._space
@@ -233,7 +251,7 @@ class SegmentManager:
 
     def groups(self) -> list[int]:
         """Return every group that has something in the log, ascending."""
-        return sorted(self._groups)
+        return sorted({*self._groups, *self.damaged})
 
     def statistics(self) -> Statistics:
         """Return the counts so far."""
@@ -279,11 +297,12 @@ class SegmentManager:
 
         Raises `CorruptionError`, without any effect, if a group is damaged. Raises `InvalidWrite`
         if a write breaks a rule of the log, and `Poisoned` after that and after any failure: then
-        this manager cannot be used any more.
+        this manager cannot be used any more. A damaged group can be removed, and is new after that.
         """
         writer = self._usable_writer()
         if self.damaged:
-            for group in {item[0] for items in (writes, changes, founded) for item in items}:
+            kept = [change for change in changes if not change.is_removed]
+            for group in {item[0] for items in (writes, kept, founded) for item in items}:
                 self._check_group(group)
         try:
             is_idle = self._is_idle
@@ -345,6 +364,7 @@ class SegmentManager:
                     counters.copied_bytes += length
                 elif kind is RecordKind.REMOVED:
                     del self._groups[state.group]
+                    self.damaged.pop(state.group, None)
                     self._space.live_bytes -= live_bytes
                     continue
             self._space.live_bytes += state.live_bytes - live_bytes

@@ -95,6 +95,9 @@ class Counter(IntEnum):
     """Commands on keys, including those in transactions and scripts; estimated from samples."""
     CROSS_GROUP_PER_SECOND = 80
     """Those of them whose command, transaction or script used several groups."""
+    REPAIRS_TOTAL = 81
+    REPAIRS_PENDING = 82
+    REPAIRS_BLOCKED = 83
 
 
 class GroupWord(IntEnum):

@@ -187,8 +187,8 @@ def _troubles(status: ClusterStatus) -> Iterator[str]:
     for node_text, groups in damaged.items():
         yield (
             f"Node {node_text}: its log of group {', '.join(groups)} is damaged. "
-            "If the other nodes are well, stop it, move its data directory away, run "
-            f"`rafter-cli node replace {node_text}`, and start it again."
+            "It is rebuilt automatically if a majority of the group is healthy. If this lasts, see "
+            "`repair is blocked` in that node's log; without a majority, use `rafterd recover`."
         )
 
 

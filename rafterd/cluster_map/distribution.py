@@ -82,6 +82,7 @@ class MapDistribution:
         Other nodes get the map only after a call with `is_committed`: then all of it is committed.
         """
         self._is_committed = self._is_committed or is_committed
+        self._is_subscribed = self._is_subscribed and not is_committed
         publication = publication_of(state)
         if publication != self.publication or not self._has_map.is_set():
             self._use(publication)

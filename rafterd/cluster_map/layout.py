@@ -6,7 +6,7 @@ without a `Placement` has its replicas where the configuration of the founders p
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Annotated, NamedTuple
 
@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Meta
 
 from rafterd.config.schema import GROUPS_MAX, NODES_MAX
+from rafterd.placement import SYSTEM_GROUP, node_of
 
 NodeId = Annotated[int, Meta(ge=1, le=65535)]
 Group = Annotated[int, Meta(ge=0, le=GROUPS_MAX)]
@@ -29,6 +30,9 @@ class Placement(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
 
     While the placement is not settled, replicas in `leaving` may still be members. `version` is
     that of the map that has asked for it.
+
+    The placement of the system group lists only the replicas that were rebuilt. Every other node
+    has one with the id of the node.
     """
 
     group: Group
@@ -36,6 +40,16 @@ class Placement(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
     replicas: Replicas
     leaving: Replicas = []
     is_settled: bool = True
+
+    def replica_on(self, node: int) -> int:
+        """Return the replica that a node has to run, 0 for none: of two, the older one."""
+        found = [item for item in (*self.replicas, *self.leaving) if node_of(item) == node]
+        return min(found, default=node if self.group == SYSTEM_GROUP else 0)
+
+    def superseded(self, replicas: Iterable[int]) -> list[int]:
+        """Return those of `replicas` whose node is to have a newer one."""
+        wanted = {node_of(item): item for item in self.replicas}
+        return [item for item in replicas if item < wanted.get(node_of(item), 0)]
 
 
 class Stage(IntEnum):
@@ -66,7 +80,7 @@ class LayoutRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
 
     replication: Annotated[int, Meta(ge=0, le=NODES_MAX)] = 0
     last_node: Annotated[int, Meta(ge=0, le=65535)] = 0
-    placements: Annotated[list[Placement], Meta(max_length=GROUPS_MAX)] = []
+    placements: Annotated[list[Placement], Meta(max_length=GROUPS_MAX + 1)] = []
     plans: Annotated[list[NodePlan], Meta(max_length=NODES_MAX)] = []
 
     def layout(self) -> Layout:
@@ -170,7 +184,25 @@ class GroupUnsettled(
     version: Uint64
 
 
-GroupReport = GroupSettled | GroupUnsettled
+class RebuildReplica(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="rebuild"
+):
+    """Report a damaged replica, so that its node gets a new one. Needs feature level 2."""
+
+    group: Group
+    replica: ReplicaId
+
+
+class ReplicaRemoved(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="removed"
+):
+    """Report that a group has committed the removal of a replica that is being rebuilt."""
+
+    group: Group
+    replica: ReplicaId
+
+
+GroupReport = GroupSettled | GroupUnsettled | RebuildReplica | ReplicaRemoved
 LayoutCommand = (
     AddNode | StageNode | ForgetNode | LabelNode | SetReplication | PlaceGroup | GroupReport
 )

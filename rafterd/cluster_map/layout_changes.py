@@ -15,22 +15,27 @@ from rafterd.cluster_map.layout import (
     ForgetNode,
     GroupReport,
     GroupSettled,
+    GroupUnsettled,
     LabelNode,
     LayoutCommand,
     PlaceGroup,
     Placement,
+    RebuildReplica,
+    ReplicaRemoved,
     SetReplication,
     Stage,
     StageNode,
 )
-from rafterd.cluster_map.records import MapState, NodeRecord
+from rafterd.cluster_map.records import MapState, NodeRecord, Phase
 from rafterd.config.schema import NODES_MAX
-from rafterd.placement import node_of, replica_id
+from rafterd.placement import SYSTEM_GROUP, node_of, replica_id
 
 Record = TypeVar("Record")
 
 LAYOUT_LEVEL = 1
 """The feature level from which on all nodes can apply these commands."""
+REPAIR_LEVEL = 2
+"""The same for `RebuildReplica` and `ReplicaRemoved`."""
 
 
 def change_layout(state: MapState, command: LayoutCommand) -> MapState | str:
@@ -45,8 +50,7 @@ def change_layout(state: MapState, command: LayoutCommand) -> MapState | str:
     if isinstance(command, PlaceGroup):
         return _place_group(state, command)
     if isinstance(command, GroupReport):
-        record = _group_settled if isinstance(command, GroupSettled) else _group_unsettled
-        return record(state, command)
+        return _record_report(state, command)
     if isinstance(command, SetReplication):
         return _set_replication(state, command.replication)
     if command.node not in state.nodes:
@@ -57,8 +61,10 @@ def change_layout(state: MapState, command: LayoutCommand) -> MapState | str:
 
 
 def placement_of(state: MapState, group: int) -> Placement:
-    """Return where a data group is to have its replicas."""
+    """Return where a group is to have its replicas."""
     placement = state.layout.placements.get(group)
+    if group == SYSTEM_GROUP:
+        return placement or Placement(group, 0, [])
     return placement or Placement(group, 0, list(state.groups[group].members))
 
 
@@ -120,6 +126,12 @@ def _forget_node(state: MapState, node: int) -> MapState | str:
         return f"node {node} is not being removed"
     if groups_on(state, node):
         return f"node {node} still has replicas"
+    system = state.layout.placements.get(SYSTEM_GROUP)
+    if system is not None:
+        replicas = [item for item in system.replicas if node_of(item) != node]
+        leaving = [item for item in system.leaving if node_of(item) != node]
+        rest = Placement(SYSTEM_GROUP, system.version, replicas, leaving, not leaving)
+        state = _with_placement(state, rest)
     plans = {other: plan for other, plan in state.layout.plans.items() if other != node}
     last_node = max(state.layout.last_node, *state.nodes)
     return _with_layout(state, plans=plans, last_node=last_node)._replace(
@@ -147,7 +159,7 @@ def _place_group(state: MapState, command: PlaceGroup) -> MapState | str:
     version = state.version + 1
     # Until a placement is settled, replicas that leave have all that they had.
     present = [*before.replicas, *before.leaving]
-    known = {node_of(replica): replica for replica in present}
+    known = {node_of(replica): replica for replica in sorted(present)}
     replicas = [known.get(node) or replica_id(node, version) for node in nodes]
     if replicas == before.replicas:
         return state
@@ -157,14 +169,57 @@ def _place_group(state: MapState, command: PlaceGroup) -> MapState | str:
     return _with_placement(state, placement)
 
 
-def _group_settled(state: MapState, command: GroupReport) -> MapState:
+def _record_report(state: MapState, command: GroupReport) -> MapState:
+    """Apply a report. Reports are repeated, so one that does not fit is ignored, not refused."""
+    if isinstance(command, GroupSettled):
+        return _group_settled(state, command)
+    if isinstance(command, GroupUnsettled):
+        return _group_unsettled(state, command)
+    is_known = command.group == SYSTEM_GROUP or command.group in state.groups
+    if state.feature_level < REPAIR_LEVEL or not is_known:
+        return state
+    if isinstance(command, RebuildReplica):
+        return _rebuild_replica(state, command)
+    return _replica_removed(state, command)
+
+
+def _rebuild_replica(state: MapState, command: RebuildReplica) -> MapState:
+    """Give a node a new replica. The old one is in `leaving` until its group has removed it."""
+    group, old, node = command.group, command.replica, node_of(command.replica)
+    before = placement_of(state, group)
+    if node not in state.nodes or before.replica_on(node) != old or old in before.leaving:
+        return state
+    replaced = state.replacements.get(node)
+    if replaced is not None and (replaced.phase is Phase.LEAVING or group in replaced.pending):
+        return state
+    if len(state.nodes if group == SYSTEM_GROUP else before.replicas + before.leaving) == 1:
+        return state
+    version = state.version + 1
+    listed = before.replicas if old in before.replicas else [*before.replicas, old]
+    replicas = [replica_id(node, version) if item == old else item for item in listed]
+    placement = Placement(group, version, replicas, [*before.leaving, old], is_settled=False)
+    return _with_placement(state, placement)
+
+
+def _replica_removed(state: MapState, command: ReplicaRemoved) -> MapState:
+    before = placement_of(state, command.group)
+    if command.replica not in before.superseded(before.leaving):
+        return state
+    leaving = [item for item in before.leaving if item != command.replica]
+    # `SystemMembers` adds the new replicas of the system group.
+    is_settled = command.group == SYSTEM_GROUP and not leaving
+    placement = msgspec.structs.replace(before, leaving=leaving, is_settled=is_settled)
+    return _with_placement(state, placement)
+
+
+def _group_settled(state: MapState, command: GroupSettled) -> MapState:
     placement = state.layout.placements.get(command.group)
     if placement is None or placement.is_settled or placement.version != command.version:
         return state
     return _with_placement(state, msgspec.structs.replace(placement, leaving=[], is_settled=True))
 
 
-def _group_unsettled(state: MapState, command: GroupReport) -> MapState:
+def _group_unsettled(state: MapState, command: GroupUnsettled) -> MapState:
     """Have a group placed again, unless it lacks a member because that node is being replaced."""
     if command.group not in state.groups:
         return state

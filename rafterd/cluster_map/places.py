@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from rafterd.cluster_map.layout import LayoutRecord, Placement
 from rafterd.config.schema import Config
-from rafterd.placement import group_members, node_of, replica_on
+from rafterd.placement import SYSTEM_GROUP, group_members, node_of
 
 
 class Places:
@@ -60,7 +60,7 @@ class Places:
         if group > self.count:
             return ()
         placement = self._moved.get(group)
-        if placement is not None:
+        if placement is not None and group != SYSTEM_GROUP:
             return tuple(map(node_of, placement.replicas))
         founded = self._founded.get(group)
         if founded is None:
@@ -91,8 +91,8 @@ class Places:
         """
         placement = self._moved.get(group)
         if placement is None:
-            return node if node in self.members(group) else 0
-        return replica_on((*placement.replicas, *placement.leaving), node)
+            return node if group == SYSTEM_GROUP or node in self.members(group) else 0
+        return placement.replica_on(node)
 
     def own_replica(self, group: int) -> int:
         """Return the id in raft of the replica that this node has to have, 0 for none."""

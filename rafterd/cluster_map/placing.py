@@ -6,6 +6,9 @@ do fewer replicas count than before or after. A leader that leaves hands the gro
 
 At last the leader commits a mark, and reports to the leader of the system group. Only with the mark
 it is certain that it still leads: the replicas that left are removed with their data.
+
+A replica that is rebuilt is *superseded* by a new one on the same node. It has to leave first,
+because a node runs one replica of a group at a time. That step also serves the system group.
 """
 
 from __future__ import annotations
@@ -13,10 +16,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 
 from rafter_core.conf_change import Change, ChangeKind, ConfChange
-from rafterd.cluster_map.layout import GroupSettled, Placement
+from rafterd.cluster_map.layout import GroupReport, GroupSettled, Placement, ReplicaRemoved
 from rafterd.engine.member_changes import ProposedChanges, Replicas, has_caught_up
 from rafterd.engine.replica import Replica
-from rafterd.placement import node_of
+from rafterd.placement import SYSTEM_GROUP, node_of
 
 
 class GroupPlacer:
@@ -32,7 +35,7 @@ class GroupPlacer:
         *,
         replicas: Replicas,
         hand_over: Callable[[Replica, int], None],
-        report: Callable[[GroupSettled], None],
+        report: Callable[[GroupReport], None],
     ) -> None:
         self._replicas = replicas
         self._hand_over = hand_over
@@ -44,8 +47,15 @@ class GroupPlacer:
         wanted = {item.group: item for item in placements if item.group not in paused}
 
         def step(replica: Replica) -> None:
-            if self._changes.may_propose(replica):
-                self._step(replica, wanted[replica.group])
+            if not self._changes.may_propose(replica):
+                return
+            placement, members = wanted[replica.group], replica.node.membership.nodes
+            if any(replica.id_on(node_of(item)) > item for item in placement.replicas):
+                return  # this shard's map is outdated
+            if placement.superseded((*members, *placement.leaving)):
+                self._rebuild_step(replica, placement)
+            else:
+                self._step(replica, placement)
 
         self._replicas.for_each_in(wanted, step)
 
@@ -78,6 +88,39 @@ class GroupPlacer:
             self._report(GroupSettled(placement.group, placement.version))
         else:
             self._propose(replica, [Change(ChangeKind.UPDATE_NODE, replica.node.node_id)], mark)
+
+    def _rebuild_step(self, replica: Replica, placement: Placement) -> None:
+        """Remove a superseded replica, or add the members without which it cannot leave."""
+        members, own_id = replica.node.membership, replica.node.node_id
+        for old in placement.superseded(placement.leaving):
+            if old not in members.nodes:
+                mark = b"removed %d" % old
+                if mark in replica.changes:
+                    self._report(ReplicaRemoved(placement.group, old))
+                else:
+                    self._propose(replica, [Change(ChangeKind.UPDATE_NODE, own_id)], mark)
+                return
+        superseded = placement.superseded(members.nodes)
+        occupied = {*map(node_of, (*superseded, *members.voters))}
+        joining = [item for item in placement.replicas if node_of(item) not in occupied]
+        live = [item for item in members.voters if item == own_id or has_caught_up(replica, item)]
+        for old in sorted(superseded, key=lambda item: (item in live, item == own_id)):
+            # After a restart it may run again, and the group may need it for a majority.
+            others = [item for item in live if item != old]
+            is_needed = 2 * len(others) < len(members.voters) or (joining and len(others) == 1)
+            if old in live and is_needed:
+                continue
+            if old == own_id:
+                self._hand_over(replica, node_of(others[0]))
+                return
+            if 2 * len(others) > len({*members.voters} - {old}):
+                self._propose(replica, [Change(ChangeKind.REMOVE_NODE, old)])
+                return
+        for item in joining if placement.group != SYSTEM_GROUP else ():
+            if item not in members.nodes or has_caught_up(replica, item):
+                kind = ChangeKind.ADD_VOTER if item in members.nodes else ChangeKind.ADD_LEARNER
+                self._propose(replica, [Change(kind, item)])
+                return
 
     def _propose(self, replica: Replica, changes: list[Change], context: bytes = b"") -> None:
         self._changes.propose(replica, ConfChange(tuple(changes), context=context))

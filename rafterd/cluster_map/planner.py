@@ -17,7 +17,7 @@ from rafterd.cluster_map.layout_changes import (
 )
 from rafterd.cluster_map.records import MapState
 from rafterd.cluster_map.sharding_changes import unused_groups
-from rafterd.placement import generation_of, node_of
+from rafterd.placement import SYSTEM_GROUP, generation_of, node_of
 
 MOVES_MAX: Final = 2
 """So many groups change their members at a time: each new replica gets the data of its group."""
@@ -78,7 +78,7 @@ class Planner:
             return None
         basis = _basis_of(state, lost)
         moving = self._moving(state, basis)
-        if len(moving) >= MOVES_MAX or not basis.zones:
+        if _count_copying(state, moving) >= MOVES_MAX or not basis.zones:
             return None
         if self._plan is None or basis != self._basis:
             self._begin(state, basis, moving)
@@ -106,7 +106,7 @@ class Planner:
         placements = state.layout.placements
         if placements is not self._unsettled[0]:
             unsettled = (item.group for item in placements.values() if not item.is_settled)
-            self._unsettled = placements, frozenset(unsettled)
+            self._unsettled = placements, frozenset(unsettled) - {SYSTEM_GROUP}
         # A group that moves to a node which has gone since gets another one.
         return frozenset(
             group
@@ -143,6 +143,12 @@ class Planner:
             return frozenset()
         lost_before = now_seconds - self._away_seconds
         return frozenset(node for node in state.nodes if seen[node] < lost_before)
+
+
+def _count_copying(state: MapState, moving: frozenset[int]) -> int:
+    """Count the groups that move, except those whose repair may wait for a majority."""
+    placements = (state.layout.placements[group] for group in moving)
+    return sum(not item.superseded(item.leaving) for item in placements)
 
 
 def _basis_of(state: MapState, lost: frozenset[int]) -> _Basis:

@@ -31,6 +31,7 @@ from rafterd.cluster_map.records import (
 from rafterd.cluster_map.sharding import OperatorCommand
 from rafterd.config.schema import Config
 from rafterd.engine.replica import Proposal, Replica, ReplicaListener
+from rafterd.placement import node_of
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -107,7 +108,9 @@ class SystemGroup(ReplicaListener):
         initial_map = map_at_log_end(
             machine.state, log, replica.node.applied, replica.hard_state.commit
         )
-        distribution.publish(initial_map, is_committed=False)
+        # A rebuilt replica begins empty, while the shard has a map from other nodes.
+        if initial_map.version >= distribution.publication.version:
+            distribution.publish(initial_map, is_committed=False)
 
     def tick(self) -> None:
         """Publish a changed map. As the leader, propose the next change that the map needs."""
@@ -178,7 +181,9 @@ class SystemGroup(ReplicaListener):
 
     def _outsiders(self, state: MapState) -> list[int]:
         """Return the nodes that have no part in the system group, or may not have it again."""
-        members = self._replica.node.membership.nodes
+        membership = self._replica.node.membership
+        # A rebuilt replica begins only when its node has the map that names it.
+        members = {*map(node_of, membership.voters), *membership.learners}
         return [node for node in state.nodes if node in state.replacements or node not in members]
 
     def _propose(self, command: Command, on_applied: OnApplied = lambda _: None) -> None:

@@ -9,10 +9,11 @@ from collections.abc import Callable
 
 from rafter_core.conf_change import Change, ChangeKind, ConfChange
 from rafterd.cluster_map.layout import ForgetNode, Stage
-from rafterd.cluster_map.layout_changes import groups_on
+from rafterd.cluster_map.layout_changes import groups_on, placement_of
 from rafterd.cluster_map.records import MapState
 from rafterd.engine.member_changes import has_caught_up, propose_change, propose_member_change
 from rafterd.engine.replica import Replica
+from rafterd.placement import SYSTEM_GROUP, node_of
 
 SYSTEM_VOTERS_MAX = 7
 
@@ -41,15 +42,17 @@ class SystemMembers:
             for node, plan in state.layout.plans.items()
             if plan.stage is Stage.REMOVING and not groups_on(state, node)
         }
-        for node in sorted(leaving):
-            if node not in members.nodes:
-                return ForgetNode(node)
-        gone = [node for node in members.nodes if node in leaving or node not in state.nodes]
-        staying = [node for node in members.nodes if node not in gone]
+        present = {*map(node_of, members.nodes)}
+        for node in sorted(leaving - present):
+            return ForgetNode(node)
+        placement = placement_of(state, SYSTEM_GROUP)
+        wanted = {placement.replica_on(node) for node in state.nodes.keys() - leaving}
+        gone = [item for item in members.nodes if item not in wanted]
+        staying = [item for item in members.nodes if item in wanted]
         joined = [
-            node
-            for node, record in state.nodes.items()
-            if record.incarnation and node not in members.nodes
+            item
+            for item in sorted(wanted.difference(members.nodes, placement.leaving))
+            if state.nodes[node_of(item)].incarnation
         ]
         if gone:
             self._remove(gone[0], staying)
@@ -73,7 +76,7 @@ class SystemMembers:
             others = [voter for voter in voters if voter in staying]
             ready = [item for item in learners if item in staying and has_caught_up(replica, item)]
             if others:
-                self._hand_over(replica, others[0])
+                self._hand_over(replica, node_of(others[0]))
             elif ready:
                 propose_member_change(replica, ChangeKind.ADD_VOTER, ready[0])
             return

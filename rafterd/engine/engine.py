@@ -147,7 +147,7 @@ class Engine(RoundScheduler):
     def remove_log(self, group: int, on_end: Callable[[bool], None]) -> None:
         """Remove the log of a group that has no replica here; `on_end(True)` when that is durable.
 
-        The log must know the group, and not be damaged.
+        The log must know the group, which may be damaged.
         """
         assert group not in self.replicas, "its replica still writes"
         self._log.add_change(GroupChange(group, is_removed=True), on_end)

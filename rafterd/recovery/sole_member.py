@@ -28,6 +28,7 @@ from rafterd.cluster_map.layout import (
     ForgetNode,
     GroupSettled,
     PlaceGroup,
+    ReplicaRemoved,
     SetReplication,
     Stage,
     StageNode,
@@ -116,7 +117,7 @@ def without_others(
 def own_replica(state: MapState, group: int, node: int) -> int:
     """Return the id in raft of the replica that `node` is to have of a group, 0 for none."""
     if group == SYSTEM_GROUP:
-        return node
+        return placement_of(state, group).replica_on(node)
     return replica_on(placement_of(state, group).replicas, node)
 
 
@@ -155,6 +156,8 @@ class AloneMap:
                 self._add(
                     ReplacementProgress(item.node, item.incarnation, item.phase, item.pending)
                 )
+        for replica in placement_of(self.state, SYSTEM_GROUP).leaving:
+            self._add(ReplicaRemoved(SYSTEM_GROUP, replica))
         if slots is not None:
             self._force_slots(slots, lost | {self._node: slots.incarnation})
         for group in self.state.groups:

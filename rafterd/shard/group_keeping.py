@@ -4,6 +4,9 @@ A replica that is not wanted any more is closed, and its files are removed. That
 map lets go of a replica only when its group has: see `rafterd.cluster_map.placing`. The marks of
 `rafter_storage.replica_marks` hold for good which replica the files belong to, and which is gone.
 So a crash between any two steps leaves nothing behind that the next start cannot finish.
+
+A damaged replica is rebuilt the same way. A log that is damaged as a whole is discarded when all
+replicas that may have written to it are gone.
 """
 
 from __future__ import annotations
@@ -20,7 +23,8 @@ from rafterd.cluster_map.places import Places
 from rafterd.engine.replica import Replica
 from rafterd.host.group_host import GroupHost
 from rafterd.host.replica_making import Unservable
-from rafterd.placement import generation_of
+from rafterd.placement import SYSTEM_GROUP, generation_of
+from rafterd.shard.repairs import Repairs
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -31,9 +35,11 @@ Run = Callable[..., Awaitable[Any]]
 
 
 class GroupKeeper:
-    """Opens and closes the data groups of one shard. On its event loop.
+    """Opens and closes the groups of one shard. On its event loop.
 
-    `groups` are those that this shard has if they exist and its node has them, ascending.
+    `groups` are the data groups that this shard has if they exist and its node has them, ascending.
+    `founded` are the groups of the configuration that began with a replica here: only these
+    replicas have no mark.
     `open_now(group, own_id)` opens one while the shard starts, `open_beside` while others are
     served. `forget` is told of a replica that was closed.
     """
@@ -44,6 +50,8 @@ class GroupKeeper:
         node: int,
         places: Places,
         groups: Collection[int],
+        founded: Collection[int],
+        repairs: Repairs,
         host: GroupHost,
         marks: ReplicaMarks,
         open_now: Callable[[int, int], None],
@@ -55,6 +63,8 @@ class GroupKeeper:
         self._node = node
         self._places = places
         self._groups = groups
+        self._founded = founded
+        self._repairs = repairs
         self._host = host
         self._marks = marks
         self._open_now = open_now
@@ -63,7 +73,16 @@ class GroupKeeper:
         self._run = run
         self._on_fatal = on_fatal
         self._due: set[int] = set()
+        self._awaiting_log: set[int] = set()
         self._task: asyncio.Task[None] | None = None
+
+    def open_system_group(self) -> bool:
+        """Open the system group by its mark alone; return False if its replica is gone."""
+        held = _held(self._marks.find(SYSTEM_GROUP), self._node)
+        if held:
+            self._repairs.opening(SYSTEM_GROUP, held)
+            self._open_now(SYSTEM_GROUP, held)
+        return bool(held)
 
     def open_present(self) -> None:
         """Open the groups whose files belong to the replica that this node has to have.
@@ -71,12 +90,17 @@ class GroupKeeper:
         Raises DataDirectoryError for a damaged mark.
         """
         stored = {*self._host.store.groups()}
+        if self._host.store.shard_damage is not None:
+            stored.update(self._founded)
         for group in self._groups:
             if group > self._places.count:
                 break
             mark = self._marks.find(group)
             wanted = self._wanted(group, mark)
             if wanted and wanted == _held(mark, self._node):
+                if mark is None and group not in self._founded:
+                    self._marks.store(group, ReplicaMark(wanted, is_gone=False))
+                self._repairs.opening(group, wanted)
                 self._open_now(group, wanted)
             elif wanted or mark is not None or group in stored:
                 self._due.add(group)
@@ -87,14 +111,14 @@ class GroupKeeper:
         A replica that is newer than the map stays: this node has not caught up with the map yet, or
         the log of the map is damaged here.
         """
-        held = _held(mark, self._node)
-        return (
-            held if generation_of(held) > self._places.version else self._places.own_replica(group)
-        )
+        held, placed = _held(mark, self._node), self._places.own_replica(group)
+        return held if generation_of(held) > self._places.version or held > placed > 0 else placed
 
     def places_changed(self, groups: Iterable[int]) -> None:
         """Look at these groups soon: their replicas are to be elsewhere than before."""
-        self._due.update(group for group in groups if group in self._groups)
+        self._due.update(
+            group for group in groups if group in self._groups or group in self._founded
+        )
 
     def look(self) -> None:
         """Go on with the groups that are due, one after the other. Some times a second."""
@@ -120,12 +144,33 @@ class GroupKeeper:
             self._due.discard(group)
             try:
                 await self._settle(group)
+                is_discarded = await self._discard_unused_log()
             except (StorageError, SnapshotRefused) as error:
                 self._due.add(group)
                 logger.warning(LogEvent("replica not changed", group=group, error=error))
                 await asyncio.sleep(RETRY_SECONDS)
             except Unservable:
                 continue  # the owner of the host was told
+            else:
+                if is_discarded:
+                    self._host.store.reopen()  # a failure restarts the shard
+                    self._due |= self._awaiting_log
+                    self._awaiting_log.clear()
+
+    async def _discard_unused_log(self) -> bool:
+        """Discard a log that is damaged as a whole, if no replica needs it; return whether."""
+        if self._due or not self._awaiting_log or await self._run(self._has_replicas):
+            return False
+        await self._repairs.discard_log()
+        return True
+
+    def _has_replicas(self) -> bool:
+        """Whether any replica here is not gone. Goes by the marks: the map may lack groups."""
+        for group in (*self._founded, *self._groups):
+            mark = self._marks.find(group)
+            if group in self._founded if mark is None else not mark.is_gone:
+                return True
+        return False
 
     async def _settle(self, group: int) -> None:
         """Close, remove and open what one group needs."""
@@ -142,16 +187,23 @@ class GroupKeeper:
         if wanted and (wanted < newest or (wanted == newest and is_gone)):
             return  # the map is outdated, and the next one comes soon
         if wanted != newest or is_gone:
-            if host.store.damage_of(group) is not None:
-                return  # nothing can be written about this group any more
+            await self._repairs.set_aside(group)
             if not is_gone:
                 await self._run(self._marks.store, group, ReplicaMark(newest, is_gone=True))
+            if host.store.shard_damage is not None:
+                self._awaiting_log.add(group)
+                return
             await self._remove_files(group)
-        if wanted:
-            if wanted != newest:
+        if wanted and not self._repairs.is_damaged(group):
+            if wanted != newest or (mark is None and group not in self._founded):
                 await self._run(self._marks.store, group, ReplicaMark(wanted, is_gone=False))
             logger.info(LogEvent("replica begins", group=group))
-            await self._open_beside(group, wanted)
+            self._repairs.opening(group, wanted)
+            if group == SYSTEM_GROUP:
+                host.snapshot_store.open([group])
+                self._open_now(group, wanted)  # it is empty
+            else:
+                await self._open_beside(group, wanted)
 
     async def _remove_files(self, group: int) -> None:
         """Remove log and snapshots of a group that is closed; durable on return."""

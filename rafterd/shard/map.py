@@ -106,7 +106,7 @@ class ShardMap:
         self._loads = loads
         self._replacer = NodeReplacer(
             replicas=engine,
-            replica_on=self._replica_on,
+            replica_on=places.replica_on,
             is_to_vote=self._is_to_vote,
             report=self.requests.send_to_leader,
         )
@@ -149,12 +149,12 @@ class ShardMap:
         return self._system
 
     def stop_system_group(self) -> None:
-        """In shard 0, continue without the system group, because its log is damaged.
+        """In shard 0, continue without the system group, until its replica is rebuilt.
 
         The map comes from other nodes from now on. If there was none yet, the registries use the
         configuration until then.
         """
-        if self._system is None:
+        if self._system is None and not self._distribution.publication.version:
             self._distribution.publish(MapState(), is_committed=False)
         self._system = self.requests.system = None
         self._distribution.subscribe()
@@ -179,9 +179,6 @@ class ShardMap:
         created = self._places.take_created(self.sharding.created)
         if created:
             self._on_groups_created(created)
-
-    def _replica_on(self, group: int, node: int) -> int:
-        return node if group == SYSTEM_GROUP else self._places.replica_on(group, node)
 
     def _is_to_vote(self, group: int, node: int) -> bool:
         if group == SYSTEM_GROUP:

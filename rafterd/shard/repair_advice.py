@@ -1,6 +1,13 @@
 """The advice for an operator when a replica is damaged."""
 
 from collections.abc import Collection
+from pathlib import Path
+
+NO_MAJORITY = (
+    "a repair needs a healthy majority of this group and of group 0: start the nodes that are "
+    "down; if a majority is lost for good, run `rafterd recover` on the node with the best data"
+)
+NOT_UPGRADED = "a repair needs feature level 2: upgrade and start all nodes, or replace this node"
 
 
 def repair_advice(node: int, members: Collection[int]) -> str:
@@ -10,7 +17,12 @@ def repair_advice(node: int, members: Collection[int]) -> str:
             "no other node has its data: restore the data directory, or stop the node and run "
             "`rafterd recover`, to go on with what can be read"
         )
+    return "none needed: it is rebuilt from the other replicas if a majority is healthy"
+
+
+def bad_disk_advice(node: int, quarantine: Path) -> str:
+    """Return what to do about a replica that has reached the limit of repairs."""
     return (
-        "if the other nodes are well, stop this one, move its data directory away, run "
-        f"`rafter-cli node replace {node}` against another node, and start this one again"
+        "this replica keeps being damaged: stop the node, change its disk and run "
+        f"`rafter-cli node replace {node}`; to try again instead, remove {quarantine} and restart"
     )

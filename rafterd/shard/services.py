@@ -11,6 +11,7 @@ from typing import Any
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import Slices
 from rafter_kv.slot_table import SlotTable
+from rafter_storage.quarantine import Quarantine
 from rafter_storage.replica_marks import ReplicaMarks
 from rafter_transport.payload import Channel
 from rafterd.boot import ShardBoot
@@ -43,6 +44,7 @@ from rafterd.shard.map import ShardMap
 from rafterd.shard.memory import ShardMemory
 from rafterd.shard.peer_status import publish_peers
 from rafterd.shard.repair_advice import repair_advice
+from rafterd.shard.repairs import Repairs
 from rafterd.shard.scripts import log_script
 from rafterd.shard.sharding import ShardSharding
 from rafterd.shard.startup import initial_membership, make_hello, open_log
@@ -123,16 +125,20 @@ class ShardServices:
             images=self._images,
             scripts=self.front.coordinator.environment,
         )
+        self.repairs = self._make_repairs(environment)
         self._keeper = self._make_keeper(owned, environment, on_fatal)
-        if boot.shard == 0:
-            self._open_system_group()
+        if boot.shard == 0 and not self._keeper.open_system_group():
+            self._map.stop_system_group()
         # Before the loop goes on: a link that the supervisor has sent since the fork is newer.
         for shard, end in boot.links.items():
             self.exchanger.attach_shard(shard, end)
 
     # Construction -----------------------------------------------------------------------------
 
-    def _open_system_group(self) -> None:
+    def _open_group(self, group: int, own_id: int) -> None:
+        if group != SYSTEM_GROUP:
+            self._data_groups.open(group, own_id)
+            return
         founding = initial_membership(self._config, SYSTEM_GROUP)
         resharder = Resharder(
             self._sharding.advisor,
@@ -143,7 +149,7 @@ class ShardServices:
         )
         start = partial(self._map.start_system_group, resharder=resharder)
         with contextlib.suppress(Unservable):  # `tell` hears of it
-            self.host.groups.open(SYSTEM_GROUP, ClusterMapMachine, founding, start)
+            self.host.groups.open(SYSTEM_GROUP, ClusterMapMachine, founding, start, own_id)
 
     def _neighbours(self, owned: range, stored: Iterable[int]) -> dict[int, tuple[int, ...]]:
         """Return the groups that may have a replica here, with their founding members."""
@@ -184,6 +190,18 @@ class ShardServices:
             loads=(lambda _: {}) if loads is None else loads.loads,
         )
 
+    def _make_repairs(self, environment: Environment) -> Repairs:
+        directory = Path(self._config.node.data_dir)
+        return Repairs(
+            boot=self._boot,
+            host=self.host,
+            places=self.places,
+            quarantine=Quarantine(directory, self._boot.shard, environment.files),
+            request=self._map.requests.send_to_leader,
+            loop=self._loop,
+            wall_seconds=environment.wall_seconds,
+        )
+
     def _make_keeper(
         self, owned: range, environment: Environment, on_fatal: Callable[[BaseException], None]
     ) -> GroupKeeper:
@@ -192,9 +210,11 @@ class ShardServices:
             node=node.id,
             places=self.places,
             groups=owned,
+            founded=self._neighbours(owned, ()).keys(),
+            repairs=self.repairs,
             host=self.host,
             marks=ReplicaMarks(Path(node.data_dir), environment.files),
-            open_now=self._data_groups.open,
+            open_now=self._open_group,
             open_beside=self._data_groups.open_beside,
             forget=self._forget_group,
             run=partial(self._loop.run_in_executor, None),
@@ -394,19 +414,21 @@ class ShardServices:
         if not isinstance(event, GroupStopped):
             return
         group = event.group
-        members = initial_membership(self._config, group, self.places.created).nodes
+        self.repairs.stopped(group, event.reason)
+        is_system = group == SYSTEM_GROUP
+        members = tuple(self.host.registry.nodes()) if is_system else self.places.holders(group)
         advice = repair_advice(self._config.node.id, members)
         logger.error(
             LogEvent("group out of service", group=group, error=event.reason, advice=advice)
         )
         self._deadlines.discard(group)
         self._group_metrics.remove(group)
-        if group == SYSTEM_GROUP:
+        if is_system:
             self._map.stop_system_group()
 
     def _places_changed(self, groups: list[int]) -> None:
         """Follow replicas that are to be elsewhere."""
-        self._data_groups.follow(groups)
+        self._data_groups.follow([group for group in groups if group != SYSTEM_GROUP])
         self._keeper.places_changed(groups)
 
     def _table_changed(self, table: SlotTable) -> None:
@@ -434,7 +456,10 @@ class ShardServices:
         """Count a group no more that has left this shard."""
         self._deadlines.discard(replica.group)
         self._group_metrics.remove(replica.group)
-        self._data_groups.forget(replica)
+        if replica.group == SYSTEM_GROUP:
+            self._map.stop_system_group()
+        else:
+            self._data_groups.forget(replica)
 
     def round_ended(self) -> None:
         """Send all complete replies, with one write for each connection."""
@@ -482,6 +507,7 @@ class ShardServices:
     def advance_members(self) -> None:
         """Replace nodes and move replicas: take the next steps."""
         self._map.advance_members()
+        self.repairs.poll()
         self._keeper.look()
 
     def publish(self) -> None:
@@ -518,6 +544,7 @@ class ShardServices:
         self._memory.tell_leaders(self.engine.replicas.values())
         self._messages.housekeep()
         self._images.look()
+        self.repairs.housekeep()
         self._sharding.survey.housekeep()
         self.host.housekeep()
 

@@ -276,6 +276,17 @@ SHARD_GAUGES = (
         Counter.GROUPS_ASLEEP,
         "Groups that sleep here because nobody asks them anything.",
     ),
+    ShardMetric("rafter_repairs_total", Counter.REPAIRS_TOTAL, "Replicas rebuilt from peers."),
+    ShardMetric(
+        "rafter_repairs_pending",
+        Counter.REPAIRS_PENDING,
+        "Replicas that are damaged or being rebuilt.",
+    ),
+    ShardMetric(
+        "rafter_repairs_blocked",
+        Counter.REPAIRS_BLOCKED,
+        "Damaged replicas that cannot be rebuilt; the log says why.",
+    ),
     ShardMetric("rafter_sessions", Counter.SESSIONS, "Sessions remembered by state machines."),
     ShardMetric("rafter_peer_links_up", Counter.PEER_LINKS_UP, "Links to other nodes that are up."),
     ShardMetric("rafter_memory_bytes", Counter.MEMORY_BYTES, "Resident memory of the process."),

@@ -1,0 +1,188 @@
+"""Has the damaged replicas of a shard rebuilt from their peers; see docs/repair.md.
+
+This module requests rebuilds, limits them and reports on them. `rafterd.cluster_map.placing`
+changes the members, and `rafterd.shard.group_keeping` the files.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from rafter_core.log_event import LogEvent
+from rafter_storage.quarantine import PastRepair, Quarantine
+from rafter_storage.segment import sequence_of
+from rafter_storage.snapshot_directory import group_directory
+from rafterd.boot import ShardBoot
+from rafterd.cluster_map.layout import RebuildReplica
+from rafterd.cluster_map.layout_changes import REPAIR_LEVEL
+from rafterd.cluster_map.places import Places
+from rafterd.host.group_host import GroupHost
+from rafterd.shard.repair_advice import NO_MAJORITY, NOT_UPGRADED, bad_disk_advice
+from rafterd.words import Counter, GroupState, GroupWord
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+REPAIRS_MAX = 3
+"""After this many repairs of a group within WINDOW_SECONDS, the next one needs an operator."""
+WINDOW_SECONDS = 24 * 3600
+ALARM_SECONDS = 30.0
+"""A repair counts as blocked if the group has not removed the damaged replica by then."""
+REQUESTS_PER_POLL = 8
+
+
+@dataclass
+class _Damaged:
+    """A replica that is out of service, and still has its files."""
+
+    replica: int
+    reason: str
+    since_seconds: float
+    is_over_limit: bool
+    is_blocked: bool = False
+
+
+class Repairs:
+    """The repairs of one shard. Call it on the shard's event loop.
+
+    `request` sends a message to the leader of the system group; the message may be lost.
+    """
+
+    def __init__(
+        self,
+        *,
+        boot: ShardBoot,
+        host: GroupHost,
+        places: Places,
+        quarantine: Quarantine,
+        request: Callable[[RebuildReplica], None],
+        loop: asyncio.AbstractEventLoop,
+        wall_seconds: Callable[[], float],
+    ) -> None:
+        self._node = boot.config.node.id
+        self._shared = boot.shared
+        self._counters = boot.shared.counter_words(boot.shard)
+        self._host = host
+        self._places = places
+        self._quarantine = quarantine
+        self._request = request
+        self._loop = loop
+        self._wall_seconds = wall_seconds
+        self._opened: dict[int, int] = {}
+        self._damaged: dict[int, _Damaged] = {}
+        self._rebuilding: set[int] = set()
+        self._unrequested: list[int] = []
+        self._history: list[PastRepair] = []
+        try:
+            self._history = quarantine.history()
+        except OSError as error:
+            logger.warning(LogEvent("earlier repairs are unknown", error=error))
+
+    def rebuild(self, group: int, reason: str) -> None:
+        """Take the replica of a group out of service, even a leader, and have it rebuilt.
+
+        Does nothing if no replica runs here. Must not be called while an entry is applied.
+        """
+        replica = self._host.engine.replicas.get(group)
+        if replica is not None:
+            self._host.engine.condemn(replica, self._host.store.forgotten(group, reason))
+
+    def opening(self, group: int, replica: int) -> None:
+        """Record the id in raft of a replica that is about to be opened."""
+        self._opened[group] = replica
+
+    def stopped(self, group: int, reason: str) -> None:
+        """Begin the repair of a replica that has gone out of service."""
+        replica = self._opened.get(group, self._node)
+        start_seconds = self._wall_seconds() - WINDOW_SECONDS
+        self._history = [item for item in self._history if item.seconds > start_seconds]
+        earlier = {item.replica for item in self._history if item.group == group} - {replica}
+        is_over_limit = len(earlier) >= REPAIRS_MAX
+        self._damaged[group] = _Damaged(replica, reason, self._loop.time(), is_over_limit)
+        self._rebuilding.discard(group)
+
+    def is_damaged(self, group: int) -> bool:
+        """Whether the replica of a group is out of service, and has not been set aside."""
+        return group in self._damaged
+
+    def poll(self) -> None:
+        """Repeat requests until the map has them. Call it several times a second."""
+        if not self._damaged or self._shared.feature_level < REPAIR_LEVEL:
+            return
+        groups = self._unrequested = self._unrequested or [*self._damaged]
+        for group in groups[-REQUESTS_PER_POLL:]:
+            item = self._damaged.get(group)
+            if item is None or item.is_over_limit:
+                continue
+            if item.replica not in self._places.placement(group).leaving:
+                self._request(RebuildReplica(group, item.replica))
+        del groups[-REQUESTS_PER_POLL:]
+
+    def housekeep(self) -> None:
+        """Report the repairs that are finished or blocked. Call it once a second."""
+        for group in sorted(self._rebuilding):
+            replica = self._host.engine.replicas.get(group)
+            is_member = (
+                replica is not None and replica.node.node_id in replica.node.membership.nodes
+            )
+            if not self._places.own_replica(group):
+                self._rebuilding.remove(group)
+            elif is_member and self._places.placement(group).is_settled:
+                self._rebuilding.remove(group)
+                self._counters[Counter.REPAIRS_TOTAL] += 1
+                logger.warning(LogEvent("replica rebuilt", group=group, advice="check the disk"))
+        overdue_seconds = self._loop.time() - ALARM_SECONDS
+        blocked = 0
+        for group, item in self._damaged.items():
+            if not item.is_blocked and (item.is_over_limit or item.since_seconds < overdue_seconds):
+                item.is_blocked = True
+                logger.error(LogEvent("repair is blocked", group=group, advice=self._advice(item)))
+            blocked += item.is_blocked
+        self._counters[Counter.REPAIRS_PENDING] = len(self._damaged) + len(self._rebuilding)
+        self._counters[Counter.REPAIRS_BLOCKED] = blocked
+
+    def _advice(self, item: _Damaged) -> str:
+        if item.is_over_limit:
+            return bad_disk_advice(self._node, self._quarantine.path)
+        if self._places.version and self._shared.feature_level < REPAIR_LEVEL:
+            return NOT_UPGRADED
+        return NO_MAJORITY
+
+    async def set_aside(self, group: int) -> None:
+        """Quarantine the files of a replica that its group has removed, if it is damaged.
+
+        Raises StorageError, and SnapshotRefused while a snapshot is being written.
+        """
+        host = self._host
+        item, damage = self._damaged.get(group), host.store.damaged.get(group)
+        if item is None:
+            return
+        host.snapshot_store.open([group])
+        repair = PastRepair(int(self._wall_seconds()), group, item.replica)
+        snapshots = group_directory(host.snapshot_store.root, group)
+        segment = damage.path if damage is not None and sequence_of(damage.path.name) else None
+        await self._keep(self._quarantine.keep_replica, repair, item.reason, snapshots, segment)
+        self._history.append(repair)
+        del self._damaged[group]
+        if self._places.own_replica(group):
+            self._rebuilding.add(group)
+        else:
+            self._shared.group_words(group)[GroupWord.STATE] = GroupState.ABSENT
+
+    async def discard_log(self) -> None:
+        """Quarantine a damaged log that no replica needs any more. Raises StorageError."""
+        store = self._host.store
+        paths = await self._loop.run_in_executor(None, store.discard)
+        seconds = int(self._wall_seconds())
+        await self._keep(self._quarantine.keep_log, seconds, str(store.shard_damage), paths)
+
+    async def _keep(self, keep: Callable[..., None], *arguments: object) -> None:
+        """Run a method of the quarantine. A failure does not stop the repair."""
+        try:
+            await self._loop.run_in_executor(None, keep, *arguments)
+        except OSError as error:
+            logger.warning(LogEvent("damaged files not kept", error=error))
+        else:
+            logger.warning(LogEvent("damaged files set aside", path=self._quarantine.path))
