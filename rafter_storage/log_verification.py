@@ -94,6 +94,9 @@ class _Verification:
         self._listing = listing
         self._segments = {segment.sequence: segment for segment in listing.segments}
         self._tail = listing.segments[-1]
+        # Damaged records by group, and those whose group was removed later.
+        self._damaged: dict[int, list[Damage]] = {}
+        self._void: set[Damage] = set()
 
     def run(self) -> None:
         """Verify the log, and fill the report."""
@@ -113,6 +116,8 @@ class _Verification:
             else:
                 report.segments += 1
                 self._verify_segment(needed)
+        report.notes += [f"{item}; its replica was removed" for item in sorted(self._void)]
+        report.damages = [item for item in report.damages if item not in self._void]
         for _, history in sorted(report.groups.items()):
             report.damages += history.damages()
         report.groups = {
@@ -220,6 +225,10 @@ class _Verification:
                 reason = str(error)
         if reason is not None:
             report.damage(path, offset, f"{name}{reason}")
+            if name:
+                self._damaged.setdefault(prefix.group, []).append(report.damages[-1])
+        elif prefix.kind == RecordKind.REMOVED:
+            self._void.update(self._damaged.pop(prefix.group, ()))
         if prefix.kind in _WITHOUT_GROUP or prefix.kind not in list(RecordKind):
             return
         history = report.groups.get(prefix.group)

@@ -158,6 +158,14 @@ class Recovery:
 
     def _recover_tail(self, header: SegmentHeader, tail: TailScan, index: SegmentIndex) -> None:
         path = segment_path(self._directory, header.sequence)
+        status = self._files.status(path)
+        if status is not None and status.size < header.segment_bytes:
+            # No crash shortens a segment. The lost part may have had votes of any group.
+            reason = (
+                "the segment is truncated; if no other node has the data, extend it to "
+                f"{header.segment_bytes} bytes with `truncate` to use what is left"
+            )
+            self._damage_shard(Damage(path, status.size, reason))
         for fault in tail.faults:
             damage = Damage(path, fault.offset, fault.reason)
             if fault.group is None:

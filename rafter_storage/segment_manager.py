@@ -175,7 +175,7 @@ class SegmentManager:
         return restart_log(self._files, self._directory, self._draw(), self._segment_bytes)
 
     def reopen(self) -> None:
-        """Open the log after `discard`. Raises as `open` does."""
+        """Open the log after `discard`. Raises as `open` does, also for new damage."""
         assert self.shard_damage is not None, "the log is in use"
         self._reader.close()
         self._reader = RecordReader(self._files)
@@ -183,6 +183,7 @@ class SegmentManager:
         self._space = LogSpace(self._segment_bytes)
         self._is_opened = False
         self.open()
+        self._usable_writer()
 
     def _open_tail(self, tail: Tail) -> None:
         """Open the last segment for appending, durable up to its end."""

@@ -102,6 +102,7 @@ class Repairs:
         is_over_limit = len(earlier) >= REPAIRS_MAX
         self._damaged[group] = _Damaged(replica, reason, self._loop.time(), is_over_limit)
         self._rebuilding.discard(group)
+        self._counters[Counter.REPAIRS_PENDING] = len(self._damaged) + len(self._rebuilding)
 
     def is_damaged(self, group: int) -> bool:
         """Whether the replica of a group is out of service, and has not been set aside."""

@@ -108,7 +108,7 @@ def test_a_flipped_byte_refuses_that_group_and_says_where(tmp_path: Path) -> Non
         client.close()
 
 
-def test_a_damaged_replica_of_three_stays_out_and_the_others_serve(tmp_path: Path) -> None:
+def test_a_damaged_replica_of_three_is_rebuilt_while_the_others_serve(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, shards=1, groups=2) as cluster:
         client = connect(cluster[1].client_port)
         for number in range(200):
@@ -122,6 +122,8 @@ def test_a_damaged_replica_of_three_stays_out_and_the_others_serve(tmp_path: Pat
         wait_for(cluster[3].accepts_clients, "the node is alive")
         client = connect(cluster[3].client_port)
         wait_for(lambda: _reads_all(client), "the damaged node routes to the others")
+        wait_for(lambda: "replica rebuilt" in cluster[3].log(), "the replica is rebuilt")
+        cluster[3].wait_ready()
         assert client.set("later", "1") is True
         client.close()
 
@@ -141,7 +143,7 @@ def _write_to_group(client: redis.Redis, group: int, count: int) -> None:
         client.set(key, "v")
 
 
-def test_a_node_whose_disk_forgot_synced_writes_goes_on_without_that_group(tmp_path: Path) -> None:
+def test_a_node_whose_disk_forgot_synced_writes_has_that_group_rebuilt(tmp_path: Path) -> None:
     # One node leads all groups. So the others get no entry meanwhile, not even of an election.
     rules = {1: "self", 2: "none", 3: "none"}
     extra_of_node = {node: {"raft": f'first_leader = "{rule}"'} for node, rule in rules.items()}
@@ -161,19 +163,12 @@ def test_a_node_whose_disk_forgot_synced_writes_goes_on_without_that_group(tmp_p
         node.kill()
         shutil.rmtree(node.data_directory)
         (tmp_path / "older").rename(node.data_directory)
-        for _ in range(2):
-            node.kill()
-            node.start()
-            wait_for(lambda: "group_1 failed: its log" in node.http("/readyz")[1], "it is noticed")
-            wait_for(lambda: node.http("/readyz?exclude=group_1")[0] == 200, "the others serve")
-            pids = node.shard_pids()
-        assert f"`rafter-cli node replace {node.node}` against another node" in node.log()
+        node.start()
+        wait_for(lambda: "truncated or lost" in node.log(), "it is noticed")
+        pids = node.shard_pids()
+        wait_for(lambda: "replica rebuilt" in node.log(), "the replica is rebuilt")
+        wait_for(lambda: _has_caught_up(cluster, node), "the node has all entries")
         assert "shard gives up" not in node.log()
-        status = subprocess.run(
-            [sys.executable, "-m", "rafter_kv.cli", "--endpoints", node.endpoint, "status"],
-            capture_output=True, text=True, timeout=30, check=True,
-        ).stdout  # fmt: skip
-        assert f"`rafter-cli node replace {node.node}`" in status
         _write_to_group(client, 1, 1)
         client.close()
         assert node.shard_pids() == pids

@@ -21,6 +21,7 @@ from tests.nemesis.cluster import (
     why_no_failing_syncs,
     why_no_small_disk,
 )
+from tests.nemesis.damaging import damaging
 from tests.nemesis.growing import joining, replacing
 from tests.nemesis.losing import losing_data
 from tests.nemesis.plan import ALONE_SECONDS, NODE_FAULTS, Event, Plan
@@ -308,6 +309,9 @@ FAULT_OF_NAME: dict[str, Fault] = {
     "partition": _partitioned,
     "one-way": _one_way,
     "disk": _disk_full,
+    "damage": lambda ground, event, record: damaging(
+        ground, ground.cluster[event.nodes[0]], event.choice, record.notes
+    ),
     "reshard": lambda ground, event, record: resharding(ground, event.choice, record.notes),
 }
 

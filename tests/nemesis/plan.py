@@ -22,6 +22,7 @@ NODE_FAULTS = (
     "lose",
     "remove",
     "replace",
+    "damage",
 )
 """What is done to the processes of nodes; a node suffers one of these at a time."""
 NETWORK_FAULTS = ("partition", "one-way")
@@ -50,6 +51,7 @@ SECONDS_OF_FAULT = {
     "move": (0.1, 1.0),
     "roll": (0.1, 0.5),
     "lose": (0.2, 4.0),
+    "damage": (0.1, 2.0),
     "partition": (2.0, 9.0),
     "one-way": (2.0, 9.0),
     "disk": (4.0, 14.0),
@@ -64,7 +66,7 @@ ALONE_SECONDS = 1.5
 """How long a node that wakes alone remains so."""
 RESTART_SECONDS = {
     "kill": 2.0, "move": 5.0, "roll": 3.0, "lose": 8.0, "wake-alone": ALONE_SECONDS,
-    "join": 8.0, "remove": 10.0, "replace": 10.0,
+    "join": 8.0, "remove": 10.0, "replace": 10.0, "damage": 8.0,
 }  # fmt: skip
 """What comes on top until a node, or for a roll each node, is back."""
 
@@ -215,7 +217,7 @@ class _Draft:
         generator, nodes = self._generator, list(range(1, self._shape.nodes + 1))
         if fault == "disk":
             return (self._small_disk,)
-        if fault in {"lose", *GROWTH_FAULTS}:
+        if fault in {"lose", "damage", *GROWTH_FAULTS}:
             return (generator.choice(nodes),)
         if fault in {"move", "roll", "reshard"}:
             return tuple(generator.sample(nodes, len(nodes)))

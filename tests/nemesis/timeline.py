@@ -40,6 +40,7 @@ FAULT_COLOURS = {
     "partition": "#ff7f0e",
     "one-way": "#ffbb78",
     "reshard": "#e7ba52",
+    "damage": "#ad494a",
     "join": "#1f77b4",
     "remove": "#9edae5",
     "replace": "#393b79",

@@ -20,6 +20,7 @@ from tests.sim.plans import (
     with_leases,
     with_migrations,
     with_moves,
+    with_repairs,
     with_shape,
     with_transactions,
 )
@@ -39,6 +40,7 @@ from tests.sim.simulation import Simulation
 @click.option("--moves", is_flag=True, help="All of them with nodes that come and go.")
 @click.option("--transactions", is_flag=True, help="All of them with transactions over groups.")
 @click.option("--migrations", is_flag=True, help="All of them with slots that move between groups.")
+@click.option("--repairs", is_flag=True, help="All of them with replicas that are damaged.")
 @click.option("--trace", is_flag=True, help="Print a line for each event of --seed.")
 @click.option(
     "--history", type=click.Path(path_type=Path), help="Save the operations of --seed in a file."
@@ -56,6 +58,7 @@ def main(
     moves: bool,
     transactions: bool,
     migrations: bool,
+    repairs: bool,
     trace: bool,
     history: Path | None,
 ) -> None:
@@ -63,6 +66,7 @@ def main(
     wanted = (
         (small, is_small),
         (functools.partial(with_shape, nodes=nodes, groups=groups), bool(nodes or groups)),
+        (with_repairs, repairs),
         (with_leases, leases),
         (with_transactions, transactions),
         (with_moves, moves),

@@ -25,11 +25,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 from rafter_core import Message, MessageKind
+from rafter_kv.version import FEATURE_LEVEL
 from rafterd.placement import node_of, shard_of_group
+from rafterd.shard.repairs import REPAIRS_MAX
 from rafterd.testing.fake_file_system import FakeFileSystem
 from rafterd.testing.network import Network
 from rafterd.testing.world import World
-from tests.sim.nodes import SimNode
+from tests.sim.damage import HARMS, condemn, missing_redundancy
+from tests.sim.nodes import SimNode, newest_map
 from tests.sim.operator import Operator
 from tests.sim.plans import Plan
 from tests.sim.shards import SimShard
@@ -69,6 +72,7 @@ class Faults:
         self._number = itertools.count()
         self._active: dict[int, tuple[str, End]] = {}
         self._damaged = world.draw.randint(1, plan.nodes)
+        self._harmed: list[int] = []
         self._walls: dict[int, float] = {}
         # The node and the group that the fault which is beginning is aimed at.
         self._aim: SimNode | None = None
@@ -109,7 +113,7 @@ class Faults:
     def _begin_one(self, steps: set[str]) -> None:
         world = self._world
         kind = world.draw.choice(self._plan.fault_kinds)
-        end = KINDS[kind](self)
+        end = self.damage() if kind == "damage" else KINDS[kind](self)
         if end is None:
             return
         world.note(f"fault {kind}")
@@ -360,6 +364,27 @@ class Faults:
         )
         disk.files.capacity_bytes = used + room
         return lambda: setattr(disk.files, "capacity_bytes", None)
+
+    def damage(self) -> End | None:
+        """Damage a replica or a log: on the same node as before, until that one is repaired."""
+        state, draw = newest_map(self._nodes), self._world.draw
+        if state is None or state.feature_level < FEATURE_LEVEL:
+            return None
+        if not missing_redundancy(self._nodes):
+            self._damaged = self._node().node
+        node = self._nodes.get(self._damaged)
+        if node is None or not node.is_up or self._harmed.count(node.node) >= REPAIRS_MAX:
+            return None
+        self._harmed.append(node.node)
+        node.is_damaged = True
+        group, harm = draw.randint(0, len(state.groups)), draw.choice((*HARMS, condemn))
+        self._world.note(f"{harm.__name__} at node {node.node}, group {group}")
+        if harm is not condemn:
+            node.lose_power()
+            node.disk.files.clear_failures()
+            self._world.after(0.05, node.power_up)
+        harm(node, group)
+        return _nothing
 
     def bit_flip(self) -> End | None:
         place = self._place_at_rest()

@@ -79,6 +79,11 @@ class Plan:
     """Whether slots move between groups all the time. Clients then start once the cluster is up."""
 
     @property
+    def has_repairs(self) -> bool:
+        """Whether one node after the other is damaged, and no operator helps."""
+        return "damage" in self.fault_kinds
+
+    @property
     def expects_no_errors(self) -> bool:
         """Whether only migrations disturb the clients, which must notice nothing but latency."""
         return self.has_migrations and not (self.fault_kinds or self.has_moves)
@@ -175,6 +180,19 @@ def with_moves(plan: Plan) -> Plan:
         operations=plan.operations // 27,
         starts_old=False,
         has_moves=True,
+    )
+
+
+def with_repairs(plan: Plan) -> Plan:
+    """Return a plan with repairs, and without the faults that could then cost a majority."""
+    excluded = {"bit flip", "misdirected read", "lost disk", "other shards"}
+    kinds = [kind for kind in plan.fault_kinds if kind not in excluded]
+    return dataclasses.replace(
+        plan,
+        nodes=max(plan.nodes, 3),
+        replication=max(plan.replication, 3),
+        starts_old=False,
+        fault_kinds=(*kinds, *["damage"] * (1 + len(kinds) // 2)),
     )
 
 

@@ -28,6 +28,7 @@ from tests.sim.backups import RESTORED, Backup
 from tests.sim.census import Census
 from tests.sim.checks import Checks
 from tests.sim.clients import SimClient
+from tests.sim.damage import missing_redundancy
 from tests.sim.faults import KINDS, Faults
 from tests.sim.growth import Growth
 from tests.sim.intents import Intent
@@ -174,6 +175,8 @@ class Cluster:
         world.run_until(world.now + plan.fault_seconds)
         world.note("calm")
         self.faults.calm()
+        if plan.has_repairs:
+            self._await_repairs()
         if migrator is not None:
             migrator.stop()
         self._come_back()
@@ -356,6 +359,16 @@ class Cluster:
     def _lost_nodes(self) -> set[int]:
         """Return the nodes that have lost their disks and may not have their place again."""
         return {number for number, node in self.nodes.items() if node.is_lost}
+
+    def _await_repairs(self) -> None:
+        """See that all replicas are back without an operator; later checks then excuse none."""
+        if self._mover is not None:
+            self._mover.finish()
+        self.world.wait(2 * DRAIN_SECONDS, lambda: not missing_redundancy(self.nodes))
+        if missing := missing_redundancy(self.nodes):
+            self.world.violated(f"a repair does not end: {missing}")
+        for node in self.nodes.values():
+            node.is_damaged = False
 
     def _replace_damaged(self) -> None:
         """Have a node whose bits have rotted replaced: replicas there may be of no use."""
