@@ -2,7 +2,7 @@
 
 It has `lock`, `identity`, `snapshots/` and the logs: `shards-<layout>/<shard>/wal/<sequence>.log`;
 `replicas/`, if groups have moved (`replica_marks`); and `recovery`, a report, if the node was made
-the only one of its cluster.
+the only one of its cluster; `damaged/`, after a repair (`quarantine`).
 A *layout* is the tree of logs for one number of shards. The identity names the valid layout.
 `resharding` makes the next one, and removes all others.
 

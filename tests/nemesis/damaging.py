@@ -69,4 +69,4 @@ def _repaired_groups(node: Node) -> list[int]:
 
 def _is_repaired(node: Node) -> bool:
     restart_if_ended(node)
-    return node.is_ready() and not any(node.metric("rafter_repairs_pending").values())
+    return node.is_ready() and not node.metric("rafter_repairs_pending")

@@ -29,7 +29,7 @@ NODES_MAX = 7
 """So many are there at a time: more take longer, and show nothing new."""
 MOVED = "placement settled"
 """Counted for each group that has come to where it should be."""
-OF_DISKS = frozenset({"bit flip", "misdirected read", "lost disk"})
+OF_DISKS = frozenset({"bit flip", "damage", "misdirected read", "lost disk"})
 
 
 class Mover:

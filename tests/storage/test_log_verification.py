@@ -187,8 +187,12 @@ def test_every_flipped_byte_is_found_at_its_record_or_means_nothing(small: Path)
                 harmless += 1
                 assert report.damages == [], (path, offset)
                 assert seen(report) == sound
+            elif not report.damages:
+                assert dict(found)[expected].group not in report.groups, (path, offset)
+                assert report.notes[0].startswith(f"{path}, offset {expected}: ")
+                assert report.notes[0].endswith("its replica was removed")
+                assert seen(report) == sound
             else:
-                assert report.damages, (path, offset)
                 assert report.damages[0][:2] == (path, expected), (path, offset)
     assert kinds == {
         RecordKind.ENTRIES, RecordKind.GROUP, RecordKind.RESET, RecordKind.REMOVED, RecordKind.MARK

@@ -361,3 +361,35 @@ def test_installed_snapshot_voids_what_older_segments_say(tmp_path: Path) -> Non
     assert all_entries(log) == entries(21, 22, 3)
     assert log.initial_state()[0] == HardState(3, 2, 20)
     manager.close()
+
+
+@pytest.mark.parametrize("rolls", [False, True])
+def test_a_damaged_group_that_is_removed_begins_anew_for_good(tmp_path: Path, rolls: bool) -> None:
+    tail = three_segments(tmp_path)[-1]
+    flip(tail, tail.read_bytes().index(b"x" * 100))
+    manager = open_manager(tmp_path, NO_SYNC)
+    assert manager.damaged.keys() == {1}
+    for index in range(10, 15 if rolls else 10):
+        append(manager, 2, [entry(index, payload=b"y" * 15_000)])
+    do_chores(manager)
+    change(manager, GroupChange(1, is_removed=True))
+    append(manager, 1, [entry(1)])
+    manager.close()
+    manager = open_manager(tmp_path, NO_SYNC)
+    assert not manager.damaged
+    assert log_of(manager, 1).last_index() == 1
+    manager.close()
+
+
+def test_a_truncated_log_is_damaged_and_is_discarded_in_one_step(tmp_path: Path) -> None:
+    paths = three_segments(tmp_path)
+    os.truncate(paths[-1], HEADER_BYTES)
+    assert "truncated" in reason_of(tmp_path)
+    manager = open_manager(tmp_path, NO_SYNC)
+    assert manager.discard() == paths
+    manager.close()
+    manager = open_manager(tmp_path, NO_SYNC)
+    assert (manager.shard_damage, manager.groups()) == (None, [])
+    do_chores(manager)
+    assert not any(path.exists() for path in paths)
+    manager.close()

@@ -208,7 +208,7 @@ def test_the_last_map_stays_in_use_when_the_system_group_is_out_of_service(
             engine.condemn(
                 engine.replicas[0], CorruptionError(Damage(tmp_path, 0, "bad checksum"), 0)
             )
-            assert any("`rafter-cli node replace 1` against" in text for text in caplog.messages)
+            assert any("rebuilt from the other replicas" in text for text in caplog.messages)
             async with make_peer(config, 2, incarnation=INCARNATION + 9):
                 counters = running.services.exchanger.counters
                 await until(lambda: counters.handshakes_refused_total > 2)

@@ -38,7 +38,7 @@ def cluster() -> Iterator[Cluster]:
             plan, nodes=3, replication=3, groups=2, shards=1, tick_milliseconds=50,
             election_timeout_ticks=12, delay_seconds=(50e-6, 500e-6), sync_seconds=(100e-6, 3e-3),
             buggify_chance=0.0, has_moves=False,
-            settings={"storage.segment_bytes": 1 << 20, "client.value_bytes_max": 1 << 16, "snapshot.retained": 1},
+            settings={"storage.segment_bytes": 64 << 10, "snapshot.retained": 1},
         )  # fmt: skip
         made = Cluster(world, plan)
         for node in made.nodes.values():
@@ -130,9 +130,9 @@ def test_running_replicas_and_leaders_are_rebuilt_one_after_the_other(cluster: C
 @pytest.mark.parametrize("harm", [flip_record, flip_header])
 def test_a_repair_survives_a_power_loss_after_each_new_file(cluster: Cluster, harm: Harm) -> None:
     node = cluster.nodes[2]
-    files = node.disk.files
 
     def progress() -> object:
+        files = node.disk.files
         marks = [files.contents(path) for path in files.paths() if path.parent.name == "replicas"]
         return (
             marks,

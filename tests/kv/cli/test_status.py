@@ -101,9 +101,9 @@ def test_a_table_ends_with_what_is_to_be_done(monkeypatch: pytest.MonkeyPatch) -
     disk, map_log, log = printed(status, "table", monkeypatch).splitlines()[-3:]
     assert disk == "Node 2: its disk is full. It refuses writes until there is room."
     assert map_log.startswith("Node 4: its log of group 0 is damaged. ")
-    assert "`rafter-cli node replace 4`" in map_log
+    assert "rebuilt automatically" in map_log
     assert log.startswith("Node 3: its log of group 1, 4 is damaged. ")
-    assert "`rafter-cli node replace 3`" in log
+    assert "`rafterd recover`" in log
     assert "replace" not in printed(status, "plain", monkeypatch)
 
 
