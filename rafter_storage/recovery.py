@@ -65,6 +65,7 @@ class Recovery:
     - `undumped`: the sealed segments without a good dump of their index;
     - `damaged`: the groups that must not be served, each with the reason;
     - `shard_damage`: the reason if no group must be served, else None;
+    - `truncation`: set if the last segment is too short, which no crash causes;
     - `tail`: the last segment, None with shard damage.
     """
 
@@ -78,6 +79,7 @@ class Recovery:
         self.undumped: list[SealedIndex] = []
         self.damaged: dict[int, Damage] = {}
         self.shard_damage: Damage | None = None
+        self.truncation: Damage | None = None
         self.tail: Tail | None = None
 
     def run(self) -> None:
@@ -160,12 +162,8 @@ class Recovery:
         path = segment_path(self._directory, header.sequence)
         status = self._files.status(path)
         if status is not None and status.size < header.segment_bytes:
-            # No crash shortens a segment. The lost part may have had votes of any group.
-            reason = (
-                "the segment is truncated; if no other node has the data, extend it to "
-                f"{header.segment_bytes} bytes with `truncate` to use what is left"
-            )
-            self._damage_shard(Damage(path, status.size, reason))
+            reason = f"the segment is truncated: it had {header.segment_bytes} bytes"
+            self.truncation = Damage(path, status.size, reason)
         for fault in tail.faults:
             damage = Damage(path, fault.offset, fault.reason)
             if fault.group is None:

@@ -156,6 +156,8 @@ class _Resharding:
             manager = self._writer.open_log(identity.layout, shard, stack)
             if manager.shard_damage is not None:
                 raise CorruptionError(manager.shard_damage, None)
+            if manager.truncation is not None:
+                raise CorruptionError(manager.truncation, None)
             for group, damage in sorted(manager.damaged.items()):
                 raise CorruptionError(damage, group)
             for group in manager.groups():

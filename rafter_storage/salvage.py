@@ -92,6 +92,13 @@ def salvage(manager: SegmentManager, store: SnapshotStore, group: int) -> Salvag
     one that was received and not installed, or one behind a damaged log. Raises `StorageError` if
     the disk cannot be read.
     """
+    found = _newest_whole(manager, store, group)
+    if manager.truncation is not None:
+        found.damages.append(manager.truncation)
+    return found
+
+
+def _newest_whole(manager: SegmentManager, store: SnapshotStore, group: int) -> Salvaged:
     damages = [] if (damage := manager.damage_of(group)) is None else [damage]
     if damages:
         log, hard_state, metadata, end = None, HardState(), GroupMetadata(), 0

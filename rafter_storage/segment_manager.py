@@ -60,6 +60,9 @@ class SegmentManager:
     group that stay in memory, `spares_max` is the number of files that wait to become segments.
     With `is_direct` the log is written past the page cache. `draw` draws the seed of a segment.
 
+    `truncation` is set if the last segment is too short: any group may have lost votes and entries.
+    With `refuses_truncated` that is shard damage; otherwise the rest of the log is used.
+
     The log takes at most twice the bytes that are needed, and three segments.
 
     A chore must run before the next job once `chore_bytes` were written since the last chore. Then
@@ -74,6 +77,7 @@ class SegmentManager:
         tail_bytes_max: int = TAIL_BYTES_MAX,
         spares_max: int = 1,
         is_direct: bool = False,
+        refuses_truncated: bool = False,
         files: FileSystem | None = None,
         draw: Callable[[], int] | None = None,
     ) -> None:
@@ -95,6 +99,8 @@ class SegmentManager:
         self.chore_bytes = self._segment_bytes // (2 * chores)
         self._tail_bytes_max = tail_bytes_max
         self._is_direct = is_direct
+        self._refuses_truncated = refuses_truncated
+        self.truncation: Damage | None = None
         self._files = files = files or REAL_FILE_SYSTEM
         self._draw = draw or draw_seed
         self._reader = RecordReader(files)
@@ -145,9 +151,12 @@ class SegmentManager:
             self._groups = recovery.groups
             self.damaged = recovery.damaged
             self.shard_damage = recovery.shard_damage
+            self.truncation = recovery.truncation
+            if self._refuses_truncated and self.shard_damage is None:
+                self.shard_damage = self.truncation
             for _, header in sorted(recovery.headers.items()):
                 self._add_segment(header)
-            if recovery.shard_damage is None:
+            if self.shard_damage is None:
                 for sequence in recovery.retired:
                     self._keeper.retire(sequence, 0)
                 for sealed in recovery.undumped:

@@ -79,7 +79,6 @@ class ShardServices:
         self._map: ShardMap
         self.places = places = Places(config)
         owned = groups_of_shard(boot.shard, config.node.shards, shared.capacity)
-        groups = range(1, config.cluster.groups + 1)
         surroundings = Surroundings(
             config=config,
             hello=make_hello(boot),
@@ -93,7 +92,7 @@ class ShardServices:
         self.host = make_host(
             surroundings,
             self,
-            members={group: places.members(group) for group in groups},
+            members={group: places.members(group) for group in range(1, places.count + 1)},
             neighbours=self._neighbours(owned, surroundings.store.groups()),
         )
         self.engine = self.host.engine

@@ -61,6 +61,7 @@ def open_log(boot: ShardBoot, files: FileSystem) -> SegmentManager:
         own_directory(boot),
         segment_bytes=storage.segment_bytes,
         tail_bytes_max=storage.tail_bytes_max,
+        refuses_truncated=True,
         files=files,
     )
     store.open()

@@ -203,6 +203,7 @@ SHARD_COUNTERS = (
         "Processor time of the shard process.",
         MICROSECONDS,
     ),
+    ShardMetric("rafter_repairs", Counter.REPAIRS_TOTAL, "Replicas rebuilt from peers."),
 )
 
 SHARD_GAUGES = (
@@ -276,7 +277,6 @@ SHARD_GAUGES = (
         Counter.GROUPS_ASLEEP,
         "Groups that sleep here because nobody asks them anything.",
     ),
-    ShardMetric("rafter_repairs_total", Counter.REPAIRS_TOTAL, "Replicas rebuilt from peers."),
     ShardMetric(
         "rafter_repairs_pending",
         Counter.REPAIRS_PENDING,

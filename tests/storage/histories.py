@@ -339,7 +339,7 @@ class History:
         return states, indexes
 
     def write_to(self, directory: Path) -> dict[int, SegmentHeader]:
-        """Write the segments that are still there, each sealed one without a byte too many."""
+        """Write the segments that are still there, as files without a byte too many."""
         headers = {}
         for sequence in range(1, self.sequence + 1):
             header = headers[sequence] = SegmentHeader(
@@ -351,8 +351,7 @@ class History:
                 self.headers_first[sequence],
             )
             if sequence >= self.first_sequence:
-                size = header.segment_bytes if sequence == self.sequence else 0
-                write_segment(directory, header, self.segments[sequence], size=size)
+                write_segment(directory, header, self.segments[sequence])
         return headers
 
 

@@ -147,8 +147,7 @@ class FlippedLog:
 
     def positions(self, path: Path) -> Iterator[int]:
         """Every byte of a file but those that fill the header block: see the test of them."""
-        end = self.history.ends[2] if path == self.tail else len(self.images[path])
-        for position in range(end):
+        for position in range(len(self.images[path])):
             is_filler = HEADER_USED_BYTES <= position < HEADER_BYTES and path.suffix == ".log"
             if not is_filler:
                 yield position

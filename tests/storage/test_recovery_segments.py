@@ -14,6 +14,7 @@ from rafter_storage.group_state import GroupChange, GroupWrite
 from rafter_storage.index_dump import dump_path
 from rafter_storage.record import PREFIX_BYTES, RecordKind, align
 from rafter_storage.recovery import Recovery
+from rafter_storage.salvage import salvage
 from rafter_storage.segment import (
     HEADER_BYTES,
     SegmentHeader,
@@ -22,6 +23,8 @@ from rafter_storage.segment import (
     segment_path,
     spare_path,
 )
+from rafter_storage.segment_manager import SegmentManager
+from rafter_storage.snapshot_store import SnapshotStore
 from tests.storage.histories import (
     Record,
     bare_record,
@@ -384,8 +387,13 @@ def test_a_damaged_group_that_is_removed_begins_anew_for_good(tmp_path: Path, ro
 def test_a_truncated_log_is_damaged_and_is_discarded_in_one_step(tmp_path: Path) -> None:
     paths = three_segments(tmp_path)
     os.truncate(paths[-1], HEADER_BYTES)
-    assert "truncated" in reason_of(tmp_path)
     manager = open_manager(tmp_path, NO_SYNC)
+    rest = salvage(manager, SnapshotStore(tmp_path / "snapshots"), 1)
+    assert rest.log.last_index() > 0
+    assert "truncated" in rest.damages[0].reason
+    manager.close()
+    manager = SegmentManager(tmp_path, segment_bytes=1 << 16, refuses_truncated=True)
+    manager.open()
     assert manager.discard() == paths
     manager.close()
     manager = open_manager(tmp_path, NO_SYNC)

@@ -143,7 +143,7 @@ def test_a_repair_survives_a_power_loss_after_each_new_file(cluster: Cluster, ha
     restart_with(node, harm, SYSTEM_GROUP)
     seen = [progress()]
     while missing_redundancy(cluster.nodes) and cluster.world.now < 120.0:
-        idle(cluster, 0.004)
+        idle(cluster, 0.001)
         if progress() not in seen:
             seen.append(progress())
             node.lose_power()
