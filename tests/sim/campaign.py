@@ -123,6 +123,7 @@ class Summary:
             f"nodes went on alone {self.tally[ALONE]}"
         )
         yield f"backups were restored {self.tally[RESTORED]} times"
+        yield f"replicas or logs were damaged for a repair {self.tally['damage']} times"
         yield f"transactions wrote to several groups {self.tally[EXECUTED]} times"
         rare = sorted(name for name in self.tally if name.startswith("buggify"))
         if rare:

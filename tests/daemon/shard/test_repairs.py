@@ -10,6 +10,10 @@ from unittest.mock import Mock
 import pytest
 
 from rafter_storage.directory_verification import verify_node
+from rafter_storage.errors import StorageError
+from rafter_storage.quarantine import Quarantine
+from rafter_storage.replica_marks import ReplicaMarks
+from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.placement import SYSTEM_GROUP, generation_of, shard_of_group
 from rafterd.shard import repairs
 from rafterd.testing.determinism import determined_by
@@ -127,29 +131,34 @@ def test_running_replicas_and_leaders_are_rebuilt_one_after_the_other(cluster: C
         assert generations(node).keys() == {0, 1}
 
 
-@pytest.mark.parametrize("harm", [flip_record, flip_header])
-def test_a_repair_survives_a_power_loss_after_each_new_file(cluster: Cluster, harm: Harm) -> None:
+@pytest.mark.parametrize(("harm", "count"), [(flip_record, 4), (flip_header, 11)])
+def test_a_repair_survives_a_power_loss_after_each_step(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, harm: Harm, count: int
+) -> None:
     node = cluster.nodes[2]
+    steps: set[object] = set()
 
-    def progress() -> object:
-        files = node.disk.files
-        marks = [files.contents(path) for path in files.paths() if path.parent.name == "replicas"]
-        return (
-            marks,
-            [path for path in files.paths() if path.suffix == ".log" and "wal" in path.parts],
-            bool(kept(node)),
-        )
+    def crash_once_after(owner: type, name: str, *, per_call: bool = False) -> None:
+        original = getattr(owner, name)
 
+        def crashing(self: object, *arguments: object) -> object:
+            result, step = original(self, *arguments), (name, per_call and arguments)
+            if step in steps:
+                return result
+            steps.add(step)
+            cluster.world.after(0.01, node.lose_power)
+            cluster.world.after(0.02, node.power_up)
+            raise StorageError("no further step is taken before the power fails")
+
+        monkeypatch.setattr(owner, name, crashing)
+
+    crash_once_after(Quarantine, "keep_replica")
+    crash_once_after(Quarantine, "keep_log")
+    crash_once_after(ReplicaMarks, "store", per_call=True)
+    crash_once_after(SnapshotStore, "remove_group", per_call=True)
     restart_with(node, harm, SYSTEM_GROUP)
-    seen = [progress()]
-    while missing_redundancy(cluster.nodes) and cluster.world.now < 120.0:
-        idle(cluster, 0.001)
-        if progress() not in seen:
-            seen.append(progress())
-            node.lose_power()
-            node.power_up()
-    assert len(seen) > 3
     heal(cluster)
+    assert len(steps) == count
 
 
 def test_nothing_is_destroyed_without_a_majority(
