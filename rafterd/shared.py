@@ -42,6 +42,8 @@ NODES_MAX: Final = MEMBERS_MAX
 STATISTICS_WORDS: Final = 49_152
 """For the statistics of commands and errors. `rafterd.clients.counts` has their layout."""
 SETTINGS_WORDS: Final = 8
+_MAXMEMORY_WORD: Final = 6
+_FILE_CHANGES_WORD: Final = 7
 WORD_BYTES: Final = 8
 TERM_BITS: Final = 48
 TERM_MASK: Final = (1 << TERM_BITS) - 1
@@ -74,6 +76,7 @@ class SharedState:
         "_statistics_base",
         "_words",
         "capacity",
+        "file_text",
         "process_id",
         "run_id",
         "shards",
@@ -89,6 +92,8 @@ class SharedState:
         self.run_id = secrets.token_hex(20)
         self.shards = shards
         self.capacity = capacity = max(groups, GROWN_GROUPS_MAX)
+        self.file_text = SharedText()
+        """See `rafterd.settings.files`."""
         self.user_text = SharedText()
         """The list of users, since the first shard has read it."""
         self._groups_base = shards * COUNTER_WORDS
@@ -155,6 +160,24 @@ class SharedState:
     def sharding_words(self) -> memoryview:
         """Return the words that `ShardingWord` names. Only shard 0 may write them."""
         return self._words[self._removed_at + 1 : self._nodes_base]
+
+    def maxmemory_bytes(self, configured: int) -> int:
+        """Return the current limit of the node, which is `configured` until one is set."""
+        word = self._words[self._level_at + 1 + _MAXMEMORY_WORD]
+        return word - 1 if word else configured
+
+    def set_maxmemory(self, size_bytes: int) -> None:
+        """Set the limit of the node; 0 for none."""
+        self._words[self._level_at + 1 + _MAXMEMORY_WORD] = min(size_bytes + 1, WORD_MASK)
+
+    @property
+    def file_changes(self) -> int:
+        """How often `file_text` has changed."""
+        return self._words[self._level_at + 1 + _FILE_CHANGES_WORD]
+
+    def count_file_change(self) -> None:
+        """Make the shards read `file_text` again. Call it while that is locked."""
+        self._words[self._level_at + 1 + _FILE_CHANGES_WORD] += 1
 
     def settings_words(self) -> memoryview:
         """Return the words for settings of the node that clients have changed."""

@@ -98,6 +98,8 @@ class Counter(IntEnum):
     REPAIRS_TOTAL = 81
     REPAIRS_PENDING = 82
     REPAIRS_BLOCKED = 83
+    SETTINGS_VERSION = 110
+    """The version of the cluster's users and settings that the shard has applied."""
 
 
 class GroupWord(IntEnum):

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
+from rafter_kv.cli.backup_users import users_for_backup
 from rafter_kv.cli.file_store import file_store, is_remote, split_location
 from rafter_kv.cli.moments import moment_text
 from rafter_kv.cli.opened_files import Location, fail, is_archive, opened_input, opened_output
@@ -77,11 +78,14 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
     except OSError as error:
         fail(f"{printable(name)} cannot be written: {error.strerror}")
     with settings.client() as client, BackupSource(client) as source:
+        users = users_for_backup(client)
         moment_ms = source.prepare()
         if store is not None:
             name = os.path.join(name, unused_name(store, moment_ms))
         with opened_output(name) as file:
-            header = Header(moment_ms, len(source.groups), RAFTER_VERSION, nodes=source.nodes)
+            header = Header(
+                moment_ms, len(source.groups), RAFTER_VERSION, nodes=source.nodes, users=users
+            )
             writer = BackupWriter(file, header)
             try:
                 keys = _copy(source, writer)

@@ -32,6 +32,8 @@ class Header(msgspec.Struct, frozen=True):
     format: int = FORMAT
     nodes: list[str] = []
     """The incarnations of the nodes, which identify the cluster. Older files have none."""
+    users: list[bytes] | None = None
+    """See `backup_users`. None if the backup does not include them."""
 
 
 class GroupStart(msgspec.Struct, frozen=True):

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 import click
 
 from rafter_kv.cli.backup import check
+from rafter_kv.cli.backup_users import restore_users
 from rafter_kv.cli.file_store import file_store
 from rafter_kv.cli.import_progress import Progress, shown_progress
 from rafter_kv.cli.importer import Importer, execute
@@ -66,6 +67,13 @@ class _Backup(Protocol):
     type=BYTES,
     help="Only keys that match this glob pattern, and no scripts or functions.",
 )
+@click.option(
+    "--users",
+    "with_users",
+    is_flag=True,
+    help="Also create the users of FILE; with --replace, overwrite existing ones. Never changes "
+    "`default` or your own user.",
+)
 @common_options(top=False)
 @click.pass_obj
 def restore(
@@ -75,6 +83,7 @@ def restore(
     goes_on: bool,
     replace: bool,
     pattern: bytes | None,
+    with_users: bool,
 ) -> None:
     """Bring FILE, made by `rafter-cli backup`, into a running cluster; `-` is standard input.
 
@@ -83,6 +92,7 @@ def restore(
     The cluster may have another number of nodes and groups than the one that was backed up. It has
     to be empty, unless an option says otherwise. Keys that have expired since stay away.
     """
+    from rafter_kv.cli.backup_file import BackupReader
     from rafter_kv.cli.blocks import BackupError
 
     started = time.monotonic()
@@ -93,6 +103,9 @@ def restore(
     with (
         _opened_archive(name, to_ms) if from_archive else _opened_file(name) as (source, size_bytes)
     ):
+        users = source.header.users if isinstance(source, BackupReader) else None
+        if with_users and users is None:
+            fail(f"{printable(name)} does not include users; restore it without --users")
         if not (goes_on or replace):
             _refuse_keys(connect)
         with shown_progress(printable(name), size_bytes) as progress:
@@ -104,6 +117,11 @@ def restore(
             except RafterError:
                 complain("Interrupted: begin again with --continue")
                 raise
+    if users and with_users:
+        with connect(0) as client:
+            restore_users(client, users, replace=replace)
+    elif users:
+        complain(f"{len(users):,} users were not restored; add them with --continue --users")
     moment = (exact_text if from_archive else moment_text)(source.moment_ms)
     restoring.report(settings, moment, time.monotonic() - started)
 

@@ -29,8 +29,9 @@ class ClientWatch:
     the client's system has acknowledged: the server's socket buffer takes megabytes at once.
     """
 
-    __slots__ = ("_connection", "_idle_seconds", "_linger_seconds", "_loop", "_stalled_seconds",
-                 "_taken_bytes", "_taken_seconds", "_timer", "transport")  # fmt: skip
+    __slots__ = ("_connection", "_idle_seconds", "_is_in_use", "_linger_seconds", "_loop",
+                 "_stalled_seconds", "_taken_bytes", "_taken_seconds", "_timer",
+                 "transport")  # fmt: skip
 
     def __init__(
         self,
@@ -48,7 +49,14 @@ class ClientWatch:
         self._taken_seconds = 0.0  # when the client last received something
         self._stalled_seconds = 0.0  # since when both ends wait for each other, if they do
         self._timer: asyncio.TimerHandle | None = None
+        self._is_in_use = True  # neither stalled nor closing
         self.watch_for_idleness()
+
+    def limits_changed(self) -> None:
+        """Apply a new idle timeout."""
+        self._idle_seconds = self._connection.front_end.limits.idle_seconds
+        if self._is_in_use:
+            self.watch_for_idleness()
 
     def end(self) -> None:
         """Stop the timer."""
@@ -59,17 +67,20 @@ class ClientWatch:
     def watch_for_idleness(self) -> None:
         """Close the connection when no command has come for `idle_seconds`."""
         self.end()
+        self._is_in_use = True
         if self._idle_seconds:
             self._check_after(self._idle_seconds, self._check_use)
 
     def watch_for_stall(self) -> None:
         """Refuse requests if the client does not read and the server does not either."""
+        self._is_in_use = False
         self._has_received()
         self._taken_seconds = self._stalled_seconds = monotonic()
         self._check_after(_STALL_SECONDS / _CHECKS, self._check_stall)
 
     def watch_for_end(self) -> None:
         """Abort the connection when the client receives nothing more."""
+        self._is_in_use = False
         self._has_received()
         self._check_after(self._linger_seconds, self._check_end)
 

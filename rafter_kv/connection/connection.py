@@ -46,6 +46,7 @@ from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.results import CROSS_SLOT, wrong_arity
 from rafter_kv.script_requests import EFFECTS_LEVEL
+from rafter_kv.server_commands.authentication import user_without_login
 from rafter_kv.server_commands.transactions import TRANSACTIONS_LEVEL
 from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
 from rafter_kv.several_groups.other_database import OtherDatabase
@@ -156,7 +157,11 @@ class RespConnection(FlowControl):
             stream.close()
             return
         self._watch = ClientWatch(self, stream, self._loop)
-        if front_end.password is not None:
+        user = user_without_login(front_end)
+        if user is not None:
+            self.user = user
+            self.is_checked |= user.is_restricted
+        else:
             self.require_login()
             self.never_logged_in = True
             stream.set_write_buffer_limits(high=_BYTES_BEFORE_LOGIN_MAX)
@@ -477,7 +482,9 @@ class RespConnection(FlowControl):
         pause = self.front_end.clients.pause
         lacks_level = self.front_end.feature_level < FEATURE_LEVEL
         self.is_checked = lacks_level or pause.is_on or self.user.is_restricted
-        refuse_forbidden(self, commands)
+        checked = refuse_forbidden(self, commands)
+        after_login = commands[checked:]
+        del commands[checked:]
         paused = take_paused(commands, pause) if pause.is_on else []
         waiting: list[list[bytes]] = []
         if lacks_level:
@@ -498,6 +505,11 @@ class RespConnection(FlowControl):
             if not self.is_held:
                 self.hold()
                 pause.wait(self._go_on)
+        if after_login and not self._is_closing:
+            self._held_commands += after_login
+            if not self.is_held:
+                self.hold()
+                self.call_later(0.0, self.release)
 
     def _go_on(self) -> None:
         transport = self._transport
@@ -648,8 +660,8 @@ class RespConnection(FlowControl):
     def accept_login(self, user: User) -> None:
         """Take the commands that a user may execute, from the next one on."""
         self.must_log_in = False
-        if user is not self.user:
-            self.user = user
+        self.user = user
+        if user.is_restricted:
             self.is_checked = True
             self.pause_commands()  # those behind it were not looked at for this user
         self.choose_commands()

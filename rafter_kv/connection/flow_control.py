@@ -189,6 +189,11 @@ class FlowControl(ClientConnection):
         self._is_push_scheduled = False
         self.flush_replies()
 
+    def limits_changed(self) -> None:
+        """Apply a new idle timeout."""
+        if self._watch is not None:
+            self._watch.limits_changed()
+
     def pause_commands(self) -> None:
         """Execute the commands behind the present one later, as if they came in another read."""
         slot = self.own_slot()

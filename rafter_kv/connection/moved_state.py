@@ -37,7 +37,7 @@ def restore_state(state: bytes, connection: ClientConnection) -> None:
     connection.is_checked = True  # until the next command has looked at CLIENT PAUSE and the user
     clients = connection.front_end.clients
     clients.connections[connection.client_id] = connection
-    user = EVERYTHING if user_name == DEFAULT_USER else clients.users.get(user_name)
+    user = clients.users.get(user_name, EVERYTHING if user_name == DEFAULT_USER else None)
     if user is None or _fingerprint(user) != fingerprint:
         connection.close_after_replies()
     else:
@@ -45,5 +45,4 @@ def restore_state(state: bytes, connection: ClientConnection) -> None:
 
 
 def _fingerprint(user: User) -> bytes:
-    # `commands` follows from the rules, and a set has no fixed order.
-    return sha256(repr(user._replace(commands=None).definition).encode()).digest()
+    return sha256(repr(user.definition).encode()).digest()

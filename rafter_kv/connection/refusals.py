@@ -35,6 +35,9 @@ _NO_SCRIPTS: Final = RefusedCommand(
     f"-NOPERM Scripts of restricted users need feature level {EFFECTS_LEVEL}: upgrade and start "
     "all nodes, see rafter-cli status"
 )
+_SHUT_OUT: Final = RefusedCommand(
+    "-CLUSTERDOWN The other nodes reject this node, see its log; nothing was executed"
+)
 _REPLICATED: Final = frozenset((b"EXEC", b"PFCOUNT", b"PUBLISH", b"SPUBLISH"))
 """Commands that a pause of writes keeps back besides these, as in Redis."""
 
@@ -84,6 +87,9 @@ def refuse_above_level(
     """
     for position, command in enumerate(commands):
         route = _valid_route(command)
+        if front_end.clients.is_shut_out and route is not None and _needs_cluster(route[5]):
+            commands[position] = _SHUT_OUT
+            continue
         level = 0 if route is None else needed_level(command, route[5])
         if level <= front_end.feature_level:
             continue
@@ -96,6 +102,11 @@ def refuse_above_level(
     return []
 
 
+def _needs_cluster(spec: CommandSpec) -> bool:
+    """Whether a command would wait for the cluster, and might run once the node is admitted."""
+    return spec.handler is None or spec.name in (b"ACL", b"CONFIG", b"FUNCTION", b"SCRIPT")
+
+
 def level_refusal(command: list[bytes], level: int, front_end: FrontEnd) -> str:
     """Return the error for a command that needs a higher feature level than the cluster has."""
     return (
@@ -106,14 +117,15 @@ def level_refusal(command: list[bytes], level: int, front_end: FrontEnd) -> str:
 
 def refuse_forbidden(
     connection: ClientConnection, commands: list[list[bytes]], first: int = 0
-) -> None:
+) -> int:
     """Refuse the commands that the user may not execute, from `commands[first]` on.
 
+    Returns where the check has ended: commands behind a login may be those of another user.
     In a transaction it cannot log in: it could try many passwords at once.
     """
     user = connection.user
     if not user.is_restricted:
-        return
+        return len(commands)
     is_transaction = connection.queued is not None
     for position in range(first, len(commands)):
         command = commands[position]
@@ -130,6 +142,11 @@ def refuse_forbidden(
             log_refusal(connection, forbidden.reason, forbidden.about, user.name, context)
         elif route[0] in RUNNING_SCRIPTS and connection.front_end.feature_level < EFFECTS_LEVEL:
             commands[position] = _NO_SCRIPTS
+        elif route[0] in _LOGINS or route[0] == b"RESET":
+            return position + 1
+        elif route[0] in _TRANSACTION_MARKS:
+            is_transaction = route[0] == b"MULTI"
+    return len(commands)
 
 
 def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[bytes]]:

@@ -103,6 +103,10 @@ def without_secrets(request: list[bytes]) -> Sequence[bytes]:
         return [name, *[_REDACTED] * (len(plain) - 1)]
     if name == b"ACL" and len(plain) > 2 and plain[1].upper() == b"SETUSER":
         return [*plain[:3], *[_REDACTED] * (len(plain) - 3)]
+    if name == b"CONFIG":
+        for at in range(2, len(plain)):
+            if plain[at].lower() == b"requirepass":
+                return [*plain[: at + 1], *[_REDACTED] * (len(plain) - at - 1)]
     if name == b"HELLO":
         for at in range(2, len(plain)):
             if plain[at].upper() == b"AUTH":

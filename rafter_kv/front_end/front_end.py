@@ -165,6 +165,10 @@ class ClientConnection(Subscriber):
         """Take nothing but AUTH, HELLO, QUIT and RESET, from the next command on."""
         raise NotImplementedError
 
+    def limits_changed(self) -> None:
+        """Apply a new idle timeout."""
+        raise NotImplementedError
+
     def accept_login(self, user: User) -> None:
         """Take the commands that a user may execute, from the next one on."""
         raise NotImplementedError
@@ -252,6 +256,7 @@ class ClientRegistry:
         "connections",
         "connections_max",
         "connections_total",
+        "is_shut_out",
         "pause",
         "protocol_errors_total",
         "rejected_total",
@@ -274,8 +279,10 @@ class ClientRegistry:
         self.subscribers_cut_total = 0
         self.statistics = ClientStatistics()
         self.users: Mapping[bytes, User] = {}
-        """By name, without the one who may do everything."""
+        """By name, with `default` unless that is EVERYTHING with `FrontEnd.password`."""
         self.user_list = UserList()
+        self.is_shut_out = False
+        """Whether the cluster rejects this node, which therefore cannot know its users."""
         self.pause = ClientPause(self.connections)
         self.watch = CommandWatch(self.statistics, self.pause, WatchSettings())
 
@@ -293,17 +300,22 @@ class ClientRegistry:
         """Go by another list of users. Clients of those that were removed are closed.
 
         So are clients of those that were changed. With `keeps_changed` they go on with other
-        rights, unless they have subscriptions, which nobody would look at again.
+        rights, unless they have subscriptions or MONITOR, which nobody would check again.
         """
         self.users = users
         for connection in [*self.connections.values()]:
             before = connection.user
-            if before.name == DEFAULT_USER:
-                continue
             user = users.get(before.name)
+            if connection.must_log_in or (user is None and before.name == DEFAULT_USER):
+                continue
+            is_listening = connection.is_subscribed or connection in self.watch.monitors
             if user is not None and user.definition == before.definition:
                 connection.user = user
-            elif user is not None and keeps_changed and not connection.is_subscribed:
+            elif (
+                user is not None
+                and keeps_changed
+                and (not is_listening or user.permissions == before.permissions)
+            ):
                 connection.user = user
                 connection.is_checked = True
             else:

@@ -10,6 +10,10 @@ from typing import Final, NamedTuple
 from rafter_kv.password import PASSWORD_BYTES_MAX
 
 DEFAULT_USER: Final = b"default"
+READ: Final = 1
+WRITE: Final = 2
+READ_WRITE: Final = READ | WRITE
+_KEY_SIGNS: Final = {READ: b"%R~", WRITE: b"%W~"}
 
 
 class User(NamedTuple):
@@ -19,6 +23,9 @@ class User(NamedTuple):
     `channels` are the patterns of keys and channels, `matches_key` and `matches_channel` tell what
     they match; these are None if that is everything. `passwords` are digests in hexadecimal.
     `rules` are those about commands, as ACL LIST shows them.
+
+    `limited_patterns` give only READ or only WRITE access; `matches_key` takes the access needed.
+    `selectors` are further sets of permissions: a command is allowed if one set allows all of it.
     """
 
     name: bytes
@@ -29,7 +36,9 @@ class User(NamedTuple):
     rules: tuple[bytes, ...] = (b"+@all",)
     patterns: tuple[bytes, ...] = (b"*",)
     channels: tuple[bytes, ...] = (b"*",)
-    matches_key: Callable[[bytes], bool] | None = None
+    limited_patterns: tuple[tuple[bytes, int], ...] = ()
+    selectors: tuple[User, ...] = ()
+    matches_key: Callable[[bytes, int], bool] | None = None
     matches_channel: Callable[[bytes], bool] | None = None
 
     @property
@@ -44,13 +53,24 @@ class User(NamedTuple):
         """Its name and permissions, for the node that runs its script; empty if it has all."""
         if not self.is_restricted:
             return b""
-        keys = [b"~" + pattern for pattern in self.patterns]
-        return b" ".join([self.name, *keys, *[b"&" + each for each in self.channels], *self.rules])
+        return b" ".join([self.name, *self.permissions])
+
+    @property
+    def key_rules(self) -> list[bytes]:
+        """The rules about keys."""
+        limited = [_KEY_SIGNS[access] + pattern for pattern, access in self.limited_patterns]
+        return [*limited, *[b"~" + pattern for pattern in self.patterns]]
+
+    @property
+    def permissions(self) -> list[bytes]:
+        """The rules about keys, channels and commands, and the selectors."""
+        selectors = [b"(%b)" % b" ".join(each.permissions) for each in self.selectors]
+        return [*self.key_rules, *[b"&" + each for each in self.channels], *self.rules, *selectors]
 
     @property
     def definition(self) -> tuple[object, ...]:
         """What tells whether another user of this name is the same."""
-        return self[:-2]
+        return self.name, self.is_on, self.needs_no_password, self.passwords, self.permissions
 
     def accepts(self, attempt: bytes) -> bool:
         """Tell whether a client with this password is the user."""

@@ -7,15 +7,18 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from rafter_kv.front_end.cluster_settings import ClusterSettings
+
 
 class UserList:
-    """Users in the form of Redis's `aclfile`, without the default one.
+    """Users in the form of Redis's `aclfile`: those of this node, before `cluster` has any.
 
     `rafterd` has a subclass, in which all shards of a node find the same text.
     """
 
     def __init__(self) -> None:
         self._text = b""
+        self.cluster: ClusterSettings | None = None
 
     def read(self) -> bytes:
         """Return the text."""

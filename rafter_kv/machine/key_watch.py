@@ -44,6 +44,11 @@ class KeyWatch:
         self._is_proposed_here = False
         self._keys: dict[bytes, None] | None = None  # that the entry has changed, for the caches
 
+    def use_events(self, events: KeyEvents | None) -> None:
+        """Replace the events. An entry may be in progress."""
+        self._events = events
+        self._is_proposed_here = self._is_proposed_here and events is not None
+
     def begin_entry(self, *, is_proposed_here: bool) -> bool:
         """Tell whether anybody wants to hear of the changes of the next entry."""
         self._is_proposed_here = is_proposed_here and self._events is not None

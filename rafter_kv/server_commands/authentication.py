@@ -10,12 +10,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.front_end.reply_slot import PENDING, deliver
-from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING
+from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, User
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.client_line import log_refusal
 
 if TYPE_CHECKING:
-    from rafter_kv.front_end.front_end import ClientConnection
+    from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
     from rafter_kv.results import Result
 
 _WAIT_SECONDS_MIN: Final = 0.1
@@ -28,12 +28,20 @@ _NOT_CONFIGURED: Final = (
 )
 
 
+def user_without_login(front_end: FrontEnd) -> User | None:
+    """Return the user of a new connection, or None if it has to log in."""
+    user = front_end.clients.users.get(DEFAULT_USER)
+    if user is None:
+        return EVERYTHING if front_end.password is None else None
+    return user if user.is_on and user.needs_no_password else None
+
+
 def answer_auth(connection: ClientConnection, command: list[bytes]) -> Result:
     """Answer AUTH [user] password."""
     if len(command) > 3:
         return SYNTAX_ERROR
     if len(command) == 2:
-        if connection.front_end.password is None:
+        if user_without_login(connection.front_end) is not None:
             return _NOT_CONFIGURED
         return log_in(connection, DEFAULT_USER, command[1]) or OK
     return log_in(connection, command[1], command[2]) or OK
@@ -45,7 +53,9 @@ def log_in(connection: ClientConnection, user: bytes, attempt: bytes) -> Result:
     A server without a password accepts any password of the user "default", as Redis does.
     """
     password = connection.front_end.password
-    found = EVERYTHING if user == DEFAULT_USER else connection.front_end.clients.users.get(user)
+    found = connection.front_end.clients.users.get(
+        user, EVERYTHING if user == DEFAULT_USER else None
+    )
     if found is EVERYTHING:
         is_right = password is None or password.matches(attempt)
     else:
@@ -54,7 +64,8 @@ def log_in(connection: ClientConnection, user: bytes, attempt: bytes) -> Result:
         connection.accept_login(found)
         return None
     log_refusal(connection, b"auth", b"AUTH", user)
-    if password is None:
+    anybody = user_without_login(connection.front_end)
+    if anybody is not None and not anybody.is_restricted:
         return _WRONG_CREDENTIALS
     connection.front_end.login_failed(connection)
     if connection.never_logged_in:

@@ -1,29 +1,47 @@
-"""CONFIG: shows the configuration, and changes the few settings that clients may."""
+"""CONFIG: shows the configuration, and changes the settings that need no restart."""
 
 from __future__ import annotations
 
+import re
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.patterns import compile_pattern
 from rafter_kv.data_commands.rows import ALL_SUCCEEDED
+from rafter_kv.front_end.cluster_settings import replicated_settings, reply_later
 from rafter_kv.front_end.front_end import SLOW_PART, SLOW_SECONDS_MAX
 from rafter_kv.front_end.slow_log import ENTRIES_MAX, TIME_MAX
+from rafter_kv.front_end.user import DEFAULT_USER, digest_of
+from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.local_command import container, local, quoted
 from rafter_kv.state.databases import DATABASES
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
-_SETTINGS: Final = {
-    b"slowlog-log-slower-than": ("slow_microseconds", -1, TIME_MAX),
-    b"slowlog-max-len": ("slow_log_entries", 0, ENTRIES_MAX),
-    b"latency-monitor-threshold": ("latency_milliseconds", 0, TIME_MAX),
+WATCH_FIELDS: Final = {
+    "slowlog-log-slower-than": "slow_microseconds",
+    "slowlog-max-len": "slow_log_entries",
+    "latency-monitor-threshold": "latency_milliseconds",
 }
-"""What clients may change: the field of `WatchSettings`, the least and the greatest value."""
+"""The fields of `WatchSettings`, in order. Below feature level 2 only these can be changed."""
+_RANGES: Final = {
+    "slowlog-log-slower-than": (-1, TIME_MAX),
+    "slowlog-max-len": (0, ENTRIES_MAX),
+    "latency-monitor-threshold": (0, TIME_MAX),
+    "timeout": (0, 31_536_000),
+    "busy-reply-threshold": (10, 86_400_000),
+    "maxmemory": (0, 1 << 62),
+}
+_CHANGEABLE: Final = frozenset((*_RANGES, "notify-keyspace-events", "requirepass"))
+_SIZE: Final = re.compile(rb"([0-9]{1,19})([kmg]?)(b?)")
+_EVENTS: Final = re.compile(rb"[KEAg$lshzxetd]*")
 
 
 def _config_get(connection: ClientConnection, command: list[bytes]) -> Result:
@@ -49,8 +67,8 @@ def _config_get(connection: ClientConnection, command: list[bytes]) -> Result:
         "rafter-value-bytes-max": str(limits.value_bytes_max),
     }
     watched = front_end.clients.watch.settings
-    for name, (field, *_) in _SETTINGS.items():
-        parameters[name.decode()] = str(getattr(watched, field))
+    for name, field in WATCH_FIELDS.items():
+        parameters[name] = str(getattr(watched, field))
     parameters.update(front_end.configuration())
     matchers = [compile_pattern(pattern.lower()) for pattern in command[2:]]
     return {
@@ -72,26 +90,62 @@ def _config_resetstat(connection: ClientConnection, _command: list[bytes]) -> Re
 
 
 def _config_set(connection: ClientConnection, command: list[bytes]) -> Result:
-    """CONFIG SET name value …: changes all of them on all shards of the node, or none."""
+    """CONFIG SET name value …: changes all of them on all nodes, or none of them."""
     if len(command) % 2:
         return SYNTAX_ERROR
-    changes: dict[str, int] = {}
-    for name, text in zip(command[2::2], command[3::2], strict=True):
-        setting = _SETTINGS.get(name.lower())
-        if setting is None:
-            return _refusal(name, "settings are changed in the configuration file of rafterd")
-        field, least, greatest = setting
-        value = parse_integer(text)
-        if field in changes:
-            return _refusal(name, "duplicate parameter")
-        if value is None:
-            return _refusal(name, "argument couldn't be parsed into an integer")
-        if not least <= value <= greatest:
-            return _refusal(name, f"argument must be between {least} and {greatest} inclusive")
-        changes[field] = value
+    cluster = replicated_settings(connection)
+    values: dict[str, str | None] = {}
+    for word, text in zip(command[2::2], command[3::2], strict=True):
+        name = word.lower().decode("latin-1").replace("lua-time-limit", "busy-reply-threshold")
+        if name not in (_CHANGEABLE if cluster else WATCH_FIELDS):
+            return _refusal(word, "settings are changed in the configuration file of rafterd")
+        if name in values:
+            return _refusal(word, "duplicate parameter")
+        is_reset = cluster is not None and name != "requirepass" and text.lower() == b"default"
+        try:
+            values[name] = None if is_reset else _parse(name, text)
+        except ValueError as error:
+            return _refusal(word, str(error))
+    if cluster:
+        edit = partial(_set_password, values.pop("requirepass", None))
+        return reply_later(connection, partial(cluster.change, edit, values))
     watch, slot = connection.front_end.clients.watch, connection.own_slot()
-    settings = watch.settings._replace(**changes)
-    return watch.change(settings, slot, connection.current_position)
+    changes = {WATCH_FIELDS[name]: int(value or 0) for name, value in values.items()}
+    return watch.change(watch.settings._replace(**changes), slot, connection.current_position)
+
+
+def _parse(name: str, text: bytes) -> str:
+    """Return the value to store, or a password as an ACL rule. Raises ValueError."""
+    if name == "requirepass":
+        if len(text) > PASSWORD_BYTES_MAX:
+            raise ValueError(f"a password has at most {PASSWORD_BYTES_MAX} bytes")
+        return f"#{digest_of(text).decode()}" if text else "nopass"
+    if name == "notify-keyspace-events":
+        if not _EVENTS.fullmatch(text):
+            raise ValueError("Invalid event class character. Use 'Ag$lshzxeKEtd'.")
+        return "".join(dict.fromkeys(text.decode()))
+    value = parse_integer(text)
+    if name == "maxmemory":
+        size = _SIZE.fullmatch(text.lower())
+        if size is None:
+            raise ValueError("argument must be a memory value")
+        value = int(size[1]) * (1024 if size[3] else 1000) ** b" kmg".index(size[2])
+    if value is None:
+        raise ValueError("argument couldn't be parsed into an integer")
+    least, greatest = _RANGES[name]
+    if not least <= value <= greatest:
+        raise ValueError(f"argument must be between {least} and {greatest} inclusive")
+    return str(value)
+
+
+def _set_password(
+    rule: str | None, users: Mapping[bytes, bytes]
+) -> tuple[dict[bytes, bytes], Result]:
+    """Replace the passwords in the line of the default user."""
+    if rule is None:
+        return {}, OK
+    words = [word for word in users[DEFAULT_USER].split() if not word.startswith((b"#", b"nopass"))]
+    return {DEFAULT_USER: b" ".join([*words[:3], rule.encode(), *words[3:]])}, OK
 
 
 def _refusal(name: bytes, reason: str) -> str:
@@ -110,8 +164,7 @@ _CONFIG_HELP: Final = (
     "REWRITE",
     "    Refused: the server never writes its configuration file.",
     "SET <directive> <value>",
-    "    Set the configuration <directive> to <value>: slowlog-log-slower-than,",
-    "    slowlog-max-len or latency-monitor-threshold.",
+    "    Set the configuration <directive> to <value>, durably and on all nodes.",
 )
 _ADMIN: Final = ("admin", "noscript", "loading", "stale")
 
@@ -138,9 +191,8 @@ SPECS: Final[tuple[CommandSpec, ...]] = (
                 since="2.0.0",
                 flags=_ADMIN,
                 tips=("request_policy:all_nodes", *ALL_SUCCEEDED),
-                differs="Changes `slowlog-log-slower-than`, `slowlog-max-len` and "
-                "`latency-monitor-threshold`, until the node stops. All else is set in the "
-                "configuration file.",
+                differs="Is durable, and applies to all nodes. Changes only "
+                "[some settings](users.md#settings).",
             ),
             local(
                 "CONFIG|RESETSTAT",

@@ -12,7 +12,7 @@ from rafter_kv.front_end.user import EVERYTHING
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server_commands import client_kill, client_pause, client_reply, tracking
-from rafter_kv.server_commands.authentication import answer_auth, log_in
+from rafter_kv.server_commands.authentication import answer_auth, log_in, user_without_login
 from rafter_kv.server_commands.client_line import client_line
 from rafter_kv.server_commands.client_questions import LIST_CLIENTS, UNBLOCK_CLIENT
 from rafter_kv.server_commands.every_shard import ask_shards
@@ -65,8 +65,11 @@ def _reset(connection: ClientConnection, _command: list[bytes]) -> Result:
     client_reply.hear_again(connection)
     connection.user = EVERYTHING
     connection.choose_commands()
-    if connection.front_end.password is not None:
+    user = user_without_login(connection.front_end)
+    if user is None:
         connection.require_login()
+    else:
+        connection.accept_login(user)
     return "+RESET"
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from rafter_kv.resp.reply_encoding import error_text
+from rafter_kv.server_commands.key_access import key_access
 from rafter_kv.server_commands.local_command import find_subcommand
 
 if TYPE_CHECKING:
@@ -31,8 +32,25 @@ def why_forbidden(user: User, spec: CommandSpec, command: list[bytes]) -> Forbid
     found = find_subcommand(spec, command)
     if isinstance(found, str) or "no_auth" in found.flags:
         return None
-    name = found.name.lower()
-    if user.commands is not None and found.name not in user.commands:
+    forbidden = _check(user, found, command)
+    for selector in user.selectors:
+        if forbidden is None:
+            break
+        other = _check(selector, found, command)
+        if other is None or forbidden.reason == b"command":
+            forbidden = other
+    return forbidden
+
+
+def _check(user: User, found: CommandSpec, command: list[bytes]) -> Forbidden | None:
+    """Check a command against one set of permissions."""
+    allowed = user.commands
+    if not (
+        allowed is None
+        or found.name in allowed
+        or (len(command) > 1 and b"%b %b" % (found.name, command[1].lower()) in allowed)
+    ):
+        name = found.name.lower()
         text = (
             f"User {error_text(user.name)} has no permissions to run the '{name.decode()}' command"
         )
@@ -54,7 +72,12 @@ def _forbidden_key(user: User, spec: CommandSpec, command: list[bytes]) -> bytes
         # A pattern of SORT stands for keys that nobody knows yet.
         for position in spec.find_patterns(command):
             return command[position]
-    return next((key for key in spec.keys(command) if not matches(key)), None)
+    access, later_access = key_access(spec, command) if user.limited_patterns else (0, 0)
+    for key in spec.keys(command):
+        if not matches(key, access):
+            return key
+        access = later_access
+    return None
 
 
 def _forbidden_channel(user: User, name: bytes, command: list[bytes]) -> bytes | None:

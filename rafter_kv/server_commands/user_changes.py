@@ -1,23 +1,27 @@
-"""ACL SETUSER, DELUSER, LOAD and SAVE: they change the users of one node, on all its shards."""
+"""ACL SETUSER, DELUSER, LOAD and SAVE: they change the users of the cluster.
+
+Below feature level 2 they change those of one node, on all its shards.
+"""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from rafter_kv.front_end.cluster_settings import EditUsers, replicated_settings, reply_later
 from rafter_kv.front_end.command_watch import LOAD_USERS, SAVE_USERS, USE_USERS
-from rafter_kv.front_end.user import DEFAULT_USER, User
-from rafter_kv.results import OK
+from rafter_kv.front_end.user import DEFAULT_USER
+from rafter_kv.results import OK, CommandError
 from rafter_kv.server_commands.local_command import quoted
 from rafter_kv.server_commands.user_rules import (
-    NOBODY,
     RulesError,
-    list_text,
-    parse_user,
+    edited_line,
+    lines_of,
     parse_users,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Mapping
 
     from rafter_kv.front_end.front_end import ClientConnection, ClientRegistry
     from rafter_kv.results import Result
@@ -33,41 +37,50 @@ class UserChanges:
     def set_user(self, connection: ClientConnection, command: list[bytes]) -> Result:
         """ACL SETUSER name [rule …]: change a user, or make one who may do nothing else."""
         name, rules = command[2], command[3:]
-        if name == DEFAULT_USER:
+        if name == DEFAULT_USER and replicated_settings(connection) is None:
             return "-ERR The 'default' user may do everything, with the password of the server"
         if not name or name.split() != [name] or b"\0" in name:
             return "-ERR Usernames can't contain spaces or null characters"
 
-        def change(users: dict[bytes, User]) -> None:
-            before = users.get(name, NOBODY)
-            users[name] = parse_user(name, rules, self._commands, before)
+        def edit(users: Mapping[bytes, bytes]) -> tuple[dict[bytes, bytes], Result]:
+            try:
+                return {name: edited_line(name, users.get(name, b""), rules, self._commands)}, OK
+            except RulesError as error:
+                raise CommandError(_refusal(error)) from None
 
-        try:
-            self._change(connection, change)
-        except RulesError as error:
-            return f"-ERR Error in ACL SETUSER modifier '{quoted(error.rule)}': {error.reason}"
-        return _use(connection, OK, keeps_changed=True)
+        return _change(connection, edit)
 
     def delete_users(self, connection: ClientConnection, command: list[bytes]) -> Result:
         """ACL DELUSER name …: remove users, and close their connections."""
         names = command[2:]
         if DEFAULT_USER in names:
             return "-ERR The 'default' user cannot be removed"
-        found: list[User | None] = []
-        self._change(
-            connection, lambda users: found.extend(users.pop(name, None) for name in names)
-        )
-        return _use(connection, len(found) - found.count(None), keeps_changed=True)
+        deleted = dict.fromkeys(names, b"")
+        return _change(connection, lambda users: (deleted, len(users.keys() & deleted)))
 
-    def _change(
-        self, connection: ClientConnection, change: Callable[[dict[bytes, User]], object]
-    ) -> None:
-        def edit(text: bytes) -> bytes:
-            users = parse_users(text, self._commands)
-            change(users)
-            return list_text(users)
 
-        connection.front_end.clients.user_list.change(edit)
+def _refusal(error: RulesError) -> str:
+    return f"-ERR Error in ACL SETUSER modifier '{quoted(error.rule)}': {error.reason}"
+
+
+def _change(connection: ClientConnection, edit: EditUsers) -> Result:
+    if cluster := replicated_settings(connection):
+        return reply_later(connection, partial(cluster.change, edit, {}))
+    reply: Result = None
+
+    def change(text: bytes) -> bytes:
+        nonlocal reply
+        users = lines_of(text)
+        changed, reply = edit(users)
+        return b"".join(line + b"\n" for line in (users | changed).values() if line)
+
+    try:
+        connection.front_end.clients.user_list.change(change)
+    except CommandError as error:
+        return error.line
+    except RulesError as error:
+        return _refusal(error)
+    return _use(connection, reply, keeps_changed=True)
 
 
 def use_list(clients: ClientRegistry, commands: Commands, *, keeps_changed: bool) -> None:
@@ -77,12 +90,16 @@ def use_list(clients: ClientRegistry, commands: Commands, *, keeps_changed: bool
 
 def load_users(connection: ClientConnection, _command: list[bytes]) -> Result:
     """ACL LOAD: read the file again, and close the connections of users that it changes."""
+    if cluster := replicated_settings(connection):
+        return reply_later(connection, cluster.load)
     error = connection.front_end.clients.watch.answer([LOAD_USERS])
     return _use(connection, OK, keeps_changed=False) if error is None else f"-ERR {error}"
 
 
 def save_users(connection: ClientConnection, _command: list[bytes]) -> Result:
     """ACL SAVE: write the users into their file."""
+    if cluster := replicated_settings(connection):
+        return reply_later(connection, cluster.save)
 
     def join(answers: list[Any]) -> Result:
         return OK if answers[0] is None else f"-ERR {answers[0]}"

@@ -6,11 +6,11 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.patterns import compile_pattern
-from rafter_kv.front_end.user import DEFAULT_USER, User, digest_of
+from rafter_kv.front_end.user import READ, READ_WRITE, WRITE, User, digest_of
 from rafter_kv.server_commands.command import CATEGORIES, categories_of, find
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
     from rafter_kv.server_commands.command import Commands
 
@@ -23,9 +23,20 @@ _ALIASES: Final = {
 }
 NOBODY: Final = User(b"", is_on=False, rules=(b"-@all",), patterns=(), channels=())
 """What new users are before their first rule, as far as rules go."""
-_WITHOUT_EFFECT: Final = frozenset(
-    (b"sanitize-payload", b"skip-sanitize-payload", b"clearselectors")
+_WITHOUT_EFFECT: Final = frozenset((b"sanitize-payload", b"skip-sanitize-payload"))
+_KEY_RULE: Final = re.compile(rb"(?:%([RW]+))?~(.+)", re.IGNORECASE)
+_SELECTOR_RULE: Final = re.compile(
+    rb"[-+~%&].*(?<!\))|(all|reset)(keys|channels)|(all|no)commands", re.IGNORECASE
 )
+_ONLY_IN_REDIS: Final = re.compile(
+    rb"cluster\|((add|del)slots(range)?|bumpepoch|failover|flushslots|forget|meet|replicate|reset"
+    rb"|saveconfig|set-config-epoch|setslot)|module\|(load|loadex|unload)|script\|debug|debug\|.+"
+    rb"|failover|migrate|pfdebug|pfselftest|p?sync|replconf|replicaof|shutdown|slaveof|stralgo"
+    rb"|hp?(expire(at|time)?|ttl)|hpersist|hget(del|ex)|hsetex"
+    rb"|(bf|cf|cms|_?ft|json|tdigest|topk|ts)\..+"
+    rb"|@(bloom|cms|cuckoo|json|search|tdigest|timeseries|topk)"
+)
+"""Rules about these are kept and have no effect. Any other unknown name may be a typo."""
 _PASSWORD_SIGNS: Final = (b">", b"#", b"<", b"!")
 _NO_DIGEST: Final = (
     "The password hash must be exactly 64 characters and contain only lowercase hexadecimal "
@@ -57,7 +68,8 @@ class _Draft:
         self.is_on, self.needs_no_password = before.is_on, before.needs_no_password
         # These keep an order, and have nothing twice.
         self.passwords = dict.fromkeys(before.passwords)
-        self.patterns = dict.fromkeys(before.patterns)
+        self.patterns = dict.fromkeys(before.patterns, READ_WRITE) | dict(before.limited_patterns)
+        self.selectors = [*before.selectors]
         self.channels = dict.fromkeys(before.channels)
         # By what a rule names: the last one about it counts.
         self.about_commands = {rule[1:]: rule for rule in before.rules}
@@ -70,8 +82,10 @@ class _Draft:
             self._take_password(word, sign, rest)
         elif len(rule.split()) != 1 or rule.split()[0] != rule:
             raise _no_rule(word)
-        elif sign == b"~" and rest:
-            self.patterns[rest] = None
+        elif keys := _KEY_RULE.fullmatch(rule):
+            letters = (keys[1] or b"RW").upper()
+            access = READ * (b"R" in letters) | WRITE * (b"W" in letters)
+            self.patterns[keys[2]] = self.patterns.get(keys[2], 0) | access
         elif sign == b"&" and rest:
             self.channels[rest] = None
         elif sign in (b"+", b"-") and rest:
@@ -108,6 +122,8 @@ class _Draft:
                 self.patterns.clear()
             case b"resetchannels":
                 self.channels.clear()
+            case b"clearselectors":
+                self.selectors.clear()
             case b"reset":
                 self._begin(NOBODY)
             case other if other not in _WITHOUT_EFFECT:
@@ -129,11 +145,9 @@ def parse_users(text: bytes, commands: Commands) -> dict[bytes, User]:
         if not words or words[0].startswith(b"#"):
             continue
         try:
-            if words[0] != b"user" or len(words) < 2:
+            if words[0].lower() != b"user" or len(words) < 2:
                 raise RulesError("it does not begin with `user` and a name")
             name = words[1]
-            if name == DEFAULT_USER:
-                raise RulesError("the user default may do everything, with the server's password")
             if name in users:
                 raise RulesError(f"the user {_shown(name)} is there twice")
             users[name] = parse_user(name, words[2:], commands)
@@ -150,8 +164,13 @@ def parse_user(
     Raises RulesError.
     """
     draft = _Draft(before)
-    for rule in rules:
-        draft.take(rule)
+    remaining = iter(rules)
+    for rule in remaining:
+        if rule.startswith(b"("):
+            draft.selectors.append(parse_user(name, _selector_rules(rule, remaining), commands))
+        else:
+            draft.take(rule)
+    patterns = draft.patterns.items()
     about_commands = [*draft.about_commands.values()]
     if not about_commands or about_commands[0][1:] != b"@all":
         about_commands.insert(0, b"-@all")
@@ -163,32 +182,91 @@ def parse_user(
         passwords=tuple(draft.passwords),
         commands=allowed,
         rules=(b"+@all",) if allowed is None else tuple(about_commands),
-        patterns=tuple(draft.patterns),
+        patterns=tuple(pattern for pattern, access in patterns if access == READ_WRITE),
+        limited_patterns=tuple(item for item in patterns if item[1] != READ_WRITE),
+        selectors=tuple(draft.selectors),
         channels=tuple(draft.channels),
-        matches_key=_matcher(draft.patterns),
+        matches_key=_key_matcher(draft.patterns),
         matches_channel=_matcher(draft.channels),
     )
 
 
-def _allowed(rules: Iterable[bytes], commands: Commands) -> frozenset[bytes] | None:
-    """Return the full names of the commands that rules allow, None for all."""
-    everything = {part.name for spec in commands.values() for part in (spec, *spec.subcommands)}
-    allowed: set[bytes] = set()
+def _selector_rules(first: bytes, remaining: Iterator[bytes]) -> list[bytes]:
+    """Return the rules in parentheses, which may span several arguments. Raises RulesError."""
+    parts = [first]
+    while not parts[-1].endswith(b")"):
+        part = next(remaining, None)
+        if part is None:
+            raise RulesError("a selector lacks its `)`", first, "Unmatched parenthesis")
+        parts.append(part)
+    rules = b" ".join(parts)[1:-1].split()
     for rule in rules:
-        named = _named(rule, commands) if rule[1:] != b"@all" else everything
+        if not _SELECTOR_RULE.fullmatch(rule):
+            raise RulesError(f"a selector cannot have the rule {_shown(rule)}", rule)
+    return rules
+
+
+def _allowed(rules: Iterable[bytes], commands: Commands) -> frozenset[bytes] | None:
+    """Return the full names of the commands that rules allow, None for all.
+
+    A command that is allowed only with a certain first argument is there as `SELECT 0`.
+    """
+    allowed: set[bytes] = set()
+    with_argument: set[bytes] = set()
+    for rule in rules:
+        head, _, argument = rule[1:].partition(b"|")
+        spec = commands.get(head.upper())
+        if argument and rule.startswith(b"+") and spec is not None and not spec.subcommands:
+            with_argument.add(b"%b %b" % (spec.name, argument))
+            continue
+        named = _named(rule, commands)
         allowed = allowed | named if rule.startswith(b"+") else allowed - named
-    return None if allowed == everything else frozenset(allowed)
+        with_argument = {each for each in with_argument if each.split()[0] not in named}
+    return None if allowed == _named(b"+@all", commands) else frozenset(allowed | with_argument)
+
+
+class _Categories:
+    """Caches the commands of each category: a list may have thousands of users."""
+
+    def __init__(self) -> None:
+        self._commands: Commands = {}
+        self._names: dict[str, set[bytes]] = {}
+
+    def of(self, commands: Commands) -> dict[str, set[bytes]]:
+        """Return the full names of the commands by category, including `all`."""
+        if commands is not self._commands:
+            self._commands = commands
+            self._names = {category: set() for category in ("all", *CATEGORIES)}
+            for spec in commands.values():
+                for part in (spec, *spec.subcommands):
+                    for category in ("all", *categories_of(part)):
+                        self._names[category].add(part.name)
+        return self._names
+
+
+_CATEGORIES: Final = _Categories()
 
 
 def _named(rule: bytes, commands: Commands) -> set[bytes]:
-    specs = [part for spec in commands.values() for part in (spec, *spec.subcommands)]
     if rule[1:2] == b"@":
-        category = rule[2:].decode("utf-8", "replace")
-        if category in CATEGORIES:
-            return {spec.name for spec in specs if category in categories_of(spec)}
+        names = _CATEGORIES.of(commands).get(rule[2:].decode("utf-8", "replace"))
+        if names is not None:
+            return names
     elif (found := find(commands, rule[1:])) is not None:
         return {found.name, *(part.name for part in found.subcommands)}
+    if _ONLY_IN_REDIS.fullmatch(rule[1:]):
+        return set()
     raise RulesError(f"there is no command or category {_shown(rule[1:])}", rule, _NO_COMMAND)
+
+
+def _key_matcher(patterns: Mapping[bytes, int]) -> Callable[[bytes, int], bool] | None:
+    """Return what tells whether one pattern gives some access to a key; None if that is always."""
+    if patterns.get(b"*") == READ_WRITE:
+        return None
+    compiled = [(compile_pattern(pattern), access) for pattern, access in patterns.items()]
+    return lambda key, needed: any(
+        access & needed == needed and matches(key) for matches, access in compiled
+    )
 
 
 def _matcher(patterns: Iterable[bytes]) -> Callable[[bytes], bool] | None:
@@ -209,6 +287,16 @@ def list_text(users: Mapping[bytes, User]) -> bytes:
     return b"".join(described(user) + b"\n" for user in users.values())
 
 
+def lines_of(text: bytes) -> dict[bytes, bytes]:
+    """Return the lines that `list_text` has made, by the names of their users."""
+    return {line.split()[1]: line for line in text.splitlines()}
+
+
+def edited_line(name: bytes, line: bytes, rules: Iterable[bytes], commands: Commands) -> bytes:
+    """Return a user's line after more rules. That of a new user is empty. Raises RulesError."""
+    return described(parse_user(name, [*line.split()[2:], *rules], commands))
+
+
 def described(user: User) -> bytes:
     """Return a user as a line of a list."""
     return b" ".join(
@@ -217,9 +305,7 @@ def described(user: User) -> bytes:
             user.name,
             *flags_of(user),
             *(b"#" + password for password in user.passwords),
-            *(b"~" + pattern for pattern in user.patterns),
-            *(b"&" + channel for channel in user.channels),
-            *user.rules,
+            *user.permissions,
         )
     )
 

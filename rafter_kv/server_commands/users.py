@@ -1,4 +1,4 @@
-"""ACL: the users, of whom one may do everything. The others are in a file."""
+"""ACL: the users and their permissions."""
 
 from __future__ import annotations
 
@@ -41,10 +41,11 @@ def _whoami(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 
 def _all(connection: ClientConnection) -> dict[bytes, User]:
-    """Return all users by name. The default one has the password of the server."""
+    """Return all users by name. The passwords of the default one are left out."""
     front_end = connection.front_end
     default = EVERYTHING._replace(needs_no_password=front_end.password is None)
-    return {DEFAULT_USER: default, **front_end.clients.users}
+    users = front_end.clients.users
+    return {**users, DEFAULT_USER: users.get(DEFAULT_USER, default)._replace(passwords=())}
 
 
 def _users(connection: ClientConnection, _command: list[bytes]) -> Result:
@@ -62,10 +63,16 @@ def _get_user(connection: ClientConnection, command: list[bytes]) -> Result:
     return {
         b"flags": SetReply(flags_of(user)),
         b"passwords": [*user.passwords],
+        **_permissions(user),
+        b"selectors": [_permissions(selector) for selector in user.selectors],
+    }
+
+
+def _permissions(user: User) -> dict[Result, Result]:
+    return {
         b"commands": b" ".join(user.rules),
-        b"keys": b" ".join(b"~" + pattern for pattern in user.patterns),
+        b"keys": b" ".join(user.key_rules),
         b"channels": b" ".join(b"&" + channel for channel in user.channels),
-        b"selectors": [],
     }
 
 
@@ -181,10 +188,7 @@ _HELP: Final = (
     "WHOAMI",
     "    Return the current connection username.",
 )
-_SETUSER_DIFFERS: Final = (
-    "The default user stays as it is: it has the password of the server, and may do everything. "
-    "There are no selectors, and no rules for reading keys alone."
-)
+_SETUSER_DIFFERS: Final = "Is durable, and applies to all nodes: see [users](users.md)."
 _ANYBODY: Final = ("noscript", "loading", "stale")
 _ADMIN: Final = ("admin", *_ANYBODY)
 
@@ -214,7 +218,7 @@ def declare_users(commands: Commands) -> CommandSpec:
             _part("CAT", -2, answers.list_categories, "Lists the categories, or commands of one.",
                   _ANYBODY),
             _part("DELUSER", -3, changes.delete_users,
-                  "Removes users of this node, and closes their connections."),
+                  "Removes users, and closes their connections."),
             _part("DRYRUN", -4, answers.dry_run, "Tells whether a user may execute a command.",
                   since="7.0.0"),
             _part("GENPASS", -2, _generate_password, "Returns a random password.", _ANYBODY),
@@ -222,10 +226,10 @@ def declare_users(commands: Commands) -> CommandSpec:
                   differs="Does not show the password of the default user."),
             _part("LIST", 2, _list, "Lists all users with what they may do.",
                   differs="Does not show the password of the default user."),
-            _part("LOAD", 2, load_users, "Reads the file of users again, on this node."),
+            _part("LOAD", 2, load_users, "Replaces the users by those of this node's file."),
             _part("LOG", -2, _log, "Returns what clients were refused."),
-            _part("SAVE", 2, save_users, "Writes the users of this node into their file."),
-            _part("SETUSER", -3, changes.set_user, "Makes or changes a user of this node.",
+            _part("SAVE", 2, save_users, "Writes the users into this node's file."),
+            _part("SETUSER", -3, changes.set_user, "Makes or changes a user.",
                   differs=_SETUSER_DIFFERS),
             _part("USERS", 2, _users, "Lists all users."),
             _part("WHOAMI", 2, _whoami, "Returns the user of the connection.", _ANYBODY),

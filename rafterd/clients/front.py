@@ -2,7 +2,7 @@
 
 import logging
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 
 from rafter_core.log_event import LogEvent
@@ -29,6 +29,7 @@ from rafter_kv.machine.key_events import canonical_classes
 from rafter_kv.password import Password
 from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.server_commands.client_questions import client_answers
+from rafter_kv.server_commands.configuration import WATCH_FIELDS
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list
 from rafter_kv.slot_table import SlotTable
@@ -156,6 +157,8 @@ class ClientFront:
         self._pushed: deque[ClientConnection] = deque()
         self._scheduler = router.scheduler
         self._schedule = router.scheduler.schedule
+        self.node_users = NodeUsers(config, shared.user_text)
+        self._values: dict[str, str] = {}
         self.watch = self._make_watch(links, call_later)
         self.client_number = 0
         self._places = places
@@ -163,6 +166,21 @@ class ClientFront:
     def use_table(self, table: SlotTable) -> None:
         """Route commands by the new table of the rerouter."""
         self.table, self.group_by_slot, self.groups = table, table.group_by_slot, table.groups
+
+    def use_settings(self, values: Mapping[str, str], replicated: Collection[str]) -> None:
+        """Apply values of CONFIG SET. Those not `replicated` are from the node's configuration."""
+        self._values = {name: text for name, text in values.items() if name not in WATCH_FIELDS}
+        self._values["notify-keyspace-events"] = canonical_classes(values["notify-keyspace-events"])
+        self._values["lua-time-limit"] = values["busy-reply-threshold"]
+        self.coordinator.environment.cpu_seconds_max = int(values["busy-reply-threshold"]) / 1000
+        self.watch.configure(
+            WatchSettings(*[int(values[name]) for name in WATCH_FIELDS]),
+            [name in replicated for name in WATCH_FIELDS],
+        )
+        if int(values["timeout"]) != self.limits.idle_seconds:
+            self.limits = self.limits._replace(idle_seconds=int(values["timeout"]))
+            for connection in self.clients.connections.values():
+                connection.limits_changed()
 
     def _make_watch(self, links: ShardLinks, call_later: Callable[..., Any]) -> NodeWatch:
         watch = self.clients.watch = NodeWatch(
@@ -176,7 +194,7 @@ class ClientFront:
             schedule=self._schedule,
         )
         watch.answers = client_answers(self)
-        user_list = self.clients.user_list = NodeUsers(self._config, self._shared.user_text)
+        user_list = self.clients.user_list = self.node_users
         watch.answers[USE_USERS] = lambda keeps: use_list(
             self.clients, COMMANDS, keeps_changed=keeps[0]
         )
@@ -330,6 +348,7 @@ class ClientFront:
             "rafter-groups": str(config.cluster.groups),
             "rafter-replication": str(config.cluster.replication),
             "rafter-shards": str(config.node.shards),
+            **self._values,
         }
 
     def reset_statistics(self) -> None:

@@ -102,7 +102,7 @@ def _memory(config: Config, shared: SharedState) -> dict[str, object]:
     resident_bytes = shared.total(Counter.MEMORY_BYTES)
     used_bytes = shared.total(Counter.MEMORY_USED_BYTES)
     peak_bytes = max(used_bytes, shared.total(Counter.MEMORY_BYTES_MAX))
-    bytes_max = config.node.maxmemory_bytes
+    bytes_max = shared.maxmemory_bytes(config.node.maxmemory_bytes)
     return {
         "used_memory": used_bytes,
         "used_memory_human": _human(used_bytes),

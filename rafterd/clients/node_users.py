@@ -1,6 +1,7 @@
 """The users of a node: first those in the file `client.acl_file`, then what clients make of them.
 
-All shards find the same list, also one that is started again.
+All shards find the same list, also one that is started again. From feature level 2 on it no longer
+changes: see `rafterd.settings`.
 """
 
 from __future__ import annotations
@@ -11,13 +12,13 @@ from typing import Any, Final
 
 from rafter_kv.front_end.command_watch import Later
 from rafter_kv.front_end.user_list import UserList
-from rafter_kv.server_commands.user_rules import RulesError, list_text
+from rafter_kv.server_commands.user_rules import RulesError, lines_of, list_text
 from rafterd.config.schema import Config
 from rafterd.config.secret_file import SecretFileError, write_secret_file
 from rafterd.config.users import FILE_BYTES_MAX, UsersError, read_users
 from rafterd.shared_text import SharedText
 
-_NO_FILE: Final = (
+NO_FILE: Final = (
     "This Redis instance is not configured to use an ACL file. client.acl_file of the "
     "configuration names one"
 )
@@ -31,6 +32,8 @@ class NodeUsers(UserList):
         super().__init__()
         self._config = config
         self._shared = text
+        self.on_file: Callable[[dict[bytes, bytes]], None] = lambda _lines: None
+        """Called with the users of the file after `load` and `save`."""
 
     def read(self) -> bytes:
         """See `UserList`."""
@@ -53,26 +56,36 @@ class NodeUsers(UserList):
 
     def load(self) -> str | None:
         """Read the file again; return why that cannot be."""
-        return self._load(lambda _: self._read_file()) if self._config.client.acl_file else _NO_FILE
+        if not self._config.client.acl_file:
+            return NO_FILE
+        error = self._load(lambda _: self._read_file())
+        if error is None:
+            self.on_file(lines_of(self.read()))
+        return error
 
-    def save(self, schedule: Callable[[], None]) -> Later | str:
+    def save(self, schedule: Callable[[], None], text: bytes | None = None) -> Later | str:
         """Return what writes the file on a thread; its answer is None, or why that cannot be.
 
-        `schedule` is called after the answer.
+        `schedule` is called after the answer. `text` is written in place of this list.
         """
         path = self._config.client.acl_file
         if not path:
-            return _NO_FILE
+            return NO_FILE
+        content = self.read() if text is None else text
+        if len(content) > FILE_BYTES_MAX:
+            return _TOO_LONG
 
         def write() -> str | None:
             try:
-                write_secret_file(path, f"client.acl_file {path}", self.read())
+                write_secret_file(path, f"client.acl_file {path}", content)
             except SecretFileError as error:
                 return str(error)
             return None
 
         def begin(finish: Callable[[Any], object]) -> None:
             def end(written: asyncio.Future[str | None]) -> None:
+                if written.result() is None:
+                    self.on_file(lines_of(content))
                 finish(written.result())
                 schedule()
 

@@ -66,6 +66,14 @@ class NodeWatch(CommandWatch):
         self._shared.set_counter(self._shard, Counter.MONITORS, len(self.monitors))
         super().use(settings)
 
+    def configure(self, settings: WatchSettings, forced: list[bool]) -> None:
+        """Replace the configured settings. Those that are `forced` also replace local changes."""
+        self._configured = settings
+        for at, is_forced in enumerate(forced):
+            if is_forced:
+                self._words[at] = 0
+        self.look()
+
     def changed(self, slot: ReplySlot, position: int) -> Result:
         """Go by the present settings and monitors; answer +OK when all shards of the node do."""
         for at, (value, configured) in enumerate(zip(self.settings, self._configured, strict=True)):

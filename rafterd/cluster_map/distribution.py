@@ -27,6 +27,7 @@ from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import NodeInfo
 from rafterd.cluster_map.messages import Publication, publication_of
 from rafterd.cluster_map.records import MapState, Phase
+from rafterd.cluster_map.settings import Settings
 from rafterd.cluster_map.sharding import Sharding
 
 
@@ -101,6 +102,20 @@ class MapDistribution:
             self._queue_for_local_shards()
             self._send()
 
+    def publish_settings(self, settings: Settings, *, is_log_end: bool = False) -> None:
+        """Do as `publish_sharding`, for the users and settings.
+
+        Those published at the start may have an uncommitted document. `is_log_end` says that the
+        whole log is applied, so that such a document was discarded.
+        """
+        known = self.publication.settings
+        is_correction = is_log_end and settings.version == known.version and settings != known
+        if (settings.version > known.version or is_correction) and self._has_map.is_set():
+            level = max(self.publication.feature_level, MIGRATIONS_LEVEL)
+            self._use(replace(self.publication, feature_level=level, settings=settings))
+            self._queue_for_local_shards()
+            self._send()
+
     def subscribe(self) -> None:
         """Ask the other nodes for each newer map: the system group brings none here any more."""
         self._is_subscribed = True
@@ -141,6 +156,7 @@ class MapDistribution:
             self._queue_for_local_shards()
             self._send()
         self.publish_sharding(publication.sharding)
+        self.publish_settings(publication.settings)
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Send the map to a shard whose link has come up."""
@@ -166,6 +182,8 @@ class MapDistribution:
         if publication.sharding.version < self.publication.sharding.version:
             # Shard 0 has restarted, and does not know yet all that is committed.
             publication = replace(publication, sharding=self.publication.sharding)
+        if publication.settings.version < self.publication.settings.version:
+            publication = replace(publication, settings=self.publication.settings)
         self.publication = publication
         self._exchanger.raise_feature_level(publication.feature_level)
         given_up = {

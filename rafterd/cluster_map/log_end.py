@@ -3,6 +3,8 @@
 import logging
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from rafter_core import Entry, EntryKind
 from rafter_core.log_event import LogEvent
 from rafter_core.state_machine import Update
@@ -49,8 +51,14 @@ def map_at_log_end(state: MapState, log: GroupLog, applied: int, commit: int) ->
         if node in nodes and record.incarnation != nodes[node].incarnation
     }  # fmt: skip
     groups = committed.groups or machine.state.groups
+    # A deleted user must not return. With the committed version, any later one replaces this.
+    settings = replace(committed.settings, document=machine.state.settings.document)
     return machine.state._replace(
-        nodes=nodes, groups=groups, feature_level=level, sharding=committed.sharding
+        nodes=nodes,
+        groups=groups,
+        feature_level=level,
+        sharding=committed.sharding,
+        settings=settings,
     )
 
 

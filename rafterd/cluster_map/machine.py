@@ -12,6 +12,7 @@ import msgspec
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.state_machine import Update
+from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL
 from rafterd.cluster_map.layout import LayoutCommand
 from rafterd.cluster_map.layout_changes import change_layout, groups_on, placement_of
 from rafterd.cluster_map.records import (
@@ -29,6 +30,7 @@ from rafterd.cluster_map.records import (
     unpack_command,
     unpack_image,
 )
+from rafterd.cluster_map.settings import ChangeSettings
 from rafterd.cluster_map.sharding_changes import change_sharding
 from rafterd.placement import SYSTEM_GROUP, node_of
 
@@ -105,6 +107,9 @@ def apply_command(state: MapState, command: Command) -> MapState | str:
         return state._replace(feature_level=max(state.feature_level, command.level))
     if isinstance(command, ReplacementProgress):
         return _record_progress(state, command)
+    if isinstance(command, ChangeSettings):
+        is_known = state.feature_level >= SETTINGS_LEVEL
+        return state._replace(settings=state.settings.after(command)) if is_known else state
     if isinstance(command, LayoutCommand):
         return change_layout(state, command)
     return change_sharding(state, command)

@@ -25,6 +25,7 @@ from rafterd.cluster_map.records import (
     Replacement,
     ReplacementProgress,
 )
+from rafterd.cluster_map.settings import NO_SETTINGS, ChangeSettings, Settings
 from rafterd.cluster_map.sharding import (
     NEVER_RESHARDED,
     MigrationProgress,
@@ -51,16 +52,19 @@ class Publication(
     feature_level: RaisedLevel = 0
     layout: LayoutRecord = LayoutRecord()
     sharding: Sharding = NEVER_RESHARDED
+    settings: Settings = NO_SETTINGS
 
     def to_wire(self) -> object:
         """Return the item to post. At level 0 it has the form that old versions know."""
         fields = ["map", self.version, self.nodes, self.replacements]
         if self.feature_level:
             fields.append(self.feature_level)
-        if self.layout != LayoutRecord() or self.sharding.version:
+        if self.layout != LayoutRecord() or self.sharding.version or self.settings.version:
             fields.append(self.layout)
-        if self.sharding.version:
+        if self.sharding.version or self.settings.version:
             fields.append(self.sharding)
+        if self.settings.version:
+            fields.append(self.settings)
         return fields
 
 
@@ -129,7 +133,7 @@ class QueryReply(
 
 
 Request = ReplaceRequest | ChangeRequest | ReshardRequest
-Report = ReplacementProgress | GroupReport | MigrationProgress
+Report = ReplacementProgress | GroupReport | MigrationProgress | ChangeSettings
 Message = Publication | Report | Request | ReplaceReply | QueryReply
 
 
@@ -200,4 +204,5 @@ def publication_of(state: MapState) -> Publication:
         state.feature_level,
         state.layout.record(),
         state.sharding,
+        state.settings,
     )

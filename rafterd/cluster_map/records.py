@@ -27,6 +27,7 @@ from rafterd.cluster_map.layout import (
     NodeId,
     Uint64,
 )
+from rafterd.cluster_map.settings import NO_SETTINGS, ChangeSettings, Settings
 from rafterd.cluster_map.sharding import NEVER_RESHARDED, Sharding, ShardingCommand, Slot
 from rafterd.config.schema import GROUPS_MAX, NODES_MAX, Config
 
@@ -160,6 +161,7 @@ Command = (
     | RaiseLevel
     | LayoutCommand
     | ShardingCommand
+    | ChangeSettings
 )
 
 
@@ -177,6 +179,7 @@ class MapState(NamedTuple):
     feature_level: int = 0
     layout: Layout = AS_FOUNDED
     sharding: Sharding = NEVER_RESHARDED
+    settings: Settings = NO_SETTINGS
 
 
 class _Image(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -194,6 +197,7 @@ class _Image(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     feature_level: RaisedLevel = 0
     layout: LayoutRecord = LayoutRecord()
     sharding: Sharding = NEVER_RESHARDED
+    settings: Settings = NO_SETTINGS
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -220,11 +224,13 @@ def unpack_command(payload: bytes) -> Command:
 def pack_image(state: MapState) -> bytes:
     """Encode a map as a snapshot. Equal maps have equal snapshots."""
     later: list[object] = [state.feature_level] if state.feature_level else []
-    if state.layout != AS_FOUNDED or state.sharding.version:
+    if state.layout != AS_FOUNDED or state.sharding.version or state.settings.version:
         assert later, "the layout does not change at level 0"
         later.append(state.layout.record())
-    if state.sharding.version:
+    if state.sharding.version or state.settings.version:
         later.append(state.sharding)
+    if state.settings.version:
+        later.append(state.settings)
     image = (
         SNAPSHOT_NAME,
         FORMAT,
@@ -254,6 +260,7 @@ def unpack_image(data: bytes) -> MapState:
         image.feature_level,
         image.layout.layout(),
         image.sharding,
+        image.settings,
     )
 
 

@@ -28,6 +28,7 @@ from rafterd.cluster_map.records import (
     pack_command,
     record_from_hello,
 )
+from rafterd.cluster_map.settings import ChangeSettings
 from rafterd.cluster_map.sharding import OperatorCommand
 from rafterd.config.schema import Config
 from rafterd.engine.replica import Proposal, Replica, ReplicaListener
@@ -122,6 +123,8 @@ class SystemGroup(ReplicaListener):
             self._distribution.publish(state, is_committed=True)
             self._published = state
         self._distribution.publish_sharding(state.sharding)
+        is_log_end = self._replica.node.applied == self._replica.node.last_index
+        self._distribution.publish_settings(state.settings, is_log_end=is_log_end)
         if not self._is_ready:
             return
         self._distribution.inform(self._outsiders(state))
@@ -133,7 +136,7 @@ class SystemGroup(ReplicaListener):
         elif self._replica.node.has_ready():
             self._mark(self._replica)
 
-    def report(self, progress: ReplacementProgress | GroupReport) -> None:
+    def report(self, progress: ReplacementProgress | GroupReport | ChangeSettings) -> None:
         """As the leader, propose to record what the leaders of groups have done.
 
         The reporting shard repeats the report until its map shows the progress.

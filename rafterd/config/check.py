@@ -284,12 +284,6 @@ def _check_password(config: Config) -> Iterator[Problem]:
     users = config.client.acl_file
     if "\0" in users:
         yield Problem("client.acl_file", users, "a path, without a NUL character")
-    elif users and not config.client.has_password:
-        yield Problem(
-            "client.acl_file",
-            users,
-            "a client.requirepass_file beside it: without a password everybody may do everything",
-        )
 
 
 def _check_maxmemory(config: Config) -> Iterator[Problem]:

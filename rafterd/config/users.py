@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from rafter_kv.command_line.text_files import wide_encoding, without_mark
-from rafter_kv.front_end.user import User
+from rafter_kv.front_end.user import DEFAULT_USER, User
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import RulesError, parse_users
 from rafterd.config.schema import Config
@@ -19,7 +19,7 @@ class UsersError(Exception):
 
 
 def read_users(config: Config, *, reader: int | None = None) -> dict[bytes, User]:
-    """Return the users by name, without the default one; none if there is no file.
+    """Return the users of the file by name; none if there is no file.
 
     `reader` is the uid of the user that needs the file; None: the user of this process. Raises
     UsersError.
@@ -35,8 +35,14 @@ def read_users(config: Config, *, reader: int | None = None) -> dict[bytes, User
         wide = wide_encoding(data)
         if wide is not None:
             raise UsersError(f"{what}: is saved as {wide}: save it as UTF-8")
-        return parse_users(without_mark(data), COMMANDS)
+        users = parse_users(without_mark(data), COMMANDS)
     except SecretFileError as error:
         raise UsersError(str(error)) from error
     except RulesError as error:
         raise UsersError(f"{what}: {error}") from None
+    if DEFAULT_USER not in users and not config.client.has_password:
+        raise UsersError(
+            f"{what}: needs a line for `user default`, or a client.requirepass_file beside it: "
+            "without a password everybody may do everything"
+        )
+    return users

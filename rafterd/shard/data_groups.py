@@ -52,6 +52,9 @@ class DataGroups:
         self._messages = messages
         self._images = images
         self._scripts = scripts
+        self._events: KeyEvents | None = None
+        self._classes = ""
+        self._watches: dict[int, KeyWatch] = {}
         host.make_scripts = self._make_scripts
         crc64(b"")  # loads its library, for which the first DUMP would hold the loop
 
@@ -78,13 +81,20 @@ class DataGroups:
         machine.may_stop = True
         machine.slices = self._host.engine.slices
         machine.has_new_formats = self._has_new_formats
-        classes = self._config.client.notify_keyspace_events
-        events = KeyEvents(classes, self._messages.tell) if classes else None
-        machine.watch_with(KeyWatch(events, self._messages.caches))
+        self._watches[group] = KeyWatch(self._events, self._messages.caches)
+        machine.watch_with(self._watches[group])
         count = self._config.cluster.groups
         connect_scripts(machine.scripts, group, count, self._messages.tell)
         machine.publish = self._publish
         machine.keep_images_with(partial(self._keep_image, group, machine))
+
+    def use_events(self, classes: str) -> None:
+        """Apply a value of `notify-keyspace-events` to all groups."""
+        if classes != self._classes:
+            self._classes = classes
+            self._events = KeyEvents(classes, self._messages.tell) if classes else None
+            for watch in self._watches.values():
+                watch.use_events(self._events)
 
     def _make_scripts(self, service: GroupService, replica: Replica) -> ScriptService:
         engine = self._host.engine
@@ -121,6 +131,7 @@ class DataGroups:
         group, machine = replica.group, replica.machine
         assert isinstance(machine, KeyValueMachine), "it is of a data group"
         replica.call_between_entries(machine.discard)
+        self._watches.pop(group, None)
         words = self._shared.group_words(group)
         for word in range(len(words)):
             if word != GroupWord.ROUTE:

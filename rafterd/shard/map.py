@@ -307,6 +307,10 @@ class ShardMap:
 
     # State ------------------------------------------------------------------------------------
 
+    def publication(self) -> Publication:
+        """Return this shard's copy of the map."""
+        return self._distribution.publication
+
     @property
     def layout(self) -> LayoutRecord:
         """The layout of the cluster in this shard's copy of the map."""

@@ -109,7 +109,7 @@ class ShardMemory:
 
     def _is_full(self) -> bool:
         used_bytes = self._shared.total(Counter.MEMORY_USED_BYTES)
-        return 0 < self._bytes_max <= used_bytes
+        return 0 < self._shared.maxmemory_bytes(self._bytes_max) <= used_bytes
 
     def tell_leaders(self, replicas: Iterable[Replica]) -> None:
         """If this node is full, tell the leaders of these groups. Call it once a second."""

@@ -36,6 +36,7 @@ from rafterd.leaders.moves import LeaderMoves
 from rafterd.migration.service import MigrationService
 from rafterd.placement import SYSTEM_GROUP, groups_of_shard
 from rafterd.pubsub.exchange import MessageExchange
+from rafterd.settings.service import ShardSettings
 from rafterd.shard.data_groups import DataGroups
 from rafterd.shard.expiry_deadlines import GroupDeadlines
 from rafterd.shard.group_keeping import GroupKeeper
@@ -125,6 +126,7 @@ class ShardServices:
             scripts=self.front.coordinator.environment,
         )
         self.repairs = self._make_repairs(environment)
+        self._settings = self._make_settings(environment)
         self._keeper = self._make_keeper(owned, environment, on_fatal)
         if boot.shard == 0 and not self._keeper.open_system_group():
             self._map.stop_system_group()
@@ -317,6 +319,19 @@ class ShardServices:
             call_later=self._loop.call_later,
         )
 
+    def _make_settings(self, environment: Environment) -> ShardSettings:
+        return ShardSettings(
+            boot=self._boot,
+            front=self.front,
+            publication=self._map.publication,
+            send=self._map.requests.send_to_leader,
+            use_events=self._data_groups.use_events,
+            links=self.exchanger,
+            schedule=self.engine.schedule,
+            random_bits=environment.random_bits,
+            loop=self._loop,
+        )
+
     def _make_memory(self) -> ShardMemory:
         config = self._config
         return ShardMemory(
@@ -340,14 +355,16 @@ class ShardServices:
         Raises OSError if the port is not available.
         """
         await self._map.wait_for_map()
+        self._settings.follow()
         self._keeper.open_present()
         self._follow_sharding()
         peer = self._config.peer
         await self.host.start(peer.host, peer.shard_port(self._boot.shard))
 
     def is_replayed(self) -> bool:
-        """Whether every group has applied the entries that were committed at the start."""
-        return self.host.groups.is_replayed()
+        """Whether the users are known, and all groups have applied what was committed at start."""
+        may_listen = self._settings.are_users_known or self._map.is_shut_out
+        return may_listen and self.host.groups.is_replayed()
 
     async def open_client_listeners(self) -> None:
         """Start to accept clients. Raises OSError if a port is not available."""
@@ -383,6 +400,7 @@ class ShardServices:
         if self._load_exchange is not None:
             self._load_exchange.receive(node, items)
         self._memory.receive(node, items)
+        self._settings.receive(node, shard, items)
         self._sharding.survey.receive(node, shard, items)
         self.front.watch.receive(node, shard, items)
         self._part_requests.receive(node, shard, items)
@@ -390,6 +408,7 @@ class ShardServices:
     def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
         """Handle messages about the cluster's map. Raises DecodeError or PayloadError."""
         self._map.receive(node, shard, items)
+        self._settings.follow()
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Handle a link that has come up or gone down."""
@@ -474,6 +493,9 @@ class ShardServices:
         """Advance raft and the retries of the router by one tick."""
         try:
             self._map.tick()
+            self._settings.follow()
+            clients, has_map = self.front.clients, self._map.publication().version > 0
+            clients.is_shut_out = not has_map and (clients.is_shut_out or self._map.is_shut_out)
             self._follow_sharding()
             self.host.tick()
             self._messages.tick()
@@ -582,6 +604,7 @@ class ShardServices:
         self._listeners.close()
         self.front.slices.close()
         self._migrations.close()
+        self._settings.close()
         await self._keeper.close()
         self._images.close()
         self._archive_parts.close()

@@ -87,7 +87,8 @@ class Meter:
             and isinstance(replica.machine, KeyValueMachine)
         }
         led = {group: each for group, each in machines.items() if self._replicas[group].is_leader}
-        limit, used = self._node.maxmemory_bytes, self._shared.total(Counter.MEMORY_USED_BYTES)
+        limit = self._shared.maxmemory_bytes(self._node.maxmemory_bytes)
+        used = self._shared.total(Counter.MEMORY_USED_BYTES)
         return Report(
             cpu_cores=max(0.0, now.cpu_seconds - before.cpu_seconds) / seconds,
             free_cores=now.free_cores(before, seconds),

@@ -239,6 +239,11 @@ SHARD_GAUGES = (
         Counter.CROSS_GROUP_PER_SECOND,
         "Recent commands in operations that used several groups; estimated from samples.",
     ),
+    ShardMetric(
+        "rafter_settings_version",
+        Counter.SETTINGS_VERSION,
+        "Applied version of users and settings.",
+    ),
     ShardMetric("rafter_monitors", Counter.MONITORS, "Clients that see all commands (MONITOR)."),
     ShardMetric("rafter_channels", Counter.CHANNELS, "Channels with subscribers."),
     ShardMetric("rafter_patterns", Counter.PATTERNS, "Patterns of channels with subscribers."),

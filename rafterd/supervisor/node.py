@@ -15,9 +15,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from rafter_core.log_event import LogEvent
 from rafter_kv.command_line.printing import announce
 from rafter_kv.compilation import describe
+from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import LockedError, StorageError
 from rafter_storage.identity import Identity, OtherIdentityError
@@ -31,8 +34,9 @@ from rafterd.config.password import PasswordError, with_password
 from rafterd.config.schema import Config
 from rafterd.config.sources import ignored_variables
 from rafterd.config.tls import NodeTls
-from rafterd.config.users import UsersError, read_users
+from rafterd.config.users import UsersError
 from rafterd.config.warnings import config_warnings
+from rafterd.settings.files import RELOADED_KEYS, change_files, read_files
 from rafterd.shared import SharedState
 from rafterd.supervisor.founding import (
     FoundingWatch,
@@ -114,12 +118,14 @@ def _serve(
         identity = reshard(config, directory, identity, notifier)
         tls = NodeTls(config)
         complete_config = _complete(config)
+        files = read_files(complete_config)
         http_listener = open_listener(ports[-1])
     except OtherIdentityError as error:
         return _refuse(describe_mismatch(config, error))
     except _REFUSALS as error:
         return _refuse(error)
     shared = SharedState(config.node.shards, config.cluster.groups, config.nodes)
+    change_files(shared, lambda _: files)
 
     def on_serving() -> None:
         logger.info(LogEvent("node serves", clients=config.client.listen))
@@ -135,7 +141,7 @@ def _serve(
         tls=tls,
         watchdog_seconds=watchdog_seconds(os.environ, os.getpid()),
         on_serving=on_serving,
-        reload_log_level=lambda: _reload_log_level(config, reload),
+        reload_log_level=lambda: _reload(config, reload, shared),
     )
     supervisor.serve_http(http_listener, make_http_handler(config, shared, supervisor))
     logger.info(
@@ -199,14 +205,22 @@ def _lock_data_directory(path: Path) -> DataDirectory:
         time.sleep(LOCK_RETRY_SECONDS)
 
 
-def _reload_log_level(running: Config, reload: Callable[[], LoadedConfig]) -> str:
-    """Read the configuration again and apply `log.level`. Log each other key that has changed."""
+def _reload(running: Config, reload: Callable[[], LoadedConfig], shared: SharedState) -> str:
+    """Read and apply the files again, and log what needs a restart. Returns the log level."""
     config = with_stored_groups(reload().config)
+    applied = {"log.level"}
+    if shared.feature_level >= SETTINGS_LEVEL:
+        client = replace(config.client, acl_file=running.client.acl_file)
+        files = read_files(_complete(replace(config, client=client)))
+        change_files(shared, lambda old: replace(files, loads=old.loads))
+        applied |= RELOADED_KEYS
+    elif running.client.requirepass_file or running.client.acl_file:
+        logger.warning(LogEvent("users not reloaded", needs_feature_level=SETTINGS_LEVEL))
     for section in config.__struct_fields__:
         new, old = getattr(config, section), getattr(running, section)
         for key in new.__struct_fields__:
             is_changed = getattr(new, key) != getattr(old, key)
-            if is_changed and (section, key) != ("log", "level"):
+            if is_changed and f"{section}.{key}" not in applied:
                 logger.warning(LogEvent("change waits for restart", key=f"{section}.{key}"))
     logs.set_level(config.log.level)
     return config.log.level
@@ -214,7 +228,6 @@ def _reload_log_level(running: Config, reload: Callable[[], LoadedConfig]) -> st
 
 def _complete(config: Config) -> Config:
     """Return the configuration with what has to be read or measured for it."""
-    read_users(config)  # each shard does so as well, but here a mistake ends the start
     return with_maxmemory(with_password(config))
 
 

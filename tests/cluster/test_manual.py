@@ -79,8 +79,8 @@ def test_the_journal_is_asked_in_words_that_it_knows(tmp_path: Path) -> None:
 def test_the_users_of_the_file_log_in_and_do_what_they_may(tmp_path: Path) -> None:
     users = tmp_path / "users.acl"
     users.touch(mode=0o600)
-    users.write_text(block(OPERATIONS, "Users", "user app"), encoding="utf-8")
-    of_client = block(OPERATIONS, "Users", "[client]").removeprefix("[client]\n")
+    users.write_text(block("docs/users.md", "Users", "user app"), encoding="utf-8")
+    of_client = block("docs/users.md", "Users", "[client]").removeprefix("[client]\n")
     password = tmp_path / "password"
     password.touch(mode=0o600)
     password.write_text("of-the-server", encoding="utf-8")

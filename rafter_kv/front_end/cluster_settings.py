@@ -1,0 +1,60 @@
+"""How commands change the users and settings of the whole cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final, Protocol
+
+from rafter_kv.front_end.reply_slot import PENDING, deliver
+from rafter_kv.results import Result
+
+if TYPE_CHECKING:
+    from rafter_kv.front_end.front_end import ClientConnection
+
+SETTINGS_LEVEL: Final = 2
+"""Below this feature level each node has its own users and settings."""
+
+Finish = Callable[[Result], None]
+EditUsers = Callable[[Mapping[bytes, bytes]], tuple[dict[bytes, bytes], Result]]
+"""Takes the ACL line of each user. Returns new lines, empty for deleted users, and the reply.
+
+It may be called repeatedly, and may raise CommandError."""
+
+
+class ClusterSettings(Protocol):
+    """Replicates changes. Each method calls `finish` once, with the reply, and never at once."""
+
+    @property
+    def is_replicated(self) -> bool:
+        """Whether the cluster has SETTINGS_LEVEL, or is about to."""
+
+    def change(self, edit: EditUsers, values: Mapping[str, str | None], finish: Finish) -> None:
+        """Change users and settings atomically. None restores the configured value."""
+
+    def load(self, finish: Finish) -> None:
+        """Replace the users by those of this node's ACL file."""
+
+    def save(self, finish: Finish) -> None:
+        """Write the users to this node's ACL file."""
+
+
+def replicated_settings(connection: ClientConnection) -> ClusterSettings | None:
+    """Return the cluster's settings, or None if changes apply only to this node."""
+    settings = connection.front_end.clients.user_list.cluster
+    return settings if settings is not None and settings.is_replicated else None
+
+
+def reply_later(connection: ClientConnection, begin: Callable[[Finish], None]) -> Result:
+    """Begin a change. Outside a transaction, the client's next commands wait for it."""
+    slot, position = connection.own_slot(), connection.current_position
+    holds = slot.connection is connection
+    if holds:
+        connection.hold()
+
+    def finish(reply: Result) -> None:
+        deliver((slot,), (position,), (reply,))
+        if holds:
+            connection.release()
+
+    begin(finish)
+    return PENDING

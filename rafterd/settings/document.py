@@ -1,0 +1,98 @@
+"""The users and settings of the cluster, and the rules by which files change them.
+
+Before feature level 2 the nodes may have different users. Reaching the level must change nothing
+for any client, so a node whose users differ keeps them, except those that are changed afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from hashlib import sha256
+
+import msgspec
+
+from rafter_kv.front_end.user import DEFAULT_USER
+from rafterd.settings.files import Lines, NodeFiles, is_open
+
+
+class Document(msgspec.Struct):
+    """The content of `rafterd.cluster_map.settings.Settings`. Nodes are named by incarnation."""
+
+    initial: Lines = {}
+    """The users of the first original node that had a password, or else any users."""
+    changed: Lines = {}
+    """The users that were changed since. An empty line is a deleted user."""
+    original: list[int] = []
+    """Nodes that were members when the level was reached, unless their users are `initial`."""
+    files: dict[int, dict[bytes, bytes]] = {}
+    """For each node, a fingerprint of each user in its files, to detect edits."""
+    imported: dict[bytes, bytes] = {}
+    """For each user, the fingerprint of the last edit. Its copies on other nodes have no effect."""
+    loads: int = 0
+    """Counts ACL LOAD, which replaces `initial` and closes the connections of changed users."""
+    values: dict[str, str] = {}
+    """The values of CONFIG SET."""
+
+    @classmethod
+    def unpack(cls, packed: bytes, nodes: list[int]) -> Document:
+        """Decode a document, or begin the first one with the current `nodes`."""
+        return msgspec.msgpack.decode(packed, type=cls) if packed else cls(original=[*nodes])
+
+    def pack(self) -> bytes:
+        """Encode the document."""
+        return msgspec.msgpack.encode(self)
+
+    def users(self, node: int, local: Lines) -> Lines:
+        """Return the users in force at a node, which by itself would have `local`."""
+        base = local if node in self.original or not self.initial else self.initial
+        return {name: line for name, line in (base | self.changed).items() if line}
+
+    def import_files(self, node: int, files: NodeFiles, local: Lines) -> None:
+        """Apply the edits to a node's files since their last import. The first finds no edits."""
+        users, before = files.users, self.files.get(node)
+        found = {name: sha256(line).digest()[:8] for name, line in users.items()}
+        if before is None:
+            self.files[node] = found
+            if node in self.original:
+                self._offer_initial(node, local)
+            return
+        # A forgotten setting must neither delete the users nor remove the password.
+        if files.acl is None:
+            found = before | found
+        if is_open(users) and not (files.acl and is_open(self.users(node, local))):
+            found[DEFAULT_USER] = before[DEFAULT_USER]
+        self.files[node] = found
+        for name in before | found:
+            fingerprint = found.get(name, b"")
+            if fingerprint not in (before.get(name, b""), self.imported.get(name)):
+                self.imported[name] = fingerprint
+                self.changed[name] = users.get(name, b"")
+
+    def _offer_initial(self, node: int, local: Lines) -> None:
+        if is_open(local):
+            if not self.initial and local != NodeFiles().users:
+                self.initial = local
+            return
+        if not self.initial or is_open(self.initial):
+            self.initial = local
+        if local == self.initial:
+            self.original.remove(node)
+
+    def change_users(self, lines: Mapping[bytes, bytes], local: Lines) -> None:
+        """Set users on all nodes, and delete those with an empty line."""
+        self.changed.update(lines)
+        sources = [self.initial, local, *self.files.values()]
+        has_exceptions = bool(self.initial and self.original)
+        for name, line in lines.items():
+            if not (line or has_exceptions or any(name in source for source in sources)):
+                del self.changed[name]
+
+    def replace_users(self, users: Lines) -> None:
+        """Give all nodes exactly these users."""
+        self.initial, self.changed, self.original = users, {}, []
+        self.loads += 1
+
+    def keep_nodes(self, nodes: list[int]) -> None:
+        """Forget all other nodes."""
+        self.original = [node for node in self.original if node in nodes]
+        self.files = {node: found for node, found in self.files.items() if node in nodes}
