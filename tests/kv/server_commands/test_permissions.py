@@ -1,5 +1,6 @@
 """What a user may do, through a connection, beside a real redis-server."""
 
+import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -152,3 +153,38 @@ def test_a_restricted_user_may_run_scripts_on_permitted_keys(server: FakeServer)
         script = b"return redis.call('incr', KEYS[1])"
         assert client.command(b"EVAL", script, b"1", b"a") == b":1\r\n"
         assert client.command(b"EVAL", script, b"1", b"b").startswith(b"-NOPERM")
+
+
+@pytest.mark.parametrize(
+    ("pipeline", "reply"),
+    [
+        (b"AUTH admin", b"$2"),
+        (b"HELLO 2 AUTH default admin", b"$2"),
+        (b"MULTI\r\nEXEC\r\nAUTH admin", b"$2"),
+        (b"AUTH wrong", b"-NOPERM"),
+        (b"AUTH admin\r\nAUTH bob pw", b"-NOPERM"),
+        (b"MULTI\r\nAUTH admin\r\nEXEC", b"-NOPERM"),
+        (b"RESET", b"-NOAUTH"),
+    ],
+)
+def test_a_command_pipelined_after_a_login_is_checked_as_the_new_user(
+    server: FakeServer, pipeline: bytes, reply: bytes
+) -> None:
+    with socket.create_connection(("127.0.0.1", server.port), 30) as client:
+        client.sendall(b"AUTH bob pw\r\n%b\r\nECHO hi\r\nQUIT\r\n" % pipeline)
+        with client.makefile("rb") as replies:
+            assert replies.read().replace(b"hi\r\n", b"").splitlines()[-2].startswith(reply)
+
+
+def test_a_restricted_default_user_is_restricted_without_a_login_and_after_reset() -> None:
+    front_end = FakeFrontEnd(1)
+    users = b"user default on nopass\nuser root on >x ~* &* +@all"
+    front_end.clients.users = parse_users(users, COMMANDS)
+    with (
+        serving(front_end) as server,
+        socket.create_connection(("127.0.0.1", server.port), 30) as client,
+        client.makefile("rb") as replies,
+    ):
+        client.sendall(b"PING\r\nAUTH root x\r\nPING\r\nRESET\r\nPING\r\nQUIT\r\n")
+        words = [line.split()[0] for line in replies]
+    assert words == [b"-NOPERM", b"+OK", b"+PONG", b"+RESET", b"-NOPERM", b"+OK"]
