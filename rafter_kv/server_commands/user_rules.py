@@ -263,18 +263,20 @@ def _key_matcher(patterns: Mapping[bytes, int]) -> Callable[[bytes, int], bool] 
     """Return what tells whether one pattern gives some access to a key; None if that is always."""
     if patterns.get(b"*") == READ_WRITE:
         return None
-    compiled = [(compile_pattern(pattern), access) for pattern, access in patterns.items()]
-    return lambda key, needed: any(
-        access & needed == needed and matches(key) for matches, access in compiled
-    )
+    compiled: list[tuple[Callable[[bytes], bool], int]] = []
+
+    def gives(key: bytes, needed: int) -> bool:
+        if not compiled:  # at first use: compiling for all users at once would stall the shard
+            compiled.extend((compile_pattern(each), access) for each, access in patterns.items())
+        return any(access & needed == needed and matches(key) for matches, access in compiled)
+
+    return gives
 
 
 def _matcher(patterns: Iterable[bytes]) -> Callable[[bytes], bool] | None:
     """Return what tells whether one of the patterns matches; None if one matches everything."""
-    if b"*" in patterns:
-        return None
-    compiled = [compile_pattern(pattern) for pattern in patterns]
-    return lambda name: any(matches(name) for matches in compiled)
+    matches = _key_matcher(dict.fromkeys(patterns, READ_WRITE))
+    return None if matches is None else lambda name: matches(name, 0)
 
 
 def _shown(word: bytes) -> str:

@@ -46,3 +46,11 @@ def test_others_may_not_read_it(path: Path) -> None:
     path.chmod(0o644)
     with pytest.raises(UsersError, match="others than its owner"):
         read_users(config_with(path))
+
+
+def test_without_requirepass_the_file_must_define_the_default_user(path: Path) -> None:
+    path.write_bytes(b"user bob on >pw")
+    with pytest.raises(UsersError, match="needs a line for `user default`"):
+        read_users(config_with(path, ""))
+    path.write_bytes(b"user default on >pw")
+    assert [*read_users(config_with(path, ""))] == [b"default"]

@@ -188,3 +188,15 @@ def test_a_restricted_default_user_is_restricted_without_a_login_and_after_reset
         client.sendall(b"PING\r\nAUTH root x\r\nPING\r\nRESET\r\nPING\r\nQUIT\r\n")
         words = [line.split()[0] for line in replies]
     assert words == [b"-NOPERM", b"+OK", b"+PONG", b"+RESET", b"-NOPERM", b"+OK"]
+
+
+def test_a_node_that_the_cluster_rejects_queues_no_commands_for_later() -> None:
+    front_end = FakeFrontEnd(1)
+    front_end.feature_level, front_end.clients.is_shut_out = 0, True
+    with (
+        serving(front_end) as server,
+        socket.create_connection(("127.0.0.1", server.port), 30) as client,
+        client.makefile("rb") as replies,
+    ):
+        client.sendall(b"GET a\r\nPING\r\nQUIT\r\n")
+        assert [line.split()[0] for line in replies] == [b"-CLUSTERDOWN", b"+PONG", b"+OK"]

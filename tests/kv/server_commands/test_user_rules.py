@@ -23,7 +23,7 @@ def test_a_new_user_may_do_nothing() -> None:
     assert not nobody.is_on
     assert nobody.commands == frozenset()
     assert nobody.matches_key is not None
-    assert not nobody.matches_key(b"key")
+    assert not nobody.matches_key(b"key", 0)
     assert described(nobody) == b"user bob off -@all"
 
 
@@ -44,7 +44,7 @@ def test_keys_and_channels_have_patterns() -> None:
     bob = user("~app:* ~a &news*")
     assert bob.matches_key is not None
     assert bob.matches_channel is not None
-    assert [*map(bob.matches_key, (b"app:1", b"a", b"b"))] == [True, True, False]
+    assert [bob.matches_key(key, 0) for key in (b"app:1", b"a", b"b")] == [True, True, False]
     assert [*map(bob.matches_channel, (b"news1", b"x"))] == [True, False]
     assert user("~x allkeys &*").matches_key is None
 
@@ -66,7 +66,7 @@ def test_a_list_has_a_user_in_each_line() -> None:
     [
         (b"bob on", "line 1: it does not begin with `user`"),
         (b"user", "line 1: it does not begin with `user`"),
-        (b"\nuser default off", "line 2: the user default may do everything"),
+        (b"\nuser default (+get", "line 2: a selector lacks its"),
         (b"user bob on\nuser bob off", "line 2: the user 'bob' is there twice"),
         (b"user bob #secret", r"line 1: there is no rule \(not shown\)"),
     ],
