@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final, Protocol
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
 
 from rafter_kv.front_end.reply_slot import PENDING, deliver
+from rafter_kv.front_end.user_list import ClusterSettings, Finish
 from rafter_kv.results import Result
 
 if TYPE_CHECKING:
@@ -13,29 +14,6 @@ if TYPE_CHECKING:
 
 SETTINGS_LEVEL: Final = 2
 """Below this feature level each node has its own users and settings."""
-
-Finish = Callable[[Result], None]
-EditUsers = Callable[[Mapping[bytes, bytes]], tuple[dict[bytes, bytes], Result]]
-"""Takes the ACL line of each user. Returns new lines, empty for deleted users, and the reply.
-
-It may be called repeatedly, and may raise CommandError."""
-
-
-class ClusterSettings(Protocol):
-    """Replicates changes. Each method calls `finish` once, with the reply, and never at once."""
-
-    @property
-    def is_replicated(self) -> bool:
-        """Whether the cluster has SETTINGS_LEVEL, or is about to."""
-
-    def change(self, edit: EditUsers, values: Mapping[str, str | None], finish: Finish) -> None:
-        """Change users and settings atomically. None restores the configured value."""
-
-    def load(self, finish: Finish) -> None:
-        """Replace the users by those of this node's ACL file."""
-
-    def save(self, finish: Finish) -> None:
-        """Write the users to this node's ACL file."""
 
 
 def replicated_settings(connection: ClientConnection) -> ClusterSettings | None:

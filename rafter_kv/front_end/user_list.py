@@ -2,12 +2,33 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from rafter_kv.results import Result
 
-    from rafter_kv.front_end.cluster_settings import ClusterSettings
+Finish = Callable[[Result], None]
+EditUsers = Callable[[Mapping[bytes, bytes]], tuple[dict[bytes, bytes], Result]]
+"""Takes the ACL line of each user. Returns new lines, empty for deleted users, and the reply.
+
+It may be called repeatedly, and may raise CommandError."""
+
+
+class ClusterSettings(Protocol):
+    """Replicates changes. Each method calls `finish` once, with the reply, and never at once."""
+
+    @property
+    def is_replicated(self) -> bool:
+        """Whether the cluster has SETTINGS_LEVEL, or is about to."""
+
+    def change(self, edit: EditUsers, values: Mapping[str, str | None], finish: Finish) -> None:
+        """Change users and settings atomically. None restores the configured value."""
+
+    def load(self, finish: Finish) -> None:
+        """Replace the users by those of this node's ACL file."""
+
+    def save(self, finish: Finish) -> None:
+        """Write the users to this node's ACL file."""
 
 
 class UserList:

@@ -8,9 +8,10 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from rafter_kv.front_end.cluster_settings import EditUsers, replicated_settings, reply_later
+from rafter_kv.front_end.cluster_settings import replicated_settings, reply_later
 from rafter_kv.front_end.command_watch import LOAD_USERS, SAVE_USERS, USE_USERS
 from rafter_kv.front_end.user import DEFAULT_USER
+from rafter_kv.front_end.user_list import EditUsers
 from rafter_kv.results import OK, CommandError
 from rafter_kv.server_commands.local_command import quoted
 from rafter_kv.server_commands.user_rules import (

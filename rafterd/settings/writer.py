@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
-from rafter_kv.front_end.cluster_settings import Finish
+from rafter_kv.front_end.user_list import Finish
 from rafter_kv.results import CommandError, Result
 from rafterd.cluster_map.requests import TOO_MANY, UNKNOWN_OUTCOME
 from rafterd.cluster_map.settings import DOCUMENT_BYTES_MAX, TOKENS_MAX, ChangeSettings, Settings

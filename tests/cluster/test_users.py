@@ -3,6 +3,7 @@
 import signal
 import socket
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,7 @@ USERS = "user root on >of-root ~* &* +@all\nuser app on >of-app ~app:* +@all\n"
 
 def ask(node: Node, login: str, *commands: str | list[str], shard: int = 0) -> Any:
     """Send a pipeline. Return the last reply, or the first error."""
-    connection: Any = redis.Connection(
+    connection: Any = redis.Connection(  # type: ignore[no-untyped-call]
         HOST, node.client_port + 1 + shard, protocol=2, socket_timeout=30, decode_responses=True
     )
     connection.redis_connect_func = connection._parser.on_connect  # no commands before the login
@@ -39,6 +40,11 @@ def logs_in(node: Node, login: str, shard: int = 0) -> bool:
     reply = ask(node, login, "PING", shard=shard)
     assert reply == "PONG" or isinstance(reply, redis.AuthenticationError), reply
     return bool(reply == "PONG")
+
+
+def listens(node: Node) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((HOST, node.client_port + 1)) == 0
 
 
 def reload(node: Node) -> None:
@@ -142,7 +148,7 @@ def test_users_survive_a_join_a_crash_and_a_lockout_without_a_quorum(tmp_path: P
         first, port = cluster[1], free_ports(PORTS_PER_NODE)
         lines = cli(cluster, *AS_ROOT, "node", "add", peer_of(port))
         joined = launch(cluster, tmp_path, port, lines)
-        wait_for(joined.accepts_clients, "the new node listens")
+        wait_for(partial(listens, joined), "the new node listens")
         assert not logs_in(joined, "")
         assert logs_in(joined, "app of-app")
         joined.wait_ready()
@@ -153,7 +159,7 @@ def test_users_survive_a_join_a_crash_and_a_lockout_without_a_quorum(tmp_path: P
             node.kill()
         for node in (joined, first):
             node.start()
-            wait_for(node.accepts_clients, "it listens without a quorum")
+            wait_for(partial(listens, node), "it listens without a quorum")
             assert not any(logs_in(node, x) for x in ("", "first", "app of-app", "late of-late"))
             assert ask(node, "forgotten", "CONFIG GET timeout") == ["timeout", "77"]
             if node is joined:

@@ -76,6 +76,7 @@ LAYOUT = Layout(
 states = st.builds(
     MapState,
     version=st.integers(0, 1 << 60),
+    settings=st.just(NO_SETTINGS),
     nodes=st.dictionaries(st.integers(1, 9), records).map(
         lambda found: {node: replaced(record, node) for node, record in sorted(found.items())}
     ),

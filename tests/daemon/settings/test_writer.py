@@ -24,7 +24,7 @@ class World:
             is_applied=lambda _: False,
             random_bits=self.random.getrandbits,
             now_seconds=lambda: self.now,
-            call_later=lambda _, *call: self.calls.append(partial(*call)),
+            call_later=lambda _, call, *rest: self.calls.append(partial(call, *rest)),
         )
         for letter in letters:
             writer.submit(partial(self.edit, letter), self.replies.append)
