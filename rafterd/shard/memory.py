@@ -57,7 +57,7 @@ class ShardMemory:
     ) -> None:
         """With `bytes_max` 0 this node has no limit, but those of other nodes still count."""
         self._node = node
-        self._bytes_max = bytes_max
+        self._configured_bytes = bytes_max
         self._shared = shared
         self._counters = shared.counter_words(shard)
         self._services = services
@@ -71,6 +71,10 @@ class ShardMemory:
         self._full_until: dict[int, float] = {}
         self._full_nodes: frozenset[int] = frozenset()
         self._told: set[int] = set()
+
+    @property
+    def _bytes_max(self) -> int:
+        return self._shared.maxmemory_bytes(self._configured_bytes)
 
     def count(self, group: int, used_bytes: int) -> None:
         """Record the current size of a group's data."""
@@ -109,7 +113,7 @@ class ShardMemory:
 
     def _is_full(self) -> bool:
         used_bytes = self._shared.total(Counter.MEMORY_USED_BYTES)
-        return 0 < self._shared.maxmemory_bytes(self._bytes_max) <= used_bytes
+        return 0 < self._bytes_max <= used_bytes
 
     def tell_leaders(self, replicas: Iterable[Replica]) -> None:
         """If this node is full, tell the leaders of these groups. Call it once a second."""

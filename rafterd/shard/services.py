@@ -116,15 +116,7 @@ class ShardServices:
         self.front = self._make_front(slices)
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._listeners = ClientListeners(boot, self.front, loop)
-        self._data_groups = DataGroups(
-            config=config,
-            shared=shared,
-            host=self.host,
-            places=places,
-            messages=self._messages,
-            images=self._images,
-            scripts=self.front.coordinator.environment,
-        )
+        self._data_groups = self._make_data_groups()
         self.repairs = self._make_repairs(environment)
         self._settings = self._make_settings(environment)
         self._keeper = self._make_keeper(owned, environment, on_fatal)
@@ -317,6 +309,17 @@ class ShardServices:
             lanes=host.lanes,
             now_seconds=self._loop.time,
             call_later=self._loop.call_later,
+        )
+
+    def _make_data_groups(self) -> DataGroups:
+        return DataGroups(
+            config=self._config,
+            shared=self._shared,
+            host=self.host,
+            places=self.places,
+            messages=self._messages,
+            images=self._images,
+            scripts=self.front.coordinator.environment,
         )
 
     def _make_settings(self, environment: Environment) -> ShardSettings:

@@ -127,7 +127,7 @@ def test_users_are_read_from_their_file_and_again_by_all_shards(tmp_path: Path) 
         assert has_access(b"eve", b"a") == [True, True]
 
 
-def test_users_that_clients_change_outlive_a_shard_and_saved_ones_the_node(tmp_path: Path) -> None:
+def test_users_that_clients_change_outlive_a_shard_and_the_node(tmp_path: Path) -> None:
     path = tmp_path / "users.acl"
     path.touch(0o600)
     extra = {"client": f'requirepass = "admin"\nacl_file = "{path}"'}
@@ -147,10 +147,11 @@ def test_users_that_clients_change_outlive_a_shard_and_saved_ones_the_node(tmp_p
         node.wait_ready()
         assert ask(b"DELUSER", b"eve") == b":1\r\n"
         assert ask(b"SAVE", port=1) == b"+OK\r\n"
+        assert path.read_text().split()[:2] == ["user", "bob"]
         assert ask(b"SETUSER", b"ann", b"on") == b"+OK\r\n"
         node.terminate()
         node.start()
         node.wait_ready()
         assert [ask(b"USERS", port=shard) for shard in (1, 2)] == [
-            b"*2\r\n$3\r\nbob\r\n$7\r\ndefault\r\n"
+            b"*3\r\n$3\r\nann\r\n$3\r\nbob\r\n$7\r\ndefault\r\n"
         ] * 2

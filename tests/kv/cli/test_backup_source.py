@@ -34,6 +34,7 @@ class ClusterServer(RespServer):
         self.asked: Counter[int] = Counter()
         self.handlers |= {
             b"RAFTER.STATUS": self._status,
+            b"ACL": lambda _: b"*0\r\n",
             b"MULTI": lambda _: b"+OK\r\n",
             b"TIME": lambda _: b"+QUEUED\r\n",
             b"RAFTER.IMAGE": self._keep,
