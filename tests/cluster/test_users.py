@@ -116,6 +116,7 @@ def test_settings_take_effect_on_other_nodes(three: Cluster) -> None:
         events.subscribe("__keyevent@0__:set")
         assert events.get_message(timeout=30)
         client.set("key", 1)
+        client.set("large", bytes(100_000))
         assert events.get_message(timeout=30)["data"] == b"key"
     stopped = str(ask(other, ROOT, ["EVAL", "while true do end", "0"]))
     assert "than 0.02 s" in stopped or "than 0.24 s" in stopped  # CPU time, or elapsed time

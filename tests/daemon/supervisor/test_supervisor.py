@@ -308,7 +308,7 @@ def test_a_child_has_no_descriptors_of_the_supervisor(start_node: StartNode, kin
     for targets in (*first, restarted):
         # Besides its own sockets a shard holds the directory's lock and the text that all share.
         texts = ["/memfd"] * 2  # `user_text` and `file_text` of the shared state
-    assert [target for target in targets.split() if not target.endswith("/lock")] == texts
+        assert [target for target in targets.split() if not target.endswith("/lock")] == texts
 
 
 def test_ready_is_told_only_when_every_shard_serves(tmp_path: Path, start_node: StartNode) -> None:
