@@ -116,6 +116,13 @@ class MapDistribution:
             self._queue_for_local_shards()
             self._send()
 
+    def restore(self, publication: Publication | None) -> None:
+        """Publish a map that this node had earlier, if it is newer. Only shard 0 calls this."""
+        if publication is not None and publication.version > self.publication.version:
+            self._use(publication)
+            self._queue_for_local_shards()
+            self._send()
+
     def subscribe(self) -> None:
         """Ask the other nodes for each newer map: the system group brings none here any more."""
         self._is_subscribed = True

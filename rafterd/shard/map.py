@@ -33,7 +33,8 @@ from rafterd.cluster_map.system_members import SystemMembers
 from rafterd.engine.engine import Engine
 from rafterd.engine.replica import Replica
 from rafterd.host.replica_making import RecoveredReplica
-from rafterd.placement import SYSTEM_GROUP
+from rafterd.placement import SYSTEM_GROUP, generation_of
+from rafterd.shard.spare_map import SpareMap
 from rafterd.shard.startup import initial_membership
 from rafterd.words import ShardingWord
 
@@ -59,6 +60,7 @@ class ShardMap:
         *,
         boot: ShardBoot,
         places: Places,
+        spare: SpareMap,
         registry: Registry,
         exchanger: Exchanger,
         engine: Engine,
@@ -97,6 +99,7 @@ class ShardMap:
             config, self.requests, lambda: self._distribution.publication
         )
         self._places = places
+        self._spare = spare
         self._sharding_version = -1
         self._layout: LayoutRecord | None = None
         self._on_places_changed = on_places_changed
@@ -127,6 +130,8 @@ class ShardMap:
         self, made: RecoveredReplica[ClusterMapMachine], resharder: Resharder
     ) -> SystemGroup:
         """In shard 0, start the service of the system group. The shard then has a map."""
+        if generation_of(made.replica.node.node_id):  # it may not have caught up
+            self._distribution.restore(self._spare.load())
         members = SystemMembers(made.replica, self._hand_over)
         away_seconds = self._boot.config.cluster.away_seconds
         planner = Planner(away_seconds, self._now_seconds, self._loads)
@@ -151,9 +156,10 @@ class ShardMap:
     def stop_system_group(self) -> None:
         """In shard 0, continue without the system group, until its replica is rebuilt.
 
-        The map comes from other nodes from now on. If there was none yet, the registries use the
-        configuration until then.
+        The map comes from other nodes from now on. Until then the shards use the spare copy, or
+        else the configuration.
         """
+        self._distribution.restore(self._spare.load())
         if self._system is None and not self._distribution.publication.version:
             self._distribution.publish(MapState(), is_committed=False)
         self._system = self.requests.system = None
@@ -280,6 +286,11 @@ class ShardMap:
             self._placer.poll(self._places.unsettled, replaced)
         if publication.feature_level >= LAYOUT_LEVEL:
             self._member_check.poll()
+
+    def store_spare(self) -> None:
+        """In shard 0, keep the spare copy of the map current."""
+        if self._boot.shard == 0:
+            self._spare.follow(self._distribution.publication)
 
     def announce_zone(self) -> None:
         """In shard 0, tell the leader of the system group which zone this node is in."""

@@ -48,7 +48,8 @@ from rafterd.shard.repair_advice import repair_advice
 from rafterd.shard.repairs import Repairs
 from rafterd.shard.scripts import log_script
 from rafterd.shard.sharding import ShardSharding
-from rafterd.shard.startup import initial_membership, make_hello, open_log
+from rafterd.shard.spare_map import SpareMap
+from rafterd.shard.startup import initial_membership, make_hello, open_log, own_directory
 from rafterd.words import Counter
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -170,6 +171,7 @@ class ShardServices:
         host, loads = self.host, self._load_exchange
         return ShardMap(
             boot=self._boot,
+            spare=SpareMap(own_directory(self._boot), environment.files, self._loop),
             places=self.places,
             registry=host.registry,
             exchanger=self.exchanger,
@@ -565,6 +567,7 @@ class ShardServices:
         """Publish the state of links, and do the regular work of the host. Called once a second."""
         publish_peers(self._shared, self._boot.shard, self.exchanger)
         self._map.announce_zone()
+        self._map.store_spare()
         self._memory.tell_leaders(self.engine.replicas.values())
         self._messages.housekeep()
         self._images.look()
