@@ -100,6 +100,17 @@ class GroupLog:
         membership = self._founding if recorded is None else recorded
         return Snapshot(index, metadata.snapshot_term, membership)
 
+    def verify_record(self, index: int) -> tuple[int, int]:
+        """Read the record of an entry from its file; return the next index and the bytes read.
+
+        `index` must be within the log.
+        """
+        slot = self._index.slot(self._index.position(index))
+        self._reader.forget_record()
+        self._read(slot)
+        self._reader.forget_record()
+        return slot.last_index + 1, slot.length
+
     def _stored_entries(self, low: int, high: int, bytes_max: int) -> list[Entry]:
         """Return entries from disk, record by record, and the newest ones from memory."""
         picked: list[Entry] = []

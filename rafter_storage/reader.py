@@ -44,6 +44,10 @@ class RecordReader:
         if self._last_location[0] == sequence:
             self._last_location = (0, 0)
 
+    def forget_record(self) -> None:
+        """Drop the cached entries of the last record."""
+        self._last_location, self._last_entries = (0, 0), []
+
     def path(self, sequence: int) -> Path:
         """Return the file of a segment."""
         return self._segments[sequence][0]

@@ -98,6 +98,10 @@ class Counter(IntEnum):
     REPAIRS_TOTAL = 81
     REPAIRS_PENDING = 82
     REPAIRS_BLOCKED = 83
+    CHECKS_TOTAL = 100
+    CHECKS_FAILED_TOTAL = 101
+    CHECKSUM_FAILURES_TOTAL = 102
+    INTEGRITY_ALARMS = 103
     SETTINGS_VERSION = 110
     """The version of the cluster's users and settings that the shard has applied."""
 

@@ -19,6 +19,7 @@ from rafter_kv.cli.archive import archive
 from rafter_kv.cli.arguments import TextCommand
 from rafter_kv.cli.backup import backup
 from rafter_kv.cli.balance import balance
+from rafter_kv.cli.check import check
 from rafter_kv.cli.import_file import import_file
 from rafter_kv.cli.leaders import leader
 from rafter_kv.cli.nodes import node, replicas
@@ -285,6 +286,7 @@ def status(settings: Settings) -> None:
 
 cli.add_command(archive)
 cli.add_command(backup)
+cli.add_command(check)
 cli.add_command(restore)
 cli.add_command(import_file)
 cli.add_command(leader)

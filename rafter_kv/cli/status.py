@@ -166,6 +166,11 @@ def _held_keys(status: ClusterStatus) -> Iterator[str]:
 
 def _troubles(status: ClusterStatus) -> Iterator[str]:
     """Yield what an operator has to do something about, and what."""
+    if any(row.get("integrity_alarms") for row in status.shards):
+        yield (
+            "Integrity alarm: replicas differ or are damaged, and have no healthy majority. "
+            "Run `rafter-cli check`, and see docs/integrity.md."
+        )
     level, older = _next_level(status)
     if older:
         yield (

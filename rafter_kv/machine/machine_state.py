@@ -397,7 +397,7 @@ class MachineState(ServedMachine):
         """Digest keys, values, deadlines, sessions with their results, and the log's time.
 
         Equal on all replicas that applied the same entries, however they came by them. Walks all
-        keys (about a second for a million): for tests and for checks on demand.
+        keys (about a second for a million): for tests. Servers compare a `StateDigest`.
         """
         digest = xxh3_64_intdigest(b"%d" % self._stamp_ms)
         for database, keyspace in self._databases.numbered():

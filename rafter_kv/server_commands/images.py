@@ -9,6 +9,7 @@ log, index, term, last   `[entries, index, term, ahead_ms]`: committed entries b
                          up to `last`, and where they end. -NOLOG if the log does not go on there.
 snapshot, least, chunk   `[bytes, index, term, chunks]`: of the oldest snapshot that has the entry
                          `least`. -NOSNAPSHOT until there is one; it is being taken.
+check, start             `[state, detail, node]` of the integrity check that `start` 1 has begun.
 =======================  ===============================================================
 
 `ahead_ms` tells how far the group's time is ahead of the time of day. Each entry is its term and
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
 def _ask(connection: ClientConnection, kind: str, names: list[bytes], words: list[bytes]) -> Result:
     """Ask for a part; `words` are the group, the node, and the numbers of the question."""
-    if connection.user.matches_key is not None:
+    if kind != "check" and connection.user.matches_key is not None:
         return "-NOPERM A backup has all keys, and so is for users with the rule allkeys"
     numbers: list[int] = []
     for word in words:
@@ -62,6 +63,11 @@ def _read_snapshot(connection: ClientConnection, command: list[bytes]) -> Result
     return _ask(connection, "snapshot", [], command[1:])
 
 
+def _check(connection: ClientConnection, command: list[bytes]) -> Result:
+    """RAFTER.CHECK group node start."""
+    return _ask(connection, "check", [], command[1:])
+
+
 SPECS: Final[tuple[CommandSpec, ...]] = tuple(
     local(
         name,
@@ -72,9 +78,15 @@ SPECS: Final[tuple[CommandSpec, ...]] = tuple(
         flags=("admin", "noscript"),
         complexity="O(1)",
         categories=("dangerous",),
-        differs="See [backup](backup.md).",
+        differs="See [checks](integrity.md)." if handler is _check else "See [backup](backup.md).",
     )
     for name, arity, handler, summary in (
+        (
+            "RAFTER.CHECK",
+            4,
+            _check,
+            "Starts an integrity check of a group at its leader, or returns the result.",
+        ),
         (
             "RAFTER.IMAGEPART",
             5,

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from rafter_kv.state.deadlines import NO_KEYS, Deadlines
 from rafter_kv.state.removed import RemovedBuckets, dropped, free
@@ -14,7 +15,7 @@ Item = TypeVar("Item")
 class KeyBuckets:
     """Values and deadlines by bucket: the part of a key space that can be frozen."""
 
-    __slots__ = ("buckets", "collection_count", "deadlines", "frozen")
+    __slots__ = ("buckets", "checked", "collection_count", "deadlines", "frozen")
 
     def __init__(self, bucket_count: int) -> None:
         self.buckets: list[dict[bytes, Value]] = [NO_KEYS] * bucket_count
@@ -22,6 +23,8 @@ class KeyBuckets:
         self.collection_count = 0
         """The number of keys whose value is no string."""
         self.frozen: FrozenKeys | None = None
+        self.checked: FrozenKeys | None = None
+        """A second view, for the comparison of replicas."""
 
     @property
     def key_count(self) -> int:
@@ -67,6 +70,11 @@ class FrozenKeys:
         self.expires_count = keyspace.expires_count
         self.collection_count = keyspace.collection_count
 
+    def narrow(self, first: int, end: int) -> None:
+        """Give up all buckets outside a range."""
+        self._originals[:first] = [None] * first
+        self._originals[end:] = [None] * (len(self._originals) - end)
+
     def keep(self, number: int, key: bytes) -> None:
         """Keep a key of bucket `number` as it is before its first change. Owner's thread."""
         originals = self._originals[number]
@@ -103,7 +111,7 @@ class FrozenKeys:
         originals = self._originals[number]
         changed = {} if originals is None else originals.copy()
         self._originals[number] = None
-        if keyspace.frozen is not self or originals is None:
+        if (keyspace.frozen is not self and keyspace.checked is not self) or originals is None:
             raise RuntimeError("these frozen keys were read, closed, or given up for later ones")
         kept_deadlines = self._deadlines.pop(number, {})
         for key, value in changed.items():
@@ -111,10 +119,12 @@ class FrozenKeys:
             _put_back(deadlines, key, kept_deadlines.get(key))
         return values, deadlines
 
-    def close(self) -> None:
+    def close(self, let_go: Callable[[list[Any]], None] = free) -> None:
         """Let the key space change without keeping anything. Closing twice is harmless."""
         if self._keyspace.frozen is self:
             self._keyspace.frozen = None
+        if self._keyspace.checked is self:
+            self._keyspace.checked = None
         for number in range(len(self._originals)):
             originals, self._originals[number] = self._originals[number], None
             self._deadlines.pop(number, None)
@@ -122,13 +132,13 @@ class FrozenKeys:
                 # A copy: the owner's thread may be keeping another key at this moment.
                 large = dropped(list(originals.values()))
                 del originals
-                free(large)
+                let_go(large)
         cleared, self._cleared = self._cleared, None
         if cleared is not None:
             # Copies: another thread may still be reading a bucket.
             parts = [RemovedBuckets([*cleared[0]]), RemovedBuckets([*cleared[1]])]
             del cleared
-            free(parts)
+            let_go(parts)
 
 
 def _put_back(bucket: dict[bytes, Item], key: bytes, item: Item | None) -> None:

@@ -290,12 +290,19 @@ class KeySpace(KeyBuckets):
         self.frozen = FrozenKeys(self)
         return self.frozen
 
+    def freeze_for_check(self, first: int, end: int) -> FrozenKeys:
+        """Like `freeze`, for a range of buckets. Neither gives up the view of the other."""
+        self._epoch += 1
+        keys = self.checked = FrozenKeys(self)
+        keys.narrow(first, end)
+        return keys
+
     def release(self) -> list[Sized]:
         """Return the parts of the key space, so that the caller can free them one by one.
 
         May be called from any thread. Frozen keys are given up; look-ups go on to work.
         """
-        self.frozen = None
+        self.frozen = self.checked = None
         return [RemovedBuckets([*self.buckets]), *self.deadlines.parts()]
 
     def get(self, key: bytes, now_ms: int) -> bytes | None:
@@ -477,7 +484,7 @@ class KeySpace(KeyBuckets):
 
         An image or a long reply may go on reading the present one.
         """
-        if self.frozen is None and not value.readers:
+        if self.frozen is None and self.checked is None and not value.readers:
             value.epoch = self._epoch
             return value
         number = bucket_of(key)
@@ -618,9 +625,9 @@ class KeySpace(KeyBuckets):
 
     def clear(self) -> None:
         """Remove all keys, in a time that does not depend on their number: see `let_go`."""
-        frozen = self.frozen
-        if frozen is not None:
-            frozen.keep_all()
+        for frozen in (self.frozen, self.checked):
+            if frozen is not None:
+                frozen.keep_all()
         # A key that is not there does not change.
         absent = {
             key: number
@@ -686,3 +693,6 @@ class KeySpace(KeyBuckets):
         frozen = self.frozen
         if frozen is not None:
             frozen.keep(number, key)
+        checked = self.checked
+        if checked is not None:
+            checked.keep(number, key)

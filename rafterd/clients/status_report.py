@@ -34,6 +34,7 @@ _NEWER_SHARD_FIELDS = (
     "transactions_holding",
     "waiting_for_keys",
     *_RATE_FIELDS,
+    "integrity_alarms",
 )
 """Fields that nodes of earlier versions do not report.
 
@@ -84,6 +85,7 @@ def local_report(shared: SharedState) -> list[Any]:
             shared.get(shard, Counter.WAITING_FOR_KEYS),
             shared.get(shard, Counter.KEYED_PER_SECOND),
             shared.get(shard, Counter.CROSS_GROUP_PER_SECOND),
+            shared.get(shard, Counter.INTEGRITY_ALARMS),
         ]
         for shard in range(shared.shards)
     ]

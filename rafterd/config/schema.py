@@ -285,6 +285,7 @@ class StorageSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     segment_bytes: Annotated[int, Meta(ge=1 << 20, le=SEGMENT_BYTES_MAX)] = 64 << 20
     tail_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 32)] = 4 << 20
     sync: Literal["auto", "thread", "inline"] = "auto"
+    check_interval_seconds: Annotated[int, Meta(ge=0, le=31_536_000)] = 21_600
 
 
 class SnapshotSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

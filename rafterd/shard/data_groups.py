@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable
 from functools import partial
 
 from rafter_kv.evaluation.script_run import ScriptEnvironment
@@ -43,6 +44,7 @@ class DataGroups:
         places: Places,
         messages: MessageExchange,
         images: BackupImages,
+        on_mark: Callable[[int, bytes], None],
         scripts: ScriptEnvironment,
     ) -> None:
         self._config = config
@@ -51,6 +53,7 @@ class DataGroups:
         self._places = places
         self._messages = messages
         self._images = images
+        self._on_mark = on_mark
         self._scripts = scripts
         self._events: KeyEvents | None = None
         self._classes = ""
@@ -86,6 +89,7 @@ class DataGroups:
         count = self._config.cluster.groups
         connect_scripts(machine.scripts, group, count, self._messages.tell)
         machine.publish = self._publish
+        machine.mark_with(partial(self._on_mark, group))
         machine.keep_images_with(partial(self._keep_image, group, machine))
 
     def use_events(self, classes: str) -> None:

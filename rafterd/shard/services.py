@@ -31,6 +31,7 @@ from rafterd.host.events import GroupEvent, GroupStopped, LeaderChanged
 from rafterd.host.group_host import GroupHost
 from rafterd.host.interfaces import Surroundings
 from rafterd.host.replica_making import Unservable
+from rafterd.integrity.checker import Checker
 from rafterd.leaders.leader_exchange import LeaderExchange
 from rafterd.leaders.moves import LeaderMoves
 from rafterd.migration.service import MigrationService
@@ -113,12 +114,13 @@ class ShardServices:
         self._messages = self._make_messages(slices)
         self._images = self._make_images()
         self._archive_parts = self._make_archive_parts()
+        self.repairs = self._make_repairs(environment)
+        self.checker = Checker(boot, self.host, self.repairs.rebuild, environment.files, loop)
         self._part_requests = self._make_part_requests()
         self.front = self._make_front(slices)
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._listeners = ClientListeners(boot, self.front, loop)
         self._data_groups = self._make_data_groups()
-        self.repairs = self._make_repairs(environment)
         self._settings = self._make_settings(environment)
         self._keeper = self._make_keeper(owned, environment, on_fatal)
         if boot.shard == 0 and not self._keeper.open_system_group():
@@ -269,6 +271,7 @@ class ShardServices:
         return PartRequests(
             place=(self._config.node.id, self._boot.shard),
             readers={
+                "check": self.checker.answer,
                 "image": self._images.answer,
                 "log": self._archive_parts.answer_log,
                 "snapshot": self._archive_parts.answer_snapshot,
@@ -321,6 +324,7 @@ class ShardServices:
             places=self.places,
             messages=self._messages,
             images=self._images,
+            on_mark=self.checker.mark,
             scripts=self.front.coordinator.environment,
         )
 
@@ -406,6 +410,7 @@ class ShardServices:
             self._load_exchange.receive(node, items)
         self._memory.receive(node, items)
         self._settings.receive(node, shard, items)
+        self.checker.receive(node, items)
         self._sharding.survey.receive(node, shard, items)
         self.front.watch.receive(node, shard, items)
         self._part_requests.receive(node, shard, items)
@@ -572,6 +577,7 @@ class ShardServices:
         self._messages.housekeep()
         self._images.look()
         self.repairs.housekeep()
+        self.checker.housekeep()
         self._sharding.survey.housekeep()
         self.host.housekeep()
 
@@ -611,6 +617,7 @@ class ShardServices:
         self.front.slices.close()
         self._migrations.close()
         self._settings.close()
+        await self.checker.close()
         await self._keeper.close()
         self._images.close()
         self._archive_parts.close()

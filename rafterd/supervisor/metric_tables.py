@@ -161,6 +161,15 @@ SHARD_COUNTERS = (
         Counter.CLIENT_TLS_REFUSED_TOTAL,
         "Connections of clients that ended in TLS: a certificate that does not fit, no TLS.",
     ),
+    ShardMetric("rafter_checks", Counter.CHECKS_TOTAL, "Integrity checks completed."),
+    ShardMetric(
+        "rafter_checks_failed", Counter.CHECKS_FAILED_TOTAL, "Integrity checks that found a fault."
+    ),
+    ShardMetric(
+        "rafter_checksum_failures",
+        Counter.CHECKSUM_FAILURES_TOTAL,
+        "Damaged logs and snapshots that integrity checks found.",
+    ),
     ShardMetric(
         "rafter_snapshots_taken", Counter.SNAPSHOTS_TAKEN_TOTAL, "Snapshots taken of groups here."
     ),
@@ -291,6 +300,11 @@ SHARD_GAUGES = (
         "rafter_repairs_blocked",
         Counter.REPAIRS_BLOCKED,
         "Damaged replicas that cannot be rebuilt; the log says why.",
+    ),
+    ShardMetric(
+        "rafter_integrity_alarms",
+        Counter.INTEGRITY_ALARMS,
+        "Groups here that failed a check and have no healthy majority to rebuild from.",
     ),
     ShardMetric("rafter_sessions", Counter.SESSIONS, "Sessions remembered by state machines."),
     ShardMetric("rafter_peer_links_up", Counter.PEER_LINKS_UP, "Links to other nodes that are up."),

@@ -15,6 +15,7 @@ import pytest
 from tests.cluster.counting import Counting, Increment
 from tests.cluster.kit import Cluster, wait_for
 from tests.cluster.states import stop_and_compare
+from tests.cluster.test_integrity import cli_passes
 from tests.cluster.test_upgrade import level_of, packages_of, with_data_of
 from tests.cluster.workload import connect
 
@@ -117,6 +118,8 @@ def test_scripts_count_exactly_at_every_node_during_a_rolling_upgrade(tmp_path: 
                     if count:
                         assert increments[key](client, key) == int(count) + 1, "no script is torn"
             assert "Traceback" not in node.log()
+        wait_for(lambda: cli_passes(cluster, "check"), "an integrity check passes")
+        assert not any(node.metric("rafter_checks_failed_total") for node in cluster)
         assert stop_and_compare(*cluster) == []
     finally:
         cluster.stop()

@@ -17,6 +17,7 @@ from tests.sim.plans import (
     Plan,
     quick,
     small,
+    with_checks,
     with_leases,
     with_migrations,
     with_moves,
@@ -41,6 +42,7 @@ from tests.sim.simulation import Simulation
 @click.option("--transactions", is_flag=True, help="All of them with transactions over groups.")
 @click.option("--migrations", is_flag=True, help="All of them with slots that move between groups.")
 @click.option("--repairs", is_flag=True, help="All of them with replicas that are damaged.")
+@click.option("--checks", is_flag=True, help="All of them with an integrity check each second.")
 @click.option("--trace", is_flag=True, help="Print a line for each event of --seed.")
 @click.option(
     "--history", type=click.Path(path_type=Path), help="Save the operations of --seed in a file."
@@ -59,6 +61,7 @@ def main(
     transactions: bool,
     migrations: bool,
     repairs: bool,
+    checks: bool,
     trace: bool,
     history: Path | None,
 ) -> None:
@@ -67,6 +70,7 @@ def main(
         (small, is_small),
         (functools.partial(with_shape, nodes=nodes, groups=groups), bool(nodes or groups)),
         (with_repairs, repairs),
+        (with_checks, checks),
         (with_leases, leases),
         (with_transactions, transactions),
         (with_moves, moves),

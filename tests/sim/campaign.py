@@ -122,6 +122,8 @@ class Summary:
             f"groups came to another place {self.tally[MOVED]} times; "
             f"nodes went on alone {self.tally[ALONE]}"
         )
+        if self.tally["check ok"]:
+            yield f"integrity checks passed {self.tally['check ok']} times"
         yield f"backups were restored {self.tally[RESTORED]} times"
         yield f"replicas or logs were damaged for a repair {self.tally['damage']} times"
         yield f"transactions wrote to several groups {self.tally[EXECUTED]} times"

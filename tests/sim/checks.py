@@ -65,6 +65,8 @@ class Checks:
         self._committed: dict[int, dict[int, _Commit]] = {}
         self._sent: dict[tuple[int, int, int], tuple[int, int]] = {}
         self._applied: dict[tuple[int, int], int] = {}
+        self.diverged: set[int] = set()
+        """The groups in which a test has made replicas differ."""
         self._digests: dict[tuple[int, int], tuple[int, int]] = {}
         self.applied_total = 0
         self.images: Images = {}
@@ -80,6 +82,12 @@ class Checks:
         """See that no log lacks what it has acknowledged: no disk here forgets what was synced."""
         if "truncated or lost" in str(error):
             self._world.violated(f"group {group}: node {node} stops: {error}")
+
+    def saw_verdict(self, group: int, state: str, detail: str) -> None:
+        """Count an integrity check. It must find no difference that a test has not planted."""
+        self._world.tally[f"check {state}"] += 1
+        if "differs" in detail and group not in self.diverged:
+            self._world.violated(f"group {group}: false alarm: {detail}")
 
     def saw_sleep(self, count: int) -> None:
         """Count replicas that have fallen asleep: a campaign without any would not test sleep."""
@@ -271,6 +279,8 @@ class Checks:
 
     def same_state(self, node: int, group: int, index: int, digest: int) -> None:
         """Compare the state of a machine at an index with that of others there."""
+        if group in self.diverged:
+            return
         other, earlier = self._digests.setdefault((group, index), (node, digest))
         if earlier != digest:
             self._world.violated(

@@ -281,6 +281,12 @@ def make_plan(draw: random.Random, kinds: tuple[str, ...]) -> Plan:
     return dataclasses.replace(plan, has_transactions=own.random() < TRANSACTIONS_SHARE)
 
 
+def with_checks(plan: Plan) -> Plan:
+    """Return a plan whose replicas are compared every second."""
+    settings = plan.settings | {"storage.check_interval_seconds": 1}
+    return dataclasses.replace(plan, settings=settings)
+
+
 def with_leases(plan: Plan) -> Plan:
     """Return a plan whose leaders have leases, and an election timeout long enough for them."""
     return dataclasses.replace(

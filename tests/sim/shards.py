@@ -214,10 +214,19 @@ class SimShard:
         )
         images: Any = SimImages(self.loop, self.services.host.snapshots, self._checks.images)
         self.services._data_groups._images = images
+        checker: Any = self.services.checker
+        checker._conclude = functools.partial(self._conclude_check, checker._conclude)
         starting = self.loop.create_task(self.services.start())
         starting.add_done_callback(self._started)
         self._next_tick_seconds = self.loop.time()
         self._on_tick()
+
+    def _conclude_check(
+        self, conclude: Callable[..., None], replica: Replica, state: str, detail: str, faulty: int
+    ) -> None:
+        if replica.is_leader:
+            self._checks.saw_verdict(replica.group, state, detail)
+        conclude(replica, state, detail, faulty)
 
     def _fatal(self, error: BaseException) -> None:
         if not self.loop.is_dead:

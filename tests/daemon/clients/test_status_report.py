@@ -81,7 +81,7 @@ def test_a_node_reports_what_is_in_its_shared_words(config: Config, shared: Shar
     shared.set_group(1, GroupWord.STATE, GroupState.STARTING)
     version, shards, groups, _ = local_report(shared)
     assert isinstance(version, str)
-    assert shards == [[0, ShardState.DRAINING, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0]]
+    assert shards == [[0, ShardState.DRAINING, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]]
     assert groups == [
         [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, 0],
         [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, 0],
@@ -99,6 +99,8 @@ def test_held_keys_and_waits_are_shown(config: Config, shared: SharedState) -> N
     shared.counter_words(0)[Counter.WAITING_FOR_KEYS] = 6
     (row,) = reply_of(config, {1: local_report(shared)})[b"shards"]
     assert (row[b"transactions_holding"], row[b"waiting_for_keys"]) == (3, 6)
+    shared.set_counter(0, Counter.INTEGRITY_ALARMS, 2)
+    assert local_report(shared)[1][0][12] == 2
 
 
 def test_a_damaged_log_of_the_cluster_map_is_shown(config: Config, shared: SharedState) -> None:

@@ -1,0 +1,1 @@
+"""Background checks that replicas are equal and their files are intact."""
