@@ -447,7 +447,9 @@ class Engine(RoundScheduler):
         if replica.is_busy and replica not in self._working:
             self._working[replica] = None
             work = self._continue_work(replica)
-            if self.slices.is_late():
+            if replica.defers(ready):
+                self._loop.call_soon(self.slices.begin_soon, work)  # behind the flusher's turn
+            elif self.slices.is_late():
                 self.slices.begin_soon(work)
                 self._wait_for_rest(replica)
             else:

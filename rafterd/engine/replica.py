@@ -105,6 +105,8 @@ LOG_START: Final = LogPosition()
 CHANGES_REMEMBERED: Final = 64
 APPLIED_BYTES_MAX: Final = 32 << 10
 """Payload bytes that are applied at once; further entries are applied in slices."""
+DEFERRED_BYTES_MIN: Final = 2 << 10
+"""A follower applies so many payload bytes only after it has begun to store its new entries."""
 
 
 class Replica:
@@ -319,8 +321,9 @@ class Replica:
             self.installing_index = ready.snapshot.index
         committed = ready.committed
         if committed:
-            if self.is_busy:
+            if self.is_busy or self.defers(ready):
                 self._backlog.append(committed)
+                self.is_busy = True
             else:
                 count = self._apply(committed)
                 if count == len(committed):
@@ -334,6 +337,16 @@ class Replica:
         if self._reads and not self.is_busy:
             self._confirm_reads()
         return ready
+
+    def defers(self, ready: Ready) -> bool:
+        """Tell whether applying would delay an acknowledgement for which the leader waits.
+
+        A follower learns of a commit with the next entries. If it stores these first, it applies
+        while the leader answers its clients.
+        """
+        if self.is_leader or not ready.entries or ready.snapshot is not None:
+            return False
+        return payloads_bytes(ready.committed) >= DEFERRED_BYTES_MIN
 
     def _all_applied(self, committed: list[Entry]) -> None:
         last = committed[-1]

@@ -27,7 +27,7 @@ A batch with scripts waits until no entry is in flight, and is evaluated first: 
 """
 
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from typing import Any, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
@@ -62,6 +62,12 @@ from rafterd.routing.waiting_list import CallWaiter, WaiterId, WaitingList
 from rafterd.words import Counter, GroupWord
 
 ENTRIES_IN_FLIGHT_MAX: Final = 2
+SHARED_COMMANDS_MIN: Final = 8
+"""An entry with so many commands shows load: the next waits for it, unless that one is large.
+
+Otherwise each router's batch would be an entry, and an entry costs as much as dozens of commands.
+"""
+LARGE_COMMANDS_MIN: Final = 128
 READ_ROUNDS_IN_FLIGHT_MAX: Final = 2
 ENTRY_BYTES_MAX = 1 << 20
 LINGER_SECONDS: Final = 0.002
@@ -77,6 +83,10 @@ def _call_nobody(_waiter: WaiterId, _is_called: bool) -> None:
 
 def _do_nothing() -> None:
     """Stand for what cancels a timer, while none runs."""
+
+
+def _commands(requests: Iterable[Request]) -> int:
+    return sum(len(request.batch.commands) for request in requests)
 
 
 class ProposedEntry(Proposal):
@@ -488,8 +498,14 @@ class GroupService(GroupAnswers):
 
     def _entries_max(self) -> int:
         pieces = self._pieces
-        is_whole = pieces is None or pieces.are_proposed
-        return ENTRIES_IN_FLIGHT_MAX if is_whole else PIECES_IN_FLIGHT_MAX
+        if pieces is not None and not pieces.are_proposed:
+            return PIECES_IN_FLIGHT_MAX
+        is_loaded = (
+            bool(self.in_flight) and _commands(self.in_flight[0].writes) >= SHARED_COMMANDS_MIN
+        )
+        if is_loaded and _commands(self._queue) < LARGE_COMMANDS_MIN:
+            return 1
+        return ENTRIES_IN_FLIGHT_MAX
 
     def _form_entry(self) -> bool:
         """Propose one entry from the head of the queue; return False if raft dropped it.

@@ -12,7 +12,7 @@ from rafter_core.conf_change import encode
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_storage.group_log import GroupLog
 from rafterd.engine.engine import APPLY_SECONDS, REST_SECONDS_MAX, REST_TURNS_MAX
-from rafterd.engine.replica import APPLIED_BYTES_MAX, LOG_START
+from rafterd.engine.replica import APPLIED_BYTES_MAX, DEFERRED_BYTES_MIN, LOG_START
 from rafterd.snapshot.service import Recovered
 from tests.daemon.engine.test_engine_snapshots import Handler, take_in
 from tests.daemon.engine_bench import EngineBench, Journal, entry, run, turns, until
@@ -266,6 +266,23 @@ def test_a_large_entry_of_a_machine_without_slices_is_applied_at_once(tmp_path: 
         bench.hear(2, APPEND, term=1, entries=[entry(1, 1, LARGE), entry(1, 2)], commit=2)
         await until(lambda: bench.replica().node.applied == 2)
         assert bench.machines[1].payloads == [LARGE]
+        bench.close()
+
+    run(main())
+
+
+def test_a_follower_stores_new_entries_before_it_applies_many_bytes(
+    tmp_path: Path,
+) -> None:
+    async def main() -> None:
+        bench = EngineBench(tmp_path)
+        bench.hear(2, APPEND, term=1, entries=[entry(1, 1, bytes(DEFERRED_BYTES_MIN))])
+        await bench.settle()
+        bench.hear(2, APPEND, term=1, index=1, log_term=1, entries=[entry(1, 2, b"b")], commit=1)
+        await turns(1)
+        assert bench.engine.is_writing
+        assert bench.replica().node.applied == 0
+        await until(lambda: bench.replica().node.applied == 1)
         bench.close()
 
     run(main())

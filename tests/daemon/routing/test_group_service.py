@@ -12,7 +12,13 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import OUT_OF_MEMORY
 from rafterd.engine.replica import Replica
 from rafterd.routing.clock import Clock
-from rafterd.routing.group_service import ENTRIES_IN_FLIGHT_MAX, ENTRY_BYTES_MAX, GroupService
+from rafterd.routing.group_service import (
+    ENTRIES_IN_FLIGHT_MAX,
+    ENTRY_BYTES_MAX,
+    LARGE_COMMANDS_MIN,
+    SHARED_COMMANDS_MIN,
+    GroupService,
+)
 from rafterd.routing.requests import (
     Reply,
     ReplyStatus,
@@ -748,3 +754,11 @@ def test_reads_go_on_in_the_next_turn_when_the_time_is_over_and_see_the_same_mom
         *[("many", start, [1], start == 9) for start in range(3, 10)],
         ("next", 0, [0], True),
     ]
+
+
+def test_small_batches_behind_a_shared_entry_wait_for_it_and_large_ones_do_not() -> None:
+    bench = Bench().lead()
+    for count, sizes in ((SHARED_COMMANDS_MIN, [1]), (1, [1]), (LARGE_COMMANDS_MIN, [1, 2])):
+        bench.submit("a", *["SET k 1"] * count)
+        bench.turn()
+        assert bench.entry_sizes() == sizes
