@@ -32,7 +32,7 @@ Medians = Mapping[Row, Mapping[str, Run]]
 
 
 def main() -> None:
-    """Measure for about six minutes, and print the tables."""
+    """Measure for about seven minutes, and print the tables."""
     parser = argparse.ArgumentParser(prog="python -m bench.summary", description=__doc__)
     parser.add_argument("--seconds", type=float, default=5.0, help="measured time of a run (5)")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each, in turns (3)")
@@ -43,8 +43,11 @@ def main() -> None:
     runs = {row: measure_load(row, options.seconds, options.rounds) for row in LOADS}
     medians = {row: {name: median(own) for name, own in runs[row].items()} for row in runs}
     other_cores = statistics.mean(run.other_cores for of in medians.values() for run in of.values())
+    method = (
+        f"Medians of {options.rounds} alternating runs" if options.rounds > 1 else "Single runs"
+    )
     note = (
-        f"Medians of {options.rounds} alternating runs of {options.seconds:g} s. All servers and "
+        f"{method} of {options.seconds:g} s. All servers and "
         f"clients share {machine()}. Other work on the machine used {other_cores:.1f} cores."
     )
     tables = {"rates": rates(medians, note), "cpu": cpu(medians), "projection": projection(medians)}
