@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from rafterd.cluster_map.layout import (
+    AS_FOUNDED,
     AddNode,
     ForgetNode,
     GroupReport,
@@ -66,6 +67,14 @@ def placement_of(state: MapState, group: int) -> Placement:
     if group == SYSTEM_GROUP:
         return placement or Placement(group, 0, [])
     return placement or Placement(group, 0, list(state.groups[group].members))
+
+
+def is_as_founded(state: MapState) -> bool:
+    """Whether the layout has not changed, except that replicas were rebuilt on their nodes."""
+    return state.layout._replace(placements={}) == AS_FOUNDED and all(
+        group == SYSTEM_GROUP or [*map(node_of, item.replicas)] == state.groups[group].members
+        for group, item in state.layout.placements.items()
+    )
 
 
 def groups_on(state: MapState, node: int) -> list[int]:

@@ -8,9 +8,10 @@ from typing import Final, NamedTuple
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.balancing.plan import planned_moves
 from rafter_kv.balancing.spread import Load, Move, Steps
-from rafterd.cluster_map.layout import AS_FOUNDED, PlaceGroup, Placement
+from rafterd.cluster_map.layout import PlaceGroup, Placement
 from rafterd.cluster_map.layout_changes import (
     LAYOUT_LEVEL,
+    is_as_founded,
     placement_of,
     replication_of,
     serving_nodes,
@@ -60,6 +61,7 @@ class Planner:
         # The map for which the plan was made, and the next move, which may have to wait.
         self._planned = MapState()
         self._next: Move | None = None
+        self._as_founded: MapState | None = None
         # What was looked at last without finding any move, and until when that counts.
         self._settled: tuple[MapState, frozenset[int]] | None = None
         self._settled_until_seconds = 0.0
@@ -72,9 +74,10 @@ class Planner:
         `present` are the nodes that are connected. Call it several times a second.
         """
         lost = self._lost_nodes(state, present)
-        if state.feature_level < LAYOUT_LEVEL or (state.layout == AS_FOUNDED and not lost):
+        if state.feature_level < LAYOUT_LEVEL or self._is_settled(state, lost):
             return None
-        if self._is_settled(state, lost):
+        if not lost and (state is self._as_founded or is_as_founded(state)):
+            self._as_founded = state
             return None
         basis = _basis_of(state, lost)
         moving = self._moving(state, basis)

@@ -8,8 +8,13 @@ does not know.
 from __future__ import annotations
 
 from rafter_kv.balancing import next_move
-from rafterd.cluster_map.layout import AS_FOUNDED, Stage
-from rafterd.cluster_map.layout_changes import placement_of, replication_of, serving_nodes
+from rafterd.cluster_map.layout import Stage
+from rafterd.cluster_map.layout_changes import (
+    is_as_founded,
+    placement_of,
+    replication_of,
+    serving_nodes,
+)
 from rafterd.cluster_map.records import MapState
 from rafterd.cluster_map.requests import ATTEMPT_SECONDS, ATTEMPTS
 from rafterd.cluster_map.sharding_changes import unused_groups
@@ -175,7 +180,7 @@ class Mover:
         for groups in filter(None, (members.keys() - unused, unused)):  # each spread by itself
             spread = {group: members[group] for group in sorted(groups)}
             move = next_move(spread, dict.fromkeys(self._nodes, ""), self._replication(state))
-            if move is not None and state.layout != AS_FOUNDED:
+            if move is not None and not is_as_founded(state):
                 return f"{move} is left"
         for number, node in self._nodes.items():
             present = {group for shard in node.shards.values() for group in _groups(shard)}
