@@ -460,7 +460,8 @@ class Router:
         route = outbound.route
         self._take_back(route)
         if reply.leader != node:
-            route.deny(node, outbound.term)
+            if reply.attempt == outbound.attempt:  # an earlier one may precede its election
+                route.deny(node, outbound.term)
             route.next_member += 1
             if route.leader_or_zero():
                 return

@@ -459,3 +459,13 @@ def test_answers_to_unknown_tickets_are_ignored() -> None:
     bench.reply(request)
     bench.reply(request, ReplyStatus.NOT_LEADER)
     assert bench.is_empty
+
+
+def test_a_late_refusal_does_not_deny_the_term_of_a_later_attempt() -> None:
+    bench = RouterBench((2, 3, 4), has_service=False)
+    bench.send("SET k 1")
+    first = only(bench.taken())
+    bench.lead(first.to[0], 6)
+    assert only(bench.tick(TIMEOUT_SECONDS / 3)).to == first.to
+    bench.reply(first.request, ReplyStatus.NOT_LEADER, term=5)
+    assert only(bench.tick()).to == first.to
