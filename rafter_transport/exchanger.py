@@ -142,6 +142,10 @@ class Exchanger:
         """Accept connections of a further lane. Called before `start`."""
         self._listener.lanes[lane] = open_lane
 
+    def watch_refusals(self, on_refused: Callable[[Hello], None]) -> None:
+        """Report each hello that is refused, unless the reason is its certificate or its lane."""
+        self._listener.on_refused = on_refused
+
     def serve_channel(self, channel: Channel, handler: Handler) -> None:
         """Let a further handler take the items of a channel. Called before `start`."""
         self._handlers[int(channel)] = handler

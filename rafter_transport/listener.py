@@ -89,6 +89,7 @@ class Listener:
         self.tls = tls
         self.log = PeerLog(logger)
         self.lanes: dict[int, OpenLane] = {}
+        self.on_refused: Callable[[Hello], None] | None = None
         self._server: asyncio.Server | None = None
         self._is_closed = False
         self._connections: set[AcceptedConnection] = set()
@@ -303,6 +304,8 @@ class AcceptedConnection:
                 listener.counters.tls_refused_total += 1
                 return refusal
         refusal = check(listener.hello, remote) or listener.registry.check(remote)
+        if refusal is not None and listener.on_refused is not None:
+            listener.on_refused(remote)
         if refusal is None and remote.lane != Lane.EXCHANGE and remote.lane not in listener.lanes:
             refusal = Refusal("lane", f"lane {remote.lane} is not served here")
         return refusal

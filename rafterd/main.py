@@ -16,6 +16,7 @@ from rafterd import __version__, logs
 from rafterd.commands.cert import cert
 from rafterd.commands.snapshot import snapshot
 from rafterd.commands.wal import wal
+from rafterd.config.address import ADDRESS_FORM, Address
 from rafterd.config.describe import to_toml
 from rafterd.config.loading import ConfigError, LoadedConfig, load_config
 from rafterd.config.schema import is_secret
@@ -77,6 +78,12 @@ class _NodeGroup(PrintingGroup):
 @click.option("--http-listen", metavar="HOST:PORT", help="http.listen")
 @click.option("--log-level", metavar="LEVEL", help="log.level: debug, info, warning or error")
 @click.option(
+    "--join",
+    metavar="HOST:PORT",
+    help="Join the cluster at this client address; its password is read from RAFTERCLI_PASSWORD.",
+)
+@click.option("--insecure", is_flag=True, help="peer.insecure and client.insecure")
+@click.option(
     "--banner/--no-banner",
     default=None,
     help="Say where the node listens once it serves; by default if stdout is a terminal.",
@@ -88,6 +95,8 @@ def main(
     config_path: Path | None,
     assignments: tuple[str, ...],
     banner: bool | None,
+    join: str | None,
+    insecure: bool,
     **flags: str | None,
 ) -> None:
     """Run a node of rafter, a replicated key-value server that speaks the Redis protocol.
@@ -96,7 +105,7 @@ def main(
     order of precedence. Exit codes: 0 stopped in order, 1 failed, 2 wrong configuration.
     """
     if context.invoked_subcommand is not None:
-        if config_path is not None or assignments or any(flags.values()):
+        if config_path is not None or assignments or join or insecure or any(flags.values()):
             raise click.UsageError(
                 f"options belong behind the command: rafterd {context.invoked_subcommand} …"
             )
@@ -104,6 +113,10 @@ def main(
     overrides = {
         _KEYS_OF_FLAGS[name]: value for name, value in flags.items() if value is not None
     } | _parse_assignments(assignments)
+    if insecure:
+        overrides |= {"peer.insecure": "true", "client.insecure": "true"}
+    if join is not None:
+        _join(join, config_path, overrides)
     loaded = _load(config_path, overrides)
 
     def reload() -> LoadedConfig:
@@ -123,6 +136,7 @@ main.add_command(snapshot)
 @main.command("recover")
 @_CONFIG_OPTION
 @_SET_OPTION
+@click.option("--data-dir", metavar="DIRECTORY", help="node.data_dir")
 @click.option("--dry-run", "is_dry", is_flag=True, help="Tell what this node has, and stop.")
 @click.option("--yes", "is_agreed", is_flag=True, help="Do not ask; for scripts.")
 @click.option(
@@ -134,6 +148,7 @@ main.add_command(snapshot)
 def recover(
     config_path: Path | None,
     assignments: tuple[str, ...],
+    data_dir: str | None,
     is_dry: bool,
     is_agreed: bool,
     is_forced: bool,
@@ -143,7 +158,8 @@ def recover(
     The node must be stopped. It tells what may be lost, and asks. The next start serves alone; the
     other nodes can join again, empty. Exit codes: 0 done, 1 failed or not wanted, 2 wrong usage.
     """
-    loaded = _load(config_path, _parse_assignments(assignments))
+    flags = {} if data_dir is None else {"node.data_dir": data_dir}
+    loaded = _load(config_path, flags | _parse_assignments(assignments))
     from rafterd.recovery.command import run_recovery
 
     sys.exit(run_recovery(loaded.config, is_dry=is_dry, is_agreed=is_agreed, is_forced=is_forced))
@@ -222,6 +238,21 @@ def config_show(config_path: Path | None, assignments: tuple[str, ...]) -> None:
     for warning in ignored_variables(os.environ):
         complain(f"rafterd: warning: {printable(warning)}")
     click.echo(to_toml(loaded.config, loaded.origins), nl=False)
+
+
+def _join(text: str, path: Path | None, overrides: dict[str, str]) -> None:
+    from rafterd.supervisor.join import JoinError, join_cluster
+
+    try:
+        target = Address.parse(text)
+    except ValueError:
+        # Not quoted: it may be a URL with a password.
+        raise click.UsageError(f"--join needs {ADDRESS_FORM}") from None
+    try:
+        join_cluster(target, lambda more: _load(path, overrides | more), os.environ)
+    except JoinError as error:
+        logs.print_error(printable(f"cannot join at the client address {target}: {error}"))
+        sys.exit(1)
 
 
 def _load(

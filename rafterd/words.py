@@ -104,6 +104,11 @@ class Counter(IntEnum):
     INTEGRITY_ALARMS = 103
     SETTINGS_VERSION = 110
     """The version of the cluster's users and settings that the shard has applied."""
+    FORMER_PEER = 115
+    """Shard 0: a node that has called as a member, although this cluster has never grown."""
+    NODES_DOWN = 116
+    GROUPS_UNDERREPLICATED = 117
+    LAST_BACKUP_MS = 118
 
 
 class GroupWord(IntEnum):

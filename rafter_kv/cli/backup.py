@@ -15,6 +15,7 @@ import click
 
 from rafter_kv.cli.backup_users import users_for_backup
 from rafter_kv.cli.file_store import file_store, is_remote, split_location
+from rafter_kv.cli.health import record_backup
 from rafter_kv.cli.moments import moment_text
 from rafter_kv.cli.opened_files import Location, fail, is_archive, opened_input, opened_output
 from rafter_kv.cli.settings import Settings, common_options
@@ -91,6 +92,7 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
                 keys = _copy(source, writer)
             except BackupError as error:
                 fail(f"{error}; begin the backup again")
+        record_backup(client, moment_ms)
     seconds = time.monotonic() - started
     text = (
         f"{keys:,} keys of {moment_text(moment_ms)} in {writer.size_bytes:,} bytes, {seconds:.1f} s"

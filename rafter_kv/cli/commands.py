@@ -20,10 +20,12 @@ from rafter_kv.cli.arguments import TextCommand
 from rafter_kv.cli.backup import backup
 from rafter_kv.cli.balance import balance
 from rafter_kv.cli.check import check
+from rafter_kv.cli.health import health
 from rafter_kv.cli.import_file import import_file
 from rafter_kv.cli.leaders import leader
 from rafter_kv.cli.nodes import node, replicas
 from rafter_kv.cli.output import cell_text, escaped
+from rafter_kv.cli.quorum import RECOVERY_ADVICE, groups_without_quorum, listed
 from rafter_kv.cli.reshard import reshard
 from rafter_kv.cli.restore import restore
 from rafter_kv.cli.settings import BYTES, SECONDS, VARIABLES, Settings, common_options
@@ -276,6 +278,8 @@ def status(settings: Settings) -> None:
     with settings.client() as client:
         found = fetch_status(client)
     write_status(found, settings.output(default="table"))
+    if lost := groups_without_quorum(found):
+        complain(f"Group {listed(lost)} has no quorum. {RECOVERY_ADVICE}")
     leaderless = found.groups_without_leader()
     if leaderless:
         names = ", ".join(cell_text(group.get("group")) for group in leaderless)
@@ -289,6 +293,7 @@ cli.add_command(backup)
 cli.add_command(check)
 cli.add_command(restore)
 cli.add_command(import_file)
+cli.add_command(health)
 cli.add_command(leader)
 cli.add_command(node)
 cli.add_command(replicas)

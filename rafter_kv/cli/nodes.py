@@ -9,6 +9,7 @@ from typing import Final
 import click
 
 from rafter_kv.cli.output import cell_text
+from rafter_kv.cli.quorum import leave_risk, replace_risk, replication_risk
 from rafter_kv.cli.settings import Settings, common_options
 from rafter_kv.cli.status import ClusterStatus, NodeRemoved, Record, fetch_status, members_of
 from rafter_kv.client.client import Client
@@ -18,6 +19,7 @@ from rafter_kv.command_line.printing import complain
 COLUMNS: Final = ("id", "state", "stage", "zone", "replicas", "address", "version")
 POLL_SECONDS: Final = 0.5
 _NODE: Final = click.IntRange(1, 65535)
+_force = click.option("--force", is_flag=True, help="Go on although a quorum may be lost.")
 _no_wait = click.option("--no-wait", is_flag=True, help="Do not wait until all replicas are moved.")
 
 
@@ -55,8 +57,7 @@ def add(settings: Settings, address: str) -> None:
 def token(settings: Settings, number: int) -> None:
     """Print what the configuration of node ID needs to join again, as `add` did.
 
-    The first node of a cluster that has grown should have it as well, in the place of its own
-    section [cluster]: emptied, it would otherwise found a cluster anew.
+    A founder that has it in the place of its section [cluster] never founds a cluster anew.
     """
     _invite(settings, b"TOKEN", number)
 
@@ -79,14 +80,17 @@ def _invite(settings: Settings, action: bytes, argument: str | int) -> None:
 @click.argument("number", metavar="ID", type=_NODE)
 @click.option("--undo", is_flag=True, help="Let it have replicas again.")
 @_no_wait
+@_force
 @common_options(top=False)
 @click.pass_obj
-def drain(settings: Settings, number: int, undo: bool, no_wait: bool) -> None:
+def drain(settings: Settings, number: int, undo: bool, no_wait: bool, force: bool) -> None:
     """Move all replicas of node ID to others. It stays a node, and clients may use it.
 
     May be interrupted and repeated: the cluster goes on by itself.
     """
     with settings.client() as client:
+        if not (force or undo):
+            _guard_quorum(client, lambda status: leave_risk(status, number, is_removed=False))
         client.call(b"RAFTER.NODE", b"SERVE" if undo else b"DRAIN", number)
         if not (undo or no_wait):
             _wait(client, lambda status: _groups_left(status, number))
@@ -96,14 +100,17 @@ def drain(settings: Settings, number: int, undo: bool, no_wait: bool) -> None:
 @node.command()
 @click.argument("number", metavar="ID", type=_NODE)
 @_no_wait
+@_force
 @common_options(top=False)
 @click.pass_obj
-def remove(settings: Settings, number: int, no_wait: bool) -> None:
+def remove(settings: Settings, number: int, no_wait: bool, force: bool) -> None:
     """Move all replicas of node ID to others, and take it out of the cluster for good.
 
     Stop it when this is done. May be interrupted and repeated: the cluster goes on by itself.
     """
     with settings.client() as client:
+        if not force:
+            _guard_quorum(client, lambda status: leave_risk(status, number, is_removed=True))
         client.call(b"RAFTER.NODE", b"REMOVE", number)
         if not no_wait:
             try:
@@ -121,9 +128,10 @@ def remove(settings: Settings, number: int, no_wait: bool) -> None:
     metavar="HEX",
     help="Only if it is this one, as `status -o json` shows it: so a script can ask again.",
 )
+@_force
 @common_options(top=False)
 @click.pass_obj
-def replace(settings: Settings, number: int, incarnation: str | None) -> None:
+def replace(settings: Settings, number: int, incarnation: str | None, force: bool) -> None:
     """Give up node ID, whose data are lost, so that an empty one can take its place.
 
     Stop the lost node first. Start the empty one at once or later, under the same id: it is let in
@@ -132,6 +140,8 @@ def replace(settings: Settings, number: int, incarnation: str | None) -> None:
     """
     named = [] if incarnation is None else [incarnation]
     with settings.client() as client:
+        if not force:
+            _guard_quorum(client, lambda status: replace_risk(status, number))
         client.call(b"RAFTER.REPLACE", number, *named)
     settings.output().fields({"node": number, "replacing": True}, plain="OK")
 
@@ -139,9 +149,10 @@ def replace(settings: Settings, number: int, incarnation: str | None) -> None:
 @click.command()
 @click.argument("count", type=click.IntRange(1, 256))
 @_no_wait
+@_force
 @common_options(top=False)
 @click.pass_obj
-def replicas(settings: Settings, count: int, no_wait: bool) -> None:
+def replicas(settings: Settings, count: int, no_wait: bool, force: bool) -> None:
     """Let each group have COUNT replicas, on as many nodes."""
 
     def left(status: ClusterStatus) -> str:
@@ -150,10 +161,28 @@ def replicas(settings: Settings, count: int, no_wait: bool) -> None:
         return f"{len(groups) + len(moving)} groups left" if groups or moving else ""
 
     with settings.client() as client:
+        if not force:
+            _guard_quorum(client, lambda status: replication_risk(status, count))
         client.call(b"RAFTER.NODE", b"REPLICATION", count)
         if not no_wait:
             _wait(client, left)
     settings.output().fields({"replicas": count}, plain="OK")
+
+
+def _guard_quorum(client: Client, risk: Callable[[ClusterStatus], str]) -> None:
+    """End the command if it may cost a quorum."""
+    try:
+        reason = risk(fetch_status(client))
+    except ServerError as error:
+        if error.code != "NOPERM":
+            raise
+        complain("Warning: quorums were not checked, as this user may not run RAFTER.STATUS")
+        return
+    if reason:
+        raise click.ClickException(
+            f"{reason}. Nothing was changed. Start the nodes that are down and wait for repairs, "
+            "or use --force. If a majority is lost for good, use `rafterd recover`."
+        )
 
 
 def _groups_left(status: ClusterStatus, number: int, *, is_removed: bool = False) -> str:

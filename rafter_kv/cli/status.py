@@ -63,6 +63,8 @@ def fetch_status(client: Client) -> ClusterStatus:
     status = parse_status(client.call(b"RAFTER.STATUS"))
     for row in status.nodes:
         if cell_text(row.get("stage")) == "removed":
+            if client.drop_endpoint():
+                return fetch_status(client)
             raise NodeRemoved(row.get("id"))
     return status
 

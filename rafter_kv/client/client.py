@@ -14,7 +14,7 @@ What it promises about failures is its reason to exist. A command ends in exactl
 
 Endpoints are tried in order, beginning with the one that worked last. Each gets a fair share of
 what is left of the timeout to accept the connection and answer HELLO, so one that hangs does not
-use up the time of the others.
+use up the time of the others. One whose node was removed from the cluster is dropped.
 
 Not safe for use from several threads at once.
 """
@@ -63,6 +63,7 @@ READ_ONLY_COMMANDS: Final = frozenset(
 
 _UNAVAILABLE_CODES: Final = frozenset({"CLUSTERDOWN", "LOADING", "MASTERDOWN", "TRYAGAIN"})
 """Codes which a server sends only for a command that it did not begin to execute."""
+_REMOVED: Final = "CLUSTERDOWN This node was removed"
 
 
 class Client:
@@ -117,6 +118,15 @@ class Client:
             self._connection.close()
             self._connection = None
 
+    def drop_endpoint(self) -> bool:
+        """Stop using the current endpoint, unless it is the last; return whether it was dropped."""
+        current = self._endpoints[self._preferred]
+        others = tuple(endpoint for endpoint in self._endpoints if endpoint != current)
+        if others:
+            self.close()
+            self._endpoints, self._preferred = others, 0
+        return bool(others)
+
     def call(self, *arguments: bytes | str | int, read_only: bool | None = None) -> object:
         """Execute one command and return its reply; see the module's text for the errors.
 
@@ -133,6 +143,8 @@ class Client:
         reply = self._exchange(
             lambda connection, deadline: connection.exchange(request, deadline), read_only
         )
+        if _is_removed(reply) and self.drop_endpoint():
+            return self.call(*arguments, read_only=read_only)
         if isinstance(reply, ServerError):
             raise _outcome(reply, read_only)
         return reply
@@ -150,6 +162,9 @@ class Client:
             ),
             read_only=False,
         )
+        removed = sum(map(_is_removed, replies))
+        if removed and self.drop_endpoint() and removed == len(replies):
+            return self.call_many(commands)
         return [
             _outcome(reply, read_only=False) if isinstance(reply, ServerError) else reply
             for reply in replies
@@ -301,6 +316,11 @@ class Client:
                     raise _unexpected("SCAN", reply)
             if cursor == b"0":
                 return
+
+
+def _is_removed(reply: object) -> bool:
+    """Whether a node has refused a command, unexecuted, because it has left the cluster."""
+    return isinstance(reply, ServerError) and reply.message.startswith(_REMOVED)
 
 
 def _outcome(error: ServerError, read_only: bool) -> RafterError:

@@ -25,6 +25,8 @@ _HELP: Final = (
     "    Return the token of a node, and nodes to join, as ADD does.",
     "REPLICATION <count>",
     "    Let each group have this many replicas.",
+    "BACKUP <unix-time-milliseconds>",
+    "    Record the time of a complete backup, for monitoring.",
 )
 _ADMIN: Final = ("admin", "noscript", "loading", "stale")
 
@@ -53,6 +55,7 @@ SPECS: Final[tuple[CommandSpec, ...]] = (
         _HELP,
         (
             _subcommand("ADD", "Lets a new node join; returns its id, its token and whom to join."),
+            _subcommand("BACKUP", "Records the time of a complete backup, for monitoring."),
             _subcommand("DRAIN", "Moves all replicas of a node to others."),
             _subcommand("SERVE", "Lets a node that was drained have replicas again."),
             _subcommand("REMOVE", "Drains a node, and takes it out of the cluster."),

@@ -161,6 +161,7 @@ def status_reply(
         b"feature_level": shared.feature_level,
         b"replication": layout.replication or config.cluster.replication,
         b"balanced": int(layout != AS_FOUNDED),
+        b"last_backup_ms": shared.get(0, Counter.LAST_BACKUP_MS),
         b"slot_table": table.pack(),
         b"sharding": sharding.mode.name.lower().encode(),
         b"resharding": int(sharding.is_running),

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL
 from rafter_kv.front_end.reply_slot import ReplySlot, deliver
+from rafter_kv.front_end.user_list import Finish
 from rafter_kv.results import Result
 from rafter_transport.addresses import format_address
 from rafterd.cluster_map.layout import AddNode, SetReplication, Stage, StageNode
@@ -29,6 +31,7 @@ class NodeRequests:
         self._config = config
         self._requests = requests
         self._publication = publication
+        self.record_backup: Callable[[int, Finish], None] | None = None
 
     def request(self, action: str, argument: str, slot: ReplySlot, position: int) -> None:
         """Request a change, and fill `slot.replies[position]` once the map has recorded it.
@@ -38,6 +41,9 @@ class NodeRequests:
         """
         if action == "add":
             self._add(argument, slot, position)
+            return
+        if action == "backup":
+            self._backup(argument, lambda reply: deliver((slot,), (position,), (reply,)))
             return
         limit = NODES_MAX if action == "replication" else 65535
         if not (argument.isascii() and argument.isdigit() and 1 <= int(argument) <= limit):
@@ -55,6 +61,14 @@ class NodeRequests:
             deliver((slot,), (position,), (reply,))
         else:
             self._requests.change(StageNode(number, _STAGES[action]), slot, position)
+
+    def _backup(self, text: str, finish: Finish) -> None:
+        if not (text.isascii() and text.isdigit() and len(text) <= 15):
+            finish("-ERR the time of a backup is a Unix time in milliseconds")
+        elif self.record_backup is None or self._publication().feature_level < SETTINGS_LEVEL:
+            finish(f"-ERR recording a backup needs feature level {SETTINGS_LEVEL}")
+        else:
+            self.record_backup(int(text), finish)
 
     def _add(self, text: str, slot: ReplySlot, position: int) -> None:
         try:

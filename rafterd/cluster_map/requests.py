@@ -15,7 +15,7 @@ from rafter_kv.front_end.reply_slot import ReplySlot, deliver
 from rafter_kv.results import Result
 from rafter_kv.slot_table import MIGRATIONS_LEVEL, MigrationReport
 from rafter_transport.payload import Channel
-from rafterd.cluster_map.layout import LayoutCommand
+from rafterd.cluster_map.layout import LayoutCommand, SetReplication
 from rafterd.cluster_map.messages import (
     ChangeRequest,
     Message,
@@ -33,6 +33,7 @@ from rafterd.cluster_map.sharding import TEXT_LENGTH_MAX, MigrationProgress
 from rafterd.cluster_map.sharding_changes import NOT_UPGRADED
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.placement import SYSTEM_GROUP
+from rafterd.routing.router import REMOVED
 from rafterd.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -136,6 +137,9 @@ class MapRequests:
         position: int,
         reply: Result,
     ) -> None:
+        if self._shared.is_removed:
+            self._deliver(slot, position, REMOVED)
+            return
         if len(self._pending) >= REQUESTS_MAX:
             self._deliver(slot, position, TOO_MANY)
             return
@@ -209,6 +213,10 @@ class MapRequests:
             refusal = system.replace(request.node, request.incarnation, answer)
             if refusal is not None:
                 answer(refusal)
+        elif isinstance(request.command, SetReplication) and not request.number:
+            # A node asks for the default, perhaps by an outdated map: an operator's choice stays.
+            if (state := system.current_map()) is not None and not state.layout.replication:
+                system.change_layout(request.command, answer)
         elif not isinstance(request.command, ShardingQuery):
             system.change_layout(request.command, answer)
         elif self.resharder is not None and (state := system.current_map()) is not None:

@@ -260,7 +260,8 @@ def _check_exposure(config: Config) -> Iterator[Problem]:
                 f"{key}.insecure = true: without TLS anyone who reaches this port can read and "
                 "change all data; set it only on a network that you trust",
             )
-    own = config.nodes.get(config.node.id, config.peer.address)
+    listed = config.nodes if config.cluster.initial or config.cluster.token else {}
+    own = listed.get(config.node.id, config.peer.address)
     client = config.client
     if client.address.is_wildcard and not client.announce_host and own.is_wildcard:
         yield Problem(

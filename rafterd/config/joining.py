@@ -15,6 +15,8 @@ import msgspec
 from msgspec import Meta
 from xxhash import xxh32_digest
 
+NEW_CLUSTER_FILE = "new-cluster"
+"""In the data directory of a sole founder, until its cluster is established."""
 TOKEN_FORMAT = 1
 _CHECKSUM_BYTES = 4
 

@@ -18,8 +18,9 @@ import msgspec
 from rafter_kv.command_line.file_names import at_home
 from rafterd.config.check import Problem, check_config
 from rafterd.config.describe import describe_type
+from rafterd.config.joined import with_joined
 from rafterd.config.joining import read_token
-from rafterd.config.schema import FILE_KEYS, Config, OpenCluster
+from rafterd.config.schema import FILE_KEYS, REPLICATION_DEFAULT, Config, OpenCluster
 from rafterd.config.sources import (
     Setting,
     key_types,
@@ -29,8 +30,6 @@ from rafterd.config.sources import (
     section_types,
     show_value,
 )
-
-REPLICATION_DEFAULT = 3
 
 
 class ConfigError(Exception):
@@ -64,6 +63,9 @@ def load_config(
     settings |= read_environment(environment or {}, problems)
     for key, text in (overrides or {}).items():
         settings[key] = Setting(text, "command line", is_text=True)
+    named = settings.get("node.data_dir")
+    data_dir = at_home(str(named.value)) if named else Config().node.data_dir
+    settings = with_joined(settings, data_dir, problems)
     sections: dict[str, dict[str, object]] = {name: {} for name in section_types()}
     for key, setting in settings.items():
         _convert(key, setting, sections, problems)
@@ -120,6 +122,7 @@ def _is_list(expected: object) -> bool:
 
 def _build(sections: dict[str, dict[str, object]]) -> Config:
     _take_token(sections["cluster"], sections["node"])
+    sections["cluster"].setdefault("raise_replication", "replication" not in sections["cluster"])
     initial = sections["cluster"].get("initial")
     if "replication" not in sections["cluster"] and isinstance(initial, list):
         ids = {item.partition("@")[0] for item in initial}

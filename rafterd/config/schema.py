@@ -8,6 +8,7 @@ that parse them raise no error after `check_config`.
 from __future__ import annotations
 
 import re
+import socket
 from typing import Annotated, Literal
 
 import msgspec
@@ -28,6 +29,7 @@ SHARDS_MAX = 64
 GROUPS_MAX = 16383
 EARLIER_GROUPS = 8
 """What earlier versions founded a cluster with when `cluster.groups` was not set."""
+REPLICATION_DEFAULT = 3
 NODES_MAX = MEMBERS_MAX
 """Each node is a member of the system group."""
 
@@ -238,6 +240,8 @@ class ClusterSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     away_seconds: Annotated[float, Meta(ge=0, le=31_536_000)] = 600.0
     join: Annotated[list[str], Meta(max_length=NODES_MAX)] = []
     token: Annotated[str, Meta(max_length=4096)] = ""
+    raise_replication: bool = True
+    """Whether groups get three replicas at three nodes. Off by default with `replication`."""
 
     @property
     def joining(self) -> JoinToken | None:
@@ -343,8 +347,28 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             found = dict(map(parse_member, self.cluster.join))
             return dict(sorted({**found, own: Address.parse(token.address)}.items()))
         if not self.cluster.initial:
-            return {own: self.peer.address}
+            return {own: self._reachable_peer_address()}
         return dict(sorted(parse_member(item) for item in self.cluster.initial))
+
+    def _reachable_peer_address(self) -> Address:
+        """Return `peer.listen`, with a host of this machine in the place of a wildcard."""
+        peer, client = self.peer, self.client
+        if not peer.address.is_wildcard:
+            return peer.address
+        host = peer.announce_host or client.announce_host
+        if not (host or client.address.is_wildcard or client.address.is_loopback):
+            host = client.host
+        return Address(host or socket.gethostname(), peer.port)
+
+    @property
+    def founds_alone(self) -> bool:
+        """Whether this node, started empty, founds a cluster without asking any other."""
+        return not self.cluster.token and len(self.cluster.initial) <= 1
+
+    def with_earlier_groups(self) -> Config:
+        """Return the configuration as earlier versions read it without `cluster.groups`."""
+        cluster = msgspec.structs.replace(self.cluster, groups=EARLIER_GROUPS)
+        return msgspec.structs.replace(self, cluster=cluster)
 
     @property
     def founders(self) -> tuple[int, ...]:

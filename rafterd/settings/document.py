@@ -32,6 +32,8 @@ class Document(msgspec.Struct):
     """Counts ACL LOAD, which replaces `initial` and closes the connections of changed users."""
     values: dict[str, str] = {}
     """The values of CONFIG SET."""
+    backup_ms: int = 0
+    """The Unix time of the last complete backup; 0 if there was none."""
 
     @classmethod
     def unpack(cls, packed: bytes, nodes: list[int]) -> Document:

@@ -152,6 +152,7 @@ class ShardSettings:
         self._front.use_settings(values, document.values.keys())
         self._use_events(values["notify-keyspace-events"])
         self._shared.set_counter(self._boot.shard, Counter.SETTINGS_VERSION, self._settings.version)
+        self._shared.set_counter(self._boot.shard, Counter.LAST_BACKUP_MS, document.backup_ms)
         if self._boot.shard == 0:
             self._shared.set_maxmemory(int(values["maxmemory"]))
             self._has_edits = document.pack() != self._settings.document
@@ -249,6 +250,19 @@ class ShardSettings:
         self._submit(lambda _document, _local: OK, write)
 
     # Writing ----------------------------------------------------------------------------------
+
+    def record_backup(self, moment_ms: int, finish: Finish) -> None:
+        """Store the time of a complete backup."""
+
+        def change(document: Document, _local: Lines) -> Result:
+            document.backup_ms = moment_ms
+            return OK
+
+        def reply(result: Result) -> None:
+            finish(result)
+            self._schedule()
+
+        self._submit(change, reply)
 
     def _submit(self, change: Callable[[Document, Lines], Result], finish: Finish) -> None:
         def edit() -> tuple[bytes, Result]:

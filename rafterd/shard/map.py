@@ -34,6 +34,7 @@ from rafterd.engine.engine import Engine
 from rafterd.engine.replica import Replica
 from rafterd.host.replica_making import RecoveredReplica
 from rafterd.placement import SYSTEM_GROUP, generation_of
+from rafterd.shard.growth import GrowthWatch
 from rafterd.shard.spare_map import SpareMap
 from rafterd.shard.startup import initial_membership
 from rafterd.words import ShardingWord
@@ -84,6 +85,7 @@ class ShardMap:
         self._engine = engine
         self._reader = MessageReader()
         self._system: SystemGroup | None = None
+        self._growth: GrowthWatch | None = None
         self._distribution = MapDistribution(config.node.id, boot.shard, exchanger, engine.schedule)
         self.requests = MapRequests(
             node=config.node.id,
@@ -95,9 +97,7 @@ class ShardMap:
             publication=lambda: self._distribution.publication,
             random_bits=random_bits,
         )
-        self.node_requests = NodeRequests(
-            config, self.requests, lambda: self._distribution.publication
-        )
+        self.node_requests = NodeRequests(config, self.requests, self.publication)
         self._places = places
         self._spare = spare
         self._sharding_version = -1
@@ -170,6 +170,11 @@ class ShardMap:
     async def wait_for_map(self) -> None:
         """Wait until this shard has a map, so that it knows which incarnations to accept."""
         await self._distribution.wait_for_map()
+        boot, send = self._boot, self.requests.send_to_leader
+        if boot.shard == 0:
+            watch = GrowthWatch(boot.config, boot.shared, self._places, self.publication, send)
+            self._growth = watch
+            self._exchanger.watch_refusals(watch.refused)
         self._take_layout()
 
     def _take_layout(self) -> None:
@@ -291,6 +296,12 @@ class ShardMap:
         """In shard 0, keep the spare copy of the map current."""
         if self._boot.shard == 0:
             self._spare.follow(self._distribution.publication)
+
+    def housekeep(self) -> None:
+        """Do the work of shard 0 that is due once a second."""
+        self.announce_zone()
+        if self._growth is not None:
+            self._growth.housekeep(self._exchanger.present_hellos())
 
     def announce_zone(self) -> None:
         """In shard 0, tell the leader of the system group which zone this node is in."""

@@ -42,6 +42,7 @@ from rafterd.shard.data_groups import DataGroups
 from rafterd.shard.expiry_deadlines import GroupDeadlines
 from rafterd.shard.group_keeping import GroupKeeper
 from rafterd.shard.group_metrics import GroupMetrics
+from rafterd.shard.growth import client_delay_seconds
 from rafterd.shard.map import ShardMap
 from rafterd.shard.memory import ShardMemory
 from rafterd.shard.peer_status import publish_peers
@@ -122,6 +123,8 @@ class ShardServices:
         self._listeners = ClientListeners(boot, self.front, loop)
         self._data_groups = self._make_data_groups()
         self._settings = self._make_settings(environment)
+        self._map.node_requests.record_backup = self._settings.record_backup
+        self._listen_at_seconds = loop.time() + client_delay_seconds(config)
         self._keeper = self._make_keeper(owned, environment, on_fatal)
         if boot.shard == 0 and not self._keeper.open_system_group():
             self._map.stop_system_group()
@@ -372,6 +375,8 @@ class ShardServices:
 
     def is_replayed(self) -> bool:
         """Whether the users are known, and all groups have applied what was committed at start."""
+        if self._loop.time() < self._listen_at_seconds:
+            return False
         may_listen = self._settings.are_users_known or self._map.is_shut_out
         return may_listen and self.host.groups.is_replayed()
 
@@ -571,7 +576,7 @@ class ShardServices:
     def housekeep(self) -> None:
         """Publish the state of links, and do the regular work of the host. Called once a second."""
         publish_peers(self._shared, self._boot.shard, self.exchanger)
-        self._map.announce_zone()
+        self._map.housekeep()
         self._map.store_spare()
         self._memory.tell_leaders(self.engine.replicas.values())
         self._messages.housekeep()

@@ -15,8 +15,6 @@ import time
 from pathlib import Path
 from typing import Final
 
-from msgspec.structs import replace
-
 from rafter_core.log_event import LogEvent
 from rafter_storage.data_directory import DataDirectory, shard_directory
 from rafter_storage.errors import DataDirectoryError, StorageError
@@ -44,7 +42,7 @@ def with_stored_groups(config: Config) -> Config:
     try:
         check_identity(DataDirectory(path, None, REAL_FILE_SYSTEM), identity_from_config(config))
     except OtherIdentityError as error:
-        return _as_earlier(config) if error.found.groups == EARLIER_GROUPS else config
+        return config.with_earlier_groups() if error.found.groups == EARLIER_GROUPS else config
     except StorageError:
         return config  # whoever uses the directory reports this
     return config
@@ -55,7 +53,7 @@ def with_founding_groups(config: Config, directory: DataDirectory) -> Config:
     if os.path.lexists(directory.identity_path) or not _may_have_earlier_peers(config):
         return with_stored_groups(config)
     _, status = os.waitpid(_fork_probe(config, NodeTls(config)), 0)
-    return config if status else _as_earlier(config)
+    return config if status else config.with_earlier_groups()
 
 
 class FoundingWatch:
@@ -115,7 +113,7 @@ def correct_identity(config: Config, directory: DataDirectory, identity: Identit
                 f"{directory.path} holds a new cluster with one group, but a peer belongs to one "
                 f"with {EARLIER_GROUPS}: to join that, move the directory away and start again"
             )
-    cluster_id = _as_earlier(config).cluster_id
+    cluster_id = config.with_earlier_groups().cluster_id
     try:
         identity._replace(groups=EARLIER_GROUPS, cluster_id=cluster_id).store(directory)
     except OSError as error:
@@ -125,10 +123,6 @@ def correct_identity(config: Config, directory: DataDirectory, identity: Identit
 
 def _may_have_earlier_peers(config: Config) -> bool:
     return config.cluster.is_automatic and len(config.nodes) > 1
-
-
-def _as_earlier(config: Config) -> Config:
-    return replace(config, cluster=replace(config.cluster, groups=EARLIER_GROUPS))
 
 
 def _fork_probe(config: Config, tls: NodeTls) -> int:
@@ -148,7 +142,7 @@ def _fork_probe(config: Config, tls: NodeTls) -> int:
         from rafter_transport.probe import is_in_cluster
 
         async def ask() -> None:
-            cluster_id, own = _as_earlier(config).cluster_id, config.node.id
+            cluster_id, own = config.with_earlier_groups().cluster_id, config.node.id
             probes = [
                 is_in_cluster(cluster_id, own, node, address, tls.peer)
                 for node, address in config.nodes.items()

@@ -70,11 +70,29 @@ class NodeCollector(Collector):
         for word, (name, documentation) in SHARDING_METRICS.items():
             kind = CounterMetricFamily if word.name.endswith("_TOTAL") else GaugeMetricFamily
             yield kind(name, documentation, value=self._shared.sharding_words()[word])
+        yield from self._collect_cluster_health()
         yield from self._collect_shard_health()
         yield from self._collect_shards()
         yield from collect_client_metrics(self._counts)
         yield from self._collect_groups()
         yield from self._collect_peers()
+
+    def _collect_cluster_health(self) -> Iterator[Metric]:
+        yield GaugeMetricFamily(
+            "rafter_nodes_down",
+            "Nodes of the cluster that are not connected to this one.",
+            value=self._shared.get(0, Counter.NODES_DOWN),
+        )
+        yield GaugeMetricFamily(
+            "rafter_groups_underreplicated",
+            "Data groups with a replica that is missing, unreachable or being rebuilt.",
+            value=self._shared.get(0, Counter.GROUPS_UNDERREPLICATED),
+        )
+        yield GaugeMetricFamily(
+            "rafter_last_backup_timestamp_seconds",
+            "Unix time of the last complete backup; 0 if none is recorded.",
+            value=self._shared.get(0, Counter.LAST_BACKUP_MS) / 1000,
+        )
 
     def _collect_shard_health(self) -> Iterator[Metric]:
         serving = GaugeMetricFamily(

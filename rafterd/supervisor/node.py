@@ -48,6 +48,7 @@ from rafterd.supervisor.http_handler import make_http_handler
 from rafterd.supervisor.node_identity import describe_mismatch, identity_from_config
 from rafterd.supervisor.notify import Notifier, watchdog_seconds
 from rafterd.supervisor.ports import PortError, check_ports_are_free, open_listener
+from rafterd.supervisor.probation import Probation
 from rafterd.supervisor.resharding import reshard
 from rafterd.supervisor.shard_process import RunShard
 from rafterd.supervisor.status import banner
@@ -55,6 +56,8 @@ from rafterd.supervisor.supervisor import Supervisor
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
+EXIT_STOOD_DOWN = 2
+"""As for a wrong configuration: systemd does not restart the node."""
 LOCK_WAIT_SECONDS = 3.0
 """How long to wait for the lock, which the shards of a killed supervisor hold until they exit."""
 LOCK_RETRY_SECONDS = 0.05
@@ -92,18 +95,23 @@ def run_node(
     _raise_descriptor_limit()
     try:
         directory = _lock_data_directory(Path(config.node.data_dir))
+        probation = Probation(config, directory)
     except StorageError as error:
         return _refuse(error)
     status = None
-    while status is None:
-        status = _serve(config, directory, reload, show_banner, run_shard)
+    while status is None and not probation.has_stood_down:
+        status = _serve(config, directory, probation, reload, show_banner, run_shard)
     directory.release()
+    if status is None or probation.has_stood_down:
+        logs.print_error(probation.advice)
+        return EXIT_STOOD_DOWN
     return status
 
 
 def _serve(
     config: Config,
     directory: DataDirectory,
+    probation: Probation,
     reload: Callable[[], LoadedConfig],
     show_banner: bool,
     run_shard: RunShard,
@@ -156,7 +164,9 @@ def _serve(
         )
     )
     watch = FoundingWatch(config, shared, tls)
-    status = _run(supervisor, watch)
+    status = _run(supervisor, watch, lambda: probation.poll(shared))
+    if probation.has_stood_down:
+        return EXIT_STOOD_DOWN
     if not watch.is_mistaken:
         logger.info(LogEvent("node stopped", status=status))
         return status
@@ -167,13 +177,13 @@ def _serve(
     return None
 
 
-def _run(supervisor: Supervisor, watch: FoundingWatch) -> int:
+def _run(supervisor: Supervisor, watch: FoundingWatch, must_end: Callable[[], bool]) -> int:
     # Garbage collections write to all objects that they look at. They pass over these from now on,
     # so the shards go on sharing them with the supervisor.
     gc.collect()
     gc.freeze()
     with contextlib.closing(watch):
-        return supervisor.run(watch.poll)
+        return supervisor.run(lambda: watch.poll() or must_end())
 
 
 def _load_identity(config: Config, directory: DataDirectory) -> Identity:

@@ -56,15 +56,21 @@ def start(cluster: Cluster, directory: Path, port: int, lines: str, shards: int 
 def launch(cluster: Cluster, directory: Path, port: int, lines: str, shards: int = 1) -> Node:
     """Do as `start`, and return at once."""
     node = int(lines.split()[2])
+    added = cluster.nodes[node] = plain_node(node, directory, port, lines, shards)
+    added.start()
+    return added
+
+
+def plain_node(node: int, directory: Path, port: int = 0, lines: str = "", shards: int = 1) -> Node:
+    """Return a node whose file has no id and, beyond `lines`, nothing of the cluster."""
+    port = port or free_ports(PORTS_PER_NODE)
     config = (
         f'{lines}[node]\ndata_dir = "{directory / f"n{node}"}"\nshards = {shards}\n'
         f'[client]\nlisten = "{HOST}:{port}"\n[peer]\nlisten = "{peer_of(port)}"\n'
         f'[http]\nlisten = "{HOST}:{port + PORTS_PER_NODE - 1}"\n'
         f"[storage]\nsegment_bytes = {kit.SEGMENT_BYTES or 16 << 20}\n"
     )
-    added = cluster.nodes[node] = Node(node, directory, port, config)
-    added.start()
-    return added
+    return Node(node, directory, port, config)
 
 
 def settled(cluster: Cluster, *nodes: int) -> bool:

@@ -11,7 +11,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -95,7 +95,10 @@ class Node:
         return self.process is not None and self.process.poll() is None
 
     def start(
-        self, environment: Mapping[str, str] | None = None, packages: Path | None = None
+        self,
+        environment: Mapping[str, str] | None = None,
+        packages: Path | None = None,
+        arguments: Sequence[str] = (),
     ) -> None:
         """Start the process; returns at once.
 
@@ -108,12 +111,19 @@ class Node:
         with self.log_path.open("ab") as log:
             if IS_WARM and packages is None and self.module == "rafterd":
                 self.process = warm.start(
-                    "rafterd.main", "--config", str(self.config_path),
+                    "rafterd.main", "--config", str(self.config_path), *arguments,
                     stdout=log, stderr=log, environment=everything, directory=self.directory,
                 )  # fmt: skip
             else:
                 self.process = subprocess.Popen(
-                    [sys.executable, "-m", self.module, "--config", str(self.config_path)],
+                    [
+                        sys.executable,
+                        "-m",
+                        self.module,
+                        "--config",
+                        str(self.config_path),
+                        *arguments,
+                    ],
                     stdin=subprocess.DEVNULL,
                     stdout=log,
                     stderr=subprocess.STDOUT,

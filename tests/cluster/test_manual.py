@@ -16,8 +16,8 @@ import redis
 
 from rafter_transport.tls import is_exposed
 from tests import warm
-from tests.cluster.growing import peer_of, settled, start
-from tests.cluster.kit import PORTS_PER_NODE, STOP_SECONDS, running_cluster, wait_for
+from tests.cluster.growing import peer_of, plain_node, settled, start
+from tests.cluster.kit import PORTS_PER_NODE, STOP_SECONDS, Node, running_cluster, wait_for
 from tests.cluster.manual import ROOT, block, blocks, headings, network, run_shell
 from tests.cluster.status import is_in_its_place
 from tests.ports import free_ports
@@ -252,6 +252,52 @@ def test_three_machines_with_tls_and_a_password_whose_certificates_are_renewed(
     wait_for(lambda: warm.run("rafter_kv.cli", *put).stdout == b"OK\n", "it serves again")
 
 
+def test_one_node_grows_by_one_command_and_survives_the_loss_of_its_disk(tmp_path: Path) -> None:
+    command = block(OPERATIONS, "Nodes that come and go", "rafterd --join")
+    secret = {"RAFTERCLI_PASSWORD": "open-sesame"}
+    first, second, third = nodes = [plain_node(number, tmp_path) for number in (1, 2, 3)]
+
+    def join_at(node: Node) -> list[str]:
+        return command.replace("10.0.0.1:7379", node.endpoint).split()[1:]
+
+    def ask(*words: str) -> tuple[int, str]:
+        environment = {**os.environ, **secret, "RAFTERCLI_ENDPOINTS": second.endpoint}
+        done = warm.run("rafter_kv.cli", *words, environment=environment)
+        return done.returncode, (done.stdout + done.stderr).decode()
+
+    try:
+        first.start({"RAFTERD_CLIENT__REQUIREPASS": "open-sesame"})
+        first.wait_ready()
+        wait_for(first.has_all_commands, "it has its level")
+        for node in (second, third):
+            node.start(secret, arguments=join_at(first))
+            node.wait_ready()
+        wait_for(lambda: ask("health") == (0, "healthy\nlast backup: none recorded\n"), "replicas")
+        assert ask("put", "lock", "one")[0] == ask("backup", str(tmp_path / "backup"))[0] == 0
+        wait_for(lambda: third.metric("rafter_last_backup_timestamp_seconds"), "it is recorded")
+        assert "s ago" in ask("health")[1]
+        first.kill()
+        shutil.rmtree(first.data_directory)
+        first.start()
+        assert first.process is not None
+        assert first.process.wait(60) == 2
+        assert "rafter-cli node replace 1" in first.log()
+        wait_for(lambda: second.metric("rafter_groups_underreplicated") == 1, "a replica is missed")
+        assert (second.metric("rafter_nodes_down"), ask("health")[0]) == (1, 1)
+        assert "may have no quorum" in ask("node", "replace", "3")[1]
+        first.data_directory.rename(tmp_path / "aside")
+        wait_for(lambda: ask("node", "replace", "1")[0] == 0, "it is given up")
+        first.start(secret, arguments=join_at(second))
+        third.kill()
+        third.start()
+        wait_for(lambda: ask("health")[0] == 0, "all are back", 60)
+        wait_for(lambda: ask("get", "lock")[1].strip() == "one", "the key is there")
+        assert not any("open-sesame" in node.log() for node in nodes)
+    finally:
+        for node in nodes:
+            node.kill()
+
+
 def test_a_node_joins_and_leaves(tmp_path: Path) -> None:
     add = block(OPERATIONS, "Nodes that come and go", "rafter-cli node add")
     leave = block(OPERATIONS, "Nodes that come and go", "rafter-cli node drain")
@@ -294,6 +340,12 @@ def test_a_lost_node_is_replaced_and_the_last_one_goes_on_alone(tmp_path: Path) 
         # The tests have nobody who could answer whether to go on.
         recover = recover.replace("rafterd.toml\n", "rafterd.toml --yes\n")
         config = str(cluster[2].config_path)
+        # As under systemd, only the unit knows the data directory.
+        unit = (ROOT / "deploy/rafterd.service").read_text()
+        data = str(cluster[2].data_directory)
+        recover = recover.replace(re.findall(r"--data-dir (\S+)", unit)[0], data)
+        config += ".service"
+        Path(config).write_text(cluster[2].config_path.read_text().replace(data, "elsewhere"))
         run_shell(told + recover.replace("/etc/rafterd/rafterd.toml", config), tmp_path)
         cluster[2].start()
         cluster[2].wait_ready()

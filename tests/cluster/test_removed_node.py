@@ -33,6 +33,8 @@ def test_a_removed_node_says_so_wherever_it_is_asked(tmp_path: Path) -> None:
             for _ in range(2):
                 with pytest.raises(redis.RedisError, match="removed from the cluster: connect to"):
                     client.set("key", "value")
+        for words in (("status",), ("put", "key", "value"), ("replicas", "1", "--force")):
+            cli(cluster, *words, "--endpoints", f"{removed.endpoint},{cluster[1].endpoint}")
         assert removed.terminate() == 0
         # Whoever starts it again by mistake is told as well.
         removed.start()

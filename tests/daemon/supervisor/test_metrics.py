@@ -152,4 +152,6 @@ def test_every_word_of_a_shard_that_counts_is_exported() -> None:
         Counter.CPU_SYSTEM_MICROSECONDS_TOTAL,
         Counter.MEMORY_BYTES_MAX,
     }
-    assert exported | summary | internal | information == set(Counter)
+    internal |= {Counter.FORMER_PEER}
+    cluster = {Counter.NODES_DOWN, Counter.GROUPS_UNDERREPLICATED, Counter.LAST_BACKUP_MS}
+    assert exported | cluster | summary | internal | information == set(Counter)

@@ -75,7 +75,7 @@ def test_draining_waits_until_the_last_replica_has_left(server: RespServer) -> N
         {"nodes": nodes, "groups": [group_row(1, 3, 1), group_row(2, 1, 3, moving=1)]},
         {"nodes": nodes, "groups": [group_row(1, 3, 1), group_row(2, 1, 3)]},
     )
-    done = run(server, "node", "drain", "2", "-o", "plain")
+    done = run(server, "node", "drain", "2", "--force", "-o", "plain")
     assert (done.returncode, done.stdout) == (0, b"OK\n")
     assert done.stderr == b"2 groups left on node 2\n"
     assert run(server, "node", "drain", "2", "--undo").returncode == 0
@@ -85,7 +85,7 @@ def test_draining_waits_until_the_last_replica_has_left(server: RespServer) -> N
 def test_removing_waits_until_the_node_is_gone(server: RespServer) -> None:
     asked(server)
     answer_status(server, {"nodes": [node_row(1), node_row(2)]}, {"nodes": [node_row(1)]})
-    done = run(server, "node", "remove", "2", "-o", "plain")
+    done = run(server, "node", "remove", "2", "--force", "-o", "plain")
     assert (done.returncode, done.stdout, done.stderr) == (0, b"OK\n", b"0 groups left on node 2\n")
 
 
@@ -96,7 +96,7 @@ def test_more_replicas_are_waited_for(server: RespServer) -> None:
         {"groups": [group_row(1, 1), group_row(2, 1, 2, moving=1)]},
         {"groups": [group_row(1, 1, 2), group_row(2, 1, 2)]},
     )
-    done = run(server, "replicas", "2", "-o", "plain")
+    done = run(server, "replicas", "2", "--force", "-o", "plain")
     assert (done.returncode, done.stderr) == (0, b"2 groups left\n")
     assert run(server, "replicas", "0").returncode == 2
 
@@ -108,6 +108,7 @@ def test_a_node_is_replaced_or_the_reason_why_not(server: RespServer) -> None:
         seen.append(command)
         return b"+OK\r\n" if len(seen) == 1 else b"-ERR node 2 is up\r\n"
 
+    answer_status(server, {"nodes": [node_row(1), node_row(2), node_row(3)], "groups": []})
     server.handlers[b"RAFTER.REPLACE"] = replace
     done = run(server, "node", "replace", "2", "-o", "plain")
     assert (done.returncode, done.stdout) == (0, b"OK\n")

@@ -1,0 +1,90 @@
+"""Watches a growing cluster: calls of former peers, the number of replicas, and what is missing."""
+
+import os
+from collections.abc import Callable, Collection
+from typing import Final
+
+from rafter_transport.handshake import Hello, Lane
+from rafterd.cluster_map.layout import SetReplication, Stage
+from rafterd.cluster_map.layout_changes import REPAIR_LEVEL
+from rafterd.cluster_map.messages import ChangeRequest, Publication
+from rafterd.cluster_map.places import Places
+from rafterd.config.joining import NEW_CLUSTER_FILE
+from rafterd.config.schema import REPLICATION_DEFAULT, Config
+from rafterd.placement import SYSTEM_GROUP
+from rafterd.shared import SharedState
+from rafterd.words import Counter
+
+CALL_SECONDS: Final = 3.0
+"""How long former peers have to call before a new cluster accepts clients."""
+
+
+def client_delay_seconds(config: Config) -> float:
+    """Return how long a starting shard waits for former peers on other machines."""
+    if not config.founds_alone or config.peer.address.is_loopback:
+        return 0.0
+    is_new = os.path.exists(os.path.join(config.node.data_dir, NEW_CLUSTER_FILE))
+    return CALL_SECONDS if is_new else 0.0
+
+
+class GrowthWatch:
+    """Runs on the loop of shard 0. `send` reaches the leader of the system group."""
+
+    def __init__(
+        self,
+        config: Config,
+        shared: SharedState,
+        places: Places,
+        publication: Callable[[], Publication],
+        send: Callable[[ChangeRequest], None],
+    ) -> None:
+        self._config = config
+        self._shared = shared
+        self._places = places
+        self._publication = publication
+        self._send = send
+        self._counted: tuple[int, int, set[int]] | None = None
+
+    def refused(self, hello: Hello) -> None:
+        """Report a caller that may be a former peer; `rafterd.supervisor.probation` decides."""
+        config = self._config
+        if not config.founds_alone or self._publication().layout.last_node:
+            return
+        earlier = config.with_earlier_groups() if config.cluster.is_automatic else config
+        # Nodes that join get higher ids than the founder.
+        is_joined = hello.lane == Lane.EXCHANGE and hello.node_id > config.node.id
+        if is_joined and hello.cluster_id in (config.cluster_id, earlier.cluster_id):
+            self._shared.set_counter(0, Counter.FORMER_PEER, hello.node_id)
+
+    def housekeep(self, present: Collection[int]) -> None:
+        """Update the metrics and raise the replication. `present` are the connected nodes."""
+        publication = self._publication()
+        down = {record.node for record in publication.nodes if record.node not in present}
+        basis = publication.version, self._places.version, down
+        if basis != self._counted:
+            self._counted = basis
+            self._shared.set_counter(0, Counter.NODES_DOWN, len(down))
+            lacking = self._count_underreplicated(publication, down)
+            self._shared.set_counter(0, Counter.GROUPS_UNDERREPLICATED, lacking)
+        if self._may_raise_replication(publication, down):
+            self._send(ChangeRequest(0, SetReplication(REPLICATION_DEFAULT)))
+
+    def _count_underreplicated(self, publication: Publication, down: set[int]) -> int:
+        places = self._places
+        wanted = publication.layout.replication or self._config.cluster.replication
+        lacking = {group for item in publication.replacements for group in item.pending}
+        lacking.update(item.group for item in places.unsettled if item.superseded(item.leaving))
+        lacking.update(item.group for item in places.unsettled if not item.leaving)
+        if down or publication.layout.replication:
+            for group in range(1, places.count + 1):
+                if len(places.members(group)) < wanted or down.intersection(places.holders(group)):
+                    lacking.add(group)
+        return len(lacking - {SYSTEM_GROUP})
+
+    def _may_raise_replication(self, publication: Publication, down: set[int]) -> bool:
+        cluster, layout = self._config.cluster, publication.layout
+        if layout.replication or not layout.last_node or publication.feature_level < REPAIR_LEVEL:
+            return False
+        leaving = {plan.node for plan in layout.plans if plan.stage is not Stage.SERVING}
+        ready = {record.node for record in publication.nodes if record.incarnation} - leaving - down
+        return cluster.raise_replication and cluster.replication < REPLICATION_DEFAULT <= len(ready)

@@ -1,0 +1,122 @@
+"""`rafterd --join`: asks a running cluster for an invitation, and stores it in the data directory.
+
+The request is that of `rafter-cli node add`, so the secret is the password of a user. Whatever can
+be checked is checked first, so that a mistake leaves no invited node in the cluster.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+import msgspec
+
+from rafter_kv.cli.output import cell_text
+from rafter_kv.cli.settings import Settings
+from rafter_kv.cli.status import fetch_status, number_of
+from rafter_kv.client.client import Client
+from rafter_kv.client.connection import RafterError, ServerError
+from rafter_kv.client.url import parse_servers
+from rafter_storage.data_directory import DataDirectory
+from rafter_storage.errors import StorageError
+from rafterd.config.address import Address
+from rafterd.config.check import listening_ports
+from rafterd.config.joined import JOINED_FILE, Joined
+from rafterd.config.loading import LoadedConfig
+from rafterd.config.password import PasswordError, with_password
+from rafterd.config.schema import Config
+from rafterd.config.secret_file import SecretFileError, write_secret_file
+from rafterd.supervisor.ports import PortError, check_ports_are_free
+
+TIMEOUT_SECONDS = 15.0
+_FAILURES = (
+    RafterError, StorageError, PortError, PasswordError, SecretFileError, OSError, ValueError,
+    msgspec.MsgspecError,
+)  # fmt: skip
+
+
+class JoinError(Exception):
+    """The node cannot join. The text has the reason, and no secret."""
+
+
+def join_cluster(
+    target: Address, load: Callable[[dict[str, str]], LoadedConfig], environment: Mapping[str, str]
+) -> None:
+    """Join through a client address, unless the node has joined before. Raises JoinError.
+
+    `load` returns the configuration with further settings.
+    """
+    config, origins = load({})
+    if config.cluster.token:
+        return
+    try:
+        host = _own_host(target)
+        defaults = {
+            key: text if key in origins else str(Address(host, Address.parse(text).port))
+            for key, text in (
+                ("peer.listen", config.peer.listen),
+                ("client.listen", config.client.listen),
+            )
+        }
+        config = load(defaults).config
+        for name, section in (("peer", config.peer), ("client", config.client)):
+            if section.insecure and origins[f"{name}.insecure"] == "command line":
+                defaults[f"{name}.insecure"] = "true"
+        peer = config.peer
+        own = peer.announce_host or (host if peer.address.is_wildcard else peer.host)
+        directory = DataDirectory.acquire(Path(os.path.realpath(config.node.data_dir)))
+        try:
+            if os.path.lexists(directory.identity_path):
+                raise JoinError(f"{directory.path} has data: move it away, or leave --join out")
+            check_ports_are_free(listening_ports(config))
+            with _client(target, config, environment) as client:
+                token, nodes = _invitation(client, Address(own, peer.port), Address(host, 0))
+            path = str(directory.path / JOINED_FILE)
+            write_secret_file(path, path, msgspec.json.encode(Joined(token, nodes, defaults)))
+        finally:
+            directory.release()
+    except _FAILURES as error:
+        if isinstance(error, ServerError) and error.code == "NOAUTH":
+            raise JoinError("the cluster needs a password: set RAFTERCLI_PASSWORD") from error
+        raise JoinError(str(error)) from error
+
+
+def _own_host(target: Address) -> str:
+    """Return the address from which this machine reaches the target."""
+    with socket.create_connection(target, TIMEOUT_SECONDS) as connection:
+        return str(connection.getsockname()[0])
+
+
+def _client(target: Address, config: Config, environment: Mapping[str, str]) -> Client:
+    """Return a client with the variables of rafter-cli, or else the node's own credentials."""
+    settings, own = Settings(), with_password(config).client
+    settings.endpoints = parse_servers(str(target))[0]
+    settings.timeout_seconds = TIMEOUT_SECONDS
+    settings.user = os.fsencode(environment.get("RAFTERCLI_USER", ""))
+    settings.password = os.fsencode(environment.get("RAFTERCLI_PASSWORD", own.requirepass)) or None
+    settings.tls = own.has_tls
+    authority = config.peer.tls_ca if own.has_tls else None
+    settings.tls_cacert = environment.get("RAFTERCLI_CACERT", authority)
+    settings.tls_cert = environment.get("RAFTERCLI_CERT")
+    settings.tls_key = environment.get("RAFTERCLI_KEY")
+    return settings.client()
+
+
+def _invitation(client: Client, own: Address, route: Address) -> tuple[str, list[str]]:
+    """Return a token and the nodes to join. A node at a known address keeps its id."""
+    if own.is_loopback and not route.is_loopback:
+        raise JoinError(f"other machines cannot reach {own}: set --peer-listen")
+    request: tuple[str, str | int] = "ADD", str(own)
+    for row in fetch_status(client).nodes:
+        node = number_of(row.get("id"))
+        host, _, port = cell_text(row.get("address")).rpartition(":")
+        address = Address(host, int(port))
+        if not route.is_loopback and (address.is_loopback or address.is_wildcard):
+            raise JoinError(f"node {node} advertises {address}: restart it with --peer-listen")
+        if address == own:
+            request = "TOKEN", node
+    reply = client.call("RAFTER.NODE", *request)
+    _, token, nodes = msgspec.convert(reply, tuple[int, bytes, list[bytes]])
+    return token.decode(), [item.decode() for item in nodes]

@@ -1,0 +1,70 @@
+"""Former peers, and the replication of a cluster that grows."""
+
+from pathlib import Path
+
+import pytest
+
+from rafter_transport.handshake import Hello
+from rafterd.cluster_map.layout import LayoutRecord, SetReplication
+from rafterd.cluster_map.messages import ChangeRequest, Publication
+from rafterd.cluster_map.places import Places
+from rafterd.cluster_map.records import NodeRecord
+from rafterd.config.joining import NEW_CLUSTER_FILE
+from rafterd.config.loading import load_config
+from rafterd.shard.growth import GrowthWatch, client_delay_seconds
+from rafterd.shared import SharedState
+from rafterd.words import Counter
+
+WILDCARD = {"peer.listen": "0.0.0.0:17379", "peer.insecure": "true"}
+
+
+@pytest.mark.parametrize(
+    ("caller", "last_node", "reported"),
+    [({}, 0, 2), ({"cluster.groups": "8"}, 0, 2), ({"cluster.name": "other"}, 0, 0), ({}, 2, 0)],
+)
+def test_only_a_caller_of_the_same_cluster_that_never_grew_is_a_former_peer(
+    caller: dict[str, str], last_node: int, reported: int
+) -> None:
+    config, shared = load_config().config, SharedState(1, 1)
+    known = Publication(1, [], layout=LayoutRecord(last_node=last_node))
+    watch = GrowthWatch(config, shared, Places(config), lambda: known, lambda _: None)
+    watch.refused(Hello(3, 6, load_config(overrides=caller).config.cluster_id, 2, 7, 0, 1, "", 0))
+    assert shared.get(0, Counter.FORMER_PEER) == reported
+
+
+@pytest.mark.parametrize(
+    ("settings", "chosen", "level", "is_raised"),
+    [
+        ({}, 0, 2, True),
+        ({"cluster.replication": "1"}, 0, 2, False),
+        ({}, 1, 2, False),
+        ({}, 0, 1, False),
+    ],
+)
+def test_replication_rises_at_three_upgraded_nodes_unless_it_was_set(
+    settings: dict[str, str], chosen: int, level: int, is_raised: bool
+) -> None:
+    config = load_config(overrides=settings).config
+    nodes = [NodeRecord(node, node, "h", node) for node in (1, 2, 3)]
+    known = Publication(1, nodes, feature_level=level, layout=LayoutRecord(chosen, 3))
+    sent: list[ChangeRequest] = []
+    watch = GrowthWatch(config, SharedState(1, 1), Places(config), lambda: known, sent.append)
+    watch.housekeep({1, 2})
+    assert not sent
+    watch.housekeep({1, 2, 3})
+    assert sent == [ChangeRequest(0, SetReplication(3))] * is_raised
+
+
+def test_only_a_new_cluster_that_other_machines_reach_waits_for_calls(tmp_path: Path) -> None:
+    local = {"node.data_dir": str(tmp_path)}
+    config = load_config(overrides=local | WILDCARD).config
+    assert not client_delay_seconds(config)
+    (tmp_path / NEW_CLUSTER_FILE).touch()
+    assert client_delay_seconds(config)
+    assert not client_delay_seconds(load_config(overrides=local).config)
+
+
+def test_a_first_node_never_advertises_a_wildcard() -> None:
+    assert not load_config(overrides=WILDCARD).config.peer_address.is_wildcard
+    named = load_config(overrides=WILDCARD | {"client.announce_host": "one"}).config
+    assert named.peer_address == named.nodes[1] == ("one", 17379)
