@@ -14,6 +14,7 @@ from __future__ import annotations
 import argparse
 import time
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import cast
 
 from bench.figures import Figure, show
@@ -25,7 +26,7 @@ from rafter_kv.evaluation.evaluator import Evaluator
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import AppliedState, Overlay
 from rafter_kv.evaluation.script_run import ScriptEnvironment
-from rafter_kv.front_end.front_end import FrontEnd
+from rafter_kv.front_end.front_end import ClientRegistry, FrontEnd
 from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import Arguments
@@ -49,8 +50,9 @@ class Leader:
     def __init__(self) -> None:
         self._machine = KeyValueMachine()
         self._index = 0
-        # Only INFO, WAIT and restricted users need a front end.
-        self._environment = ScriptEnvironment(cast(FrontEnd, None), 5.0, time.monotonic, print)
+        # Only INFO, WAIT and restricted users need more of a front end.
+        front_end = cast(FrontEnd, SimpleNamespace(clients=ClientRegistry(1)))
+        self._environment = ScriptEnvironment(front_end, 5.0, time.monotonic, print)
 
     def evaluate(self, commands: list[tuple[bytes, ...]], now_ms: int) -> list[Arguments]:
         """Run scripts in an overlay, and return their effects."""

@@ -7,6 +7,7 @@ import pytest
 
 from rafter_kv.front_end.key_waiter import AwaitedKeys, KeyWaiter
 from rafter_transport.payload import Channel, PayloadError
+from rafterd.routing.group_service import GroupService
 from rafterd.routing.key_waits import HURRY_SECONDS, REPLANS_MAX, ClientKeyWaits
 from rafterd.routing.waiting_list import WaiterId, WaitingList
 from rafterd.shared import SharedState
@@ -34,14 +35,18 @@ class Waiter(KeyWaiter):
         self.told.append("hurried")
 
 
-class Service:
+class Service(GroupService):
     """A group with keys and waiters."""
 
     def __init__(self, side: "Side") -> None:
         self.machine = Sizes()
-        self.is_settled = True
+        self.leads = True
         self.waiting = WaitingList(self.machine, self._call, lambda _keys: 0)
         self._side = side
+
+    @property
+    def is_settled(self) -> bool:
+        return self.leads
 
     def _call(self, waiter: WaiterId, is_called: bool) -> None:
         self._side.waits.answer(waiter, 1, is_called)
@@ -92,7 +97,7 @@ class Cluster:
     def elect(self, leader: int, term: int) -> None:
         for node, side in self.sides.items():
             side.shared.set_route(1, leader, term)
-            side.service.is_settled = node == leader
+            side.service.leads = node == leader
 
     def deliver(self) -> None:
         while self.items:
@@ -151,11 +156,11 @@ def test_who_waits_for_several_groups_is_told_once_to_wait_for_no_answer() -> No
 
 def test_a_leader_that_is_none_any_more_is_asked_again_with_the_next_tick() -> None:
     cluster, waiter = Cluster(), Waiter(b"k")
-    cluster.sides[1].service.is_settled = False
+    cluster.sides[1].service.leads = False
     cluster.sides[3].waits.begin(waiter, 1)
     cluster.deliver()
     assert waiter.told == []
-    cluster.sides[1].service.is_settled = True
+    cluster.sides[1].service.leads = True
     cluster.sides[3].waits.tick()
     cluster.deliver()
     assert waiter.told == ["queued"]

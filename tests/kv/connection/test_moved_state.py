@@ -22,8 +22,9 @@ async def write_after_move(users: dict[bytes, User]) -> Mock:
     after.front_end.clients.users = users
     after.restore = partial(restore_state, pack_state(before))
     transport = Mock()
-    for method in (transport.get_extra_info, transport.is_closing, transport.can_write_eof):
-        method.return_value = None
+    for name in ("get_extra_info", "write", "close", "set_write_buffer_limits"):
+        getattr(transport, name).return_value = None
+    transport.is_closing.return_value = transport.can_write_eof.return_value = False
     transport.get_write_buffer_size.return_value = 0
     after.connection_made(transport)
     after.data_received(b"SET key value\r\n")
