@@ -80,7 +80,8 @@ def test_a_write_that_half_of_the_groups_executed_is_not_said_to_be_undone(
     pipeline = client.pipeline(transaction=False)
     pipeline.delete(here[0], there[0])
     pipeline.flushall()
-    for answer in pipeline.execute(raise_on_error=False):
-        assert re.match("TIMEOUT .* groups [1-4] did their part", str(answer))
-    assert client.exists(*here) == 0
+    deleted, flushed = pipeline.execute(raise_on_error=False)
+    assert re.match("TIMEOUT .* groups 1 did their part", str(deleted))
+    assert "nothing was executed" in str(flushed)  # a flush is atomic
+    assert client.exists(*here) == len(here) - 1
     client.close()

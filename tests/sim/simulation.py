@@ -318,7 +318,8 @@ class Cluster:
 
     def _members(self, group: int) -> Collection[int]:
         """Return the nodes that are to have a replica of a group."""
-        state = newest_map(self.nodes) if self.plan.has_moves or self.plan.has_migrations else None
+        may_differ = self._mover is not None or self.plan.has_moves or self.plan.has_migrations
+        state = newest_map(self.nodes) if may_differ else None
         if state is None or not state.groups:
             return group_members(group, self._founders, self.plan.replication)
         placement = placement_of(state, group)
