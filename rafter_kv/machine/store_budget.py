@@ -11,7 +11,7 @@ from rafter_kv.command_spec import Operation
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.growth import COPYING, take_destination
 from rafter_kv.results import Arguments, LongCommand, Result
-from rafter_kv.state.databases import DATABASES
+from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import KeySpace
 
 STORED_BYTES_MAX: Final = 2 << 30
@@ -80,9 +80,10 @@ class StoreBudget:
 
 def _reached(keyspace: KeySpace, name: bytes) -> list[KeySpace]:
     """Return the databases in which a command may write."""
-    if name != b"COPY":
-        return [keyspace]
-    return [keyspace.databases.find(number) for number in range(DATABASES)]
+    databases = keyspace.databases
+    return (
+        [*databases.used()] if name == b"COPY" and isinstance(databases, Databases) else [keyspace]
+    )
 
 
 def _size(keyspaces: list[KeySpace], keys: Sequence[bytes], now_ms: int) -> int:
