@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 import pytest
 
 from rafter_core import Config, HardState, Membership, MemoryStorage, RawNode, StepError
-from rafterd.cluster_map.layout import GroupSettled, GroupUnsettled, Placement
+from rafterd.cluster_map.layout import GroupSettled, Placement
 from rafterd.cluster_map.placing import GroupPlacer
 from rafterd.engine.replica import Replica
 from rafterd.placement import node_of, replica_id
@@ -29,7 +29,7 @@ class Member:
         self.replica = Replica(
             1, raw, Journal(), HardState(), SharedState(1, 1).group_words(1), lambda *_: None
         )
-        self.reports: list[GroupSettled | GroupUnsettled] = []
+        self.reports: list[object] = []
         self.placer = GroupPlacer(
             replicas=self, hand_over=self._hand_over, report=self.reports.append
         )
@@ -72,7 +72,7 @@ class Cluster:
                         with contextlib.suppress(StepError):
                             self.members[message.to].replica.node.step(message)
 
-    def work(self, placement: Placement, rounds: int = 30) -> list[GroupSettled | GroupUnsettled]:
+    def work(self, placement: Placement, rounds: int = 30) -> list[object]:
         """Let all nodes take their steps; return what was reported."""
         for _ in range(rounds):
             for own_id, member in self.members.items():
