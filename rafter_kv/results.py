@@ -330,6 +330,16 @@ def finish(work: Generator[int, None, Value], between: Callable[[], None] | None
             between()
 
 
+def discard_result(long_result: Portions) -> Generator[int, None, None]:
+    """Finish a long command, and read a long array to its end so that it releases its source."""
+    result: Result = long_result
+    if isinstance(long_result, LongCommand):
+        result = yield from long_result.executed()
+    if isinstance(result, Portions):
+        for _, values in result.pieces_to_send():
+            yield len(values)
+
+
 class CommandError(Exception):
     """Ends an operation that has changed nothing yet. `line` is the result: an error line."""
 

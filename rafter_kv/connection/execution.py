@@ -23,7 +23,7 @@ from rafter_kv.data_commands.relocation import parse_database
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.jobs import Job, Step
-from rafter_kv.front_end.message_hub import CHANNEL, SHARD_CHANNEL
+from rafter_kv.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.front_end.reply_slot import PENDING, CommandSource, ReplySlot, deliver
 from rafter_kv.machine.batch import COMMANDS_MAX
 from rafter_kv.machine.effects import MESSAGES
@@ -332,7 +332,7 @@ class Execution(CommandSource):
                 self._answer_own(position)
                 continue
             for name, channel, message in messages.pop(position):
-                hub.tell(channel, message, CHANNEL if name == b"PUBLISH" else SHARD_CHANNEL)
+                hub.tell(channel, message, CHANNEL_KINDS[name])
                 yield 1
         self._is_over = True
         self._complete()

@@ -16,6 +16,8 @@ from rafter_kv.resp.double_text import double_text
 from rafter_kv.results import NO_ARRAY, Arguments, CommandError, Result
 from rafter_kv.state.keyspace import KeySpace
 
+POPS: Final = frozenset(b"BLMPOP BLPOP BRPOP BZMPOP BZPOPMAX BZPOPMIN LMPOP ZMPOP".split())
+"""Commands that work on the first of their keys that exists."""
 _SECONDS_MAX: Final = (1 << 63) // 1000
 _LONGEST_SECONDS: Final = 10 * 365 * 86_400.0
 """An event loop counts no longer; nobody will see the difference."""

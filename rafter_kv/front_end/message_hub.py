@@ -23,6 +23,8 @@ PATTERN: Final = 1
 """A pattern of PSUBSCRIBE."""
 SHARD_CHANNEL: Final = 2
 """A name of SSUBSCRIBE and SPUBLISH."""
+CHANNEL_KINDS: Final = {b"PUBLISH": CHANNEL, b"SPUBLISH": SHARD_CHANNEL}
+"""The kind of channel that each command publishes to."""
 KINDS: Final = 3
 
 

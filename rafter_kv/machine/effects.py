@@ -20,7 +20,14 @@ import msgspec
 from rafter_core.long_unpacking import WINDOW_BYTES, unpacking
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.data_commands.table import OPERATIONS
-from rafter_kv.results import Arguments, CommandError, LongCommand, Portions, Result, in_parts
+from rafter_kv.results import (
+    Arguments,
+    CommandError,
+    Portions,
+    Result,
+    discard_result,
+    in_parts,
+)
 from rafter_kv.state.databases import Databases, without_mark
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.scripts import ScriptStore
@@ -82,10 +89,10 @@ def replay(
             else:
                 keyspace = databases.open(database)
                 command = unseeded(keyspace, command)
-                keyspace.begin_command(command, now_ms)
+                keyspace.note_command(command, now_ms)
                 result = begin_command(keyspace, command, now_ms)
                 if isinstance(result, Portions):
-                    yield from _discard(result)
+                    yield from discard_result(result)
                 keyspace.seed = None
                 on_command(command)
             cost += len(command)
@@ -99,16 +106,6 @@ def replay(
     reply = yield from unpacking([reply], use_list=True)
     parted: Result = yield from in_parts(reply)
     return parted
-
-
-def _discard(long_result: Portions) -> Generator[int, None, None]:
-    """Finish a long command, and read a long array to its end so that it releases its source."""
-    result: Result = long_result
-    if isinstance(long_result, LongCommand):
-        result = yield from long_result.executed()
-    if isinstance(result, Portions):
-        for _, values in result.pieces_to_send():
-            yield len(values)
 
 
 def begin_command(keyspace: KeySpace, command: Arguments, now_ms: int) -> Result:

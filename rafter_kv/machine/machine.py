@@ -406,7 +406,7 @@ class KeyValueMachine(MachineState):
                 keyspace, operation = databases.open(database), OPERATIONS.get(command[0])
             try:
                 if operation is not None:
-                    keyspace.begin_command(command, now_ms)
+                    keyspace.note_command(command, now_ms)
                     result = self._stores.execute(operation, keyspace, command, now_ms)
                 else:
                     result = self._execute_internal(marked, command)

@@ -22,7 +22,7 @@ import msgpack
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.table import OPERATIONS
-from rafter_kv.results import CommandError, LongCommand, Portions
+from rafter_kv.results import CommandError, Portions, discard_result
 from rafter_kv.state.scripts import script_name
 from rafter_kv.values.packed_collection import PackedCollection
 
@@ -91,11 +91,8 @@ def _replay(keyspace: KeySpace, key: bytes, now_ms: int, seed: int, command: Arg
         result = OPERATIONS[command[0]](keyspace, command, now_ms)
     except CommandError:  # as at the source
         result = None
-    if isinstance(result, LongCommand):
-        result = yield from result.executed()
-    if isinstance(result, Portions):  # it releases its source at its end
-        for _, values in result.pieces_to_send():
-            yield len(values)
+    if isinstance(result, Portions):
+        yield from discard_result(result)
     keyspace.seed = None
     keyspace.clear_deadline(key)
     yield len(command)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import Routing
+from rafter_kv.data_commands.waiting import POPS
 from rafter_kv.values.list_value import ListValue
 
 if TYPE_CHECKING:
@@ -12,9 +13,8 @@ if TYPE_CHECKING:
     from rafter_kv.results import Arguments
     from rafter_kv.values.collection import Collection
 
-_POPS: Final = frozenset(b"BLMPOP BLPOP BRPOP BZMPOP BZPOPMAX BZPOPMIN LMPOP ZMPOP".split())
 _LIST_MOVES: Final = frozenset((b"LMOVE", b"BLMOVE", b"RPOPLPUSH", b"BRPOPLPUSH"))
-_DIVISIBLE: Final = _POPS | _LIST_MOVES | {b"SMOVE", b"XREADGROUP"}
+_DIVISIBLE: Final = POPS | _LIST_MOVES | {b"SMOVE", b"XREADGROUP"}
 
 
 def narrowed(
@@ -35,7 +35,7 @@ def narrowed(
         return command
     if not is_changed:
         return ()
-    if name in _POPS:
+    if name in POPS:
         positions = {*spec.key_positions(command)}
         return [key if at in positions else word for at, word in enumerate(command)]
     if name == b"SMOVE":

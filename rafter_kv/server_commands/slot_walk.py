@@ -62,6 +62,7 @@ class Rounds:
             self._end(error)
 
     def _plan(self) -> Round:
+        """Return the next round, by the current slot table. Subclasses implement these three."""
         raise NotImplementedError
 
     def _advance(self, done: Round, pages: list[Result]) -> bool:
@@ -69,6 +70,7 @@ class Rounds:
         raise NotImplementedError
 
     def _end(self, error: str | None) -> None:
+        """Deliver the reply, or the error of a group."""
         raise NotImplementedError
 
 

@@ -241,7 +241,7 @@ class KeySpace(KeyBuckets):
         moving = self.moving
         return [] if moving is None else [key for key in self.buckets[number] if moving.has(key)]
 
-    def begin_command(self, command: Arguments, now_ms: int) -> None:
+    def note_command(self, command: Arguments, now_ms: int) -> None:
         """Tell the observer of moving keys, if there is one, which command is applied next."""
         moving = self.moving
         if moving is not None and moving.observer is not None:

@@ -19,7 +19,10 @@ STRING_KIND: Final = 0
 
 
 class KeyObserver:
-    """Hears of the writes to moving keys, at the leader of their source."""
+    """Hears of the writes to moving keys, at the leader of their source.
+
+    An interface, implemented by `rafter_kv.migration.export.Export`.
+    """
 
     def command_begins(self, command: Arguments, now_ms: int, seed: int) -> None:
         """Take note of the command that causes the following calls, and of its random seed."""

@@ -12,6 +12,7 @@ from rafter_kv.data_commands.sorted_set_encoding import converting
 from rafter_kv.data_commands.sorting import has_valid_options
 from rafter_kv.data_commands.stream_reading import DOLLAR_IN_GROUP, ReadRequest
 from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.data_commands.waiting import POPS
 from rafter_kv.evaluation.evaluator import slots_of
 from rafter_kv.evaluation.overlay import Overlay, size_of
 from rafter_kv.front_end.reply_slot import Combine, combine_arrays, combine_sum
@@ -40,8 +41,6 @@ _TOO_MANY_KEYS: Final = "-ERR The command needs too many keys of other groups; n
 _SHORT_BYTES: Final = 8 << 10
 _ROUND_BYTES: Final = 256 << 10
 """Queued commands are sent when they add up to this."""
-_POPS: Final = frozenset(b"BLMPOP BLPOP BRPOP BZMPOP BZPOPMAX BZPOPMIN LMPOP ZMPOP".split())
-"""Commands that work on the first of their keys that exists."""
 _SPLIT: Final = (Routing.SPLIT_SUM, Routing.SPLIT_ARRAY, Routing.SAME_GROUP)
 
 Take = Callable[[Result], None]
@@ -143,7 +142,7 @@ class Dispatcher:
     def _across(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
         if spec.routing in _SPLIT:
             return self._split(database, spec, command)
-        if spec.name in _POPS:
+        if spec.name in POPS:
             return self._pop(database, spec, command)
         if spec.name in (b"XREAD", b"XREADGROUP"):
             return self._read_streams(database, command)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import Overlay, size_of
-from rafter_kv.front_end.message_hub import CHANNEL, SHARD_CHANNEL
+from rafter_kv.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.machine.steps import HOLD, OTHER, TOGETHER, keys_of
@@ -160,7 +160,7 @@ class Level1Participants(Participants):
             raise Failure(TOO_LARGE)
         self._decide(self.home, commands, changes)
         for name, channel, message in self._messages:
-            kind = CHANNEL if name == b"PUBLISH" else SHARD_CHANNEL
+            kind = CHANNEL_KINDS[name]
             self.front_end.messages.tell(channel, message, kind)
 
     def close(self) -> None:

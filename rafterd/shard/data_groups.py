@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from rafter_kv.evaluation.script_run import ScriptEnvironment
-from rafter_kv.front_end.message_hub import CHANNEL, SHARD_CHANNEL
+from rafter_kv.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.machine.key_events import KeyEvents
 from rafter_kv.machine.key_watch import KeyWatch
 from rafter_kv.machine.machine import KeyValueMachine
@@ -106,7 +106,7 @@ class DataGroups:
         return ScriptService(service, replica, self._scripts, owns_slot, engine, engine.slices)
 
     def _publish(self, command: Arguments) -> None:
-        kind = CHANNEL if command[0] == b"PUBLISH" else SHARD_CHANNEL
+        kind = CHANNEL_KINDS[command[0]]
         self._messages.tell(command[1], command[2], kind)
 
     def _keep_image(self, group: int, machine: KeyValueMachine, name: bytes) -> None:
