@@ -26,7 +26,8 @@ from rafterd.words import Counter
 SLACK_BYTES: Final = 24 << 20
 """The memory that a shard needs for buffers and snapshots, besides its data and log tails.
 
-All shards together reserve at most a quarter of the limit.
+All shards together reserve at most a quarter of the limit. Under a limit, a shard also reserves no
+more than it has grown beyond the peak of its data: otherwise deleted data would make no room.
 """
 FULL_SECONDS: Final = 3.0
 """How long a node counts as full after it has said so."""
@@ -67,7 +68,7 @@ class ShardMemory:
         self._shrink_tails = shrink_tails
         self._now_seconds = now_seconds
         self._group_bytes: dict[int, int] = {}
-        self._data_bytes = 0
+        self._data_bytes = self._peak_bytes = 0
         self._full_until: dict[int, float] = {}
         self._full_nodes: frozenset[int] = frozenset()
         self._told: set[int] = set()
@@ -92,11 +93,15 @@ class ShardMemory:
     def publish(self) -> None:
         """Publish the memory in use, and update `may_grow` of the groups. Call it every 100 ms."""
         counters = self._counters
-        slack_bytes = SLACK_BYTES
+        slack_bytes, data_bytes = SLACK_BYTES, self._data_bytes * 21 // 20
+        self._peak_bytes = max(self._peak_bytes, data_bytes)
         if self._bytes_max:
-            slack_bytes = min(slack_bytes, self._bytes_max // (4 * self._shared.shards))
+            beyond_bytes = max(0, counters[Counter.MEMORY_GROWTH_BYTES] - self._peak_bytes)
+            slack_bytes = min(
+                slack_bytes, beyond_bytes, self._bytes_max // (4 * self._shared.shards)
+            )
             counters[Counter.WAL_TAIL_BYTES] = self._shrink_tails(self.cache_bytes_max())
-        known_bytes = self._data_bytes * 21 // 20 + counters[Counter.WAL_TAIL_BYTES] + slack_bytes
+        known_bytes = data_bytes + counters[Counter.WAL_TAIL_BYTES] + slack_bytes
         counters[Counter.MEMORY_USED_BYTES] = min(
             counters[Counter.MEMORY_GROWTH_BYTES], known_bytes
         )

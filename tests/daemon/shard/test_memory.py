@@ -136,3 +136,11 @@ def test_a_node_without_data_is_not_full_however_low_its_limit() -> None:
     bench = Bench(SLACK_BYTES // 2)
     bench.grow(200 * MIB)
     assert bench.growing() == [1, 2]
+
+
+def test_deleting_a_little_data_makes_room_although_the_process_keeps_its_size() -> None:
+    bench = Bench(200 * MIB)
+    bench.grow(200 * MIB)
+    for data_mib, growing in (188, []), (183, [1, 2]), (188, []):
+        bench.memory.count(1, data_mib * MIB)
+        assert bench.growing() == growing
