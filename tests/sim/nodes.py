@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime as dt
 import functools
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +24,7 @@ from rafterd.engine.resources import Resources
 from rafterd.placement import shard_of_group
 from rafterd.recovery.recovery import open_recovery
 from rafterd.shared import SharedState
+from rafterd.shared_text import SharedText
 from rafterd.testing.clocks import Clock
 from rafterd.testing.disks import Disk, ProcessFiles, SimFlusher
 from rafterd.testing.loops import SimLoop
@@ -36,6 +37,19 @@ from tests.sim.shards import SimShard
 
 RESTART_SECONDS = (0.05, 1.0)
 START_RETRY_SECONDS = 1.0
+
+
+class _LocalText(SharedText):
+    """Needs no file descriptor, which would stay open until the simulation is collected."""
+
+    def __init__(self) -> None:
+        self._text: bytes | None = None
+
+    def change(self, edit: Callable[[bytes | None], bytes | None]) -> bytes | None:
+        after = edit(self._text)
+        if after is not None:
+            self._text = after
+        return after
 
 
 class SimNode:
@@ -117,6 +131,7 @@ class SimNode:
             self.world.after(START_RETRY_SECONDS, self.start)
             return
         self._shared = SharedState(self.shard_count, self.plan.groups, self._config.nodes)
+        self._shared.user_text, self._shared.file_text = _LocalText(), _LocalText()
         for shard in range(self.shard_count):
             self._start_shard(shard)
 
