@@ -33,6 +33,7 @@ from rafter_kv.machine.steps import (
     TOGETHER,
     TRANSACTION,
     TRANSACTION_COMMANDS_MAX,
+    VERSION,
     WATCH,
     is_step,
     step_of,
@@ -469,7 +470,7 @@ def _is_internal(command: Sequence[bytes], size: int, is_write: bool, head: byte
         return is_write and head == TOGETHER and is_well_formed(command)
     if command[0] == TOGETHER:
         return size % 3 == 1 and all(number in DATABASE_NUMBERS for number in command[1::3])
-    return command[-size] == WATCH and size > 1 and not is_write and head != CALL
+    return command[-size] in (WATCH, VERSION) and size > 1 and not is_write and head != CALL
 
 
 def _interleave(

@@ -57,6 +57,8 @@ TRANSACTION_COMMANDS_MAX: Final = 128
 WATCH: Final = b"RAFTER.WATCH"
 """A read that returns a token for each of its keys, which tells whether the key has changed since;
 no client can send it."""
+VERSION: Final = b"RAFTER.VERSION"
+"""A read with a version and keys, from feature level 2 on: see `WatchedKeys.answer_version`."""
 
 HOLD: Final = b"RAFTER.HOLD"
 DECIDE: Final = b"RAFTER.DECIDE"
@@ -201,6 +203,8 @@ def keys_of(commands: Sequence[Arguments]) -> dict[bytes, None] | None:
                 return None
             if name in (TOGETHER, WATCH):
                 keys.update(dict.fromkeys(command[2::3] if name == TOGETHER else command[1:]))
+            elif name == VERSION:
+                keys.update(dict.fromkeys(command[2:]))
             elif name in (RUN, EFFECTS):
                 declared = _declared_keys(command[2:]) if name == RUN else locked_keys(command)
                 if declared is None:

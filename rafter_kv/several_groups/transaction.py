@@ -76,6 +76,15 @@ class GroupPart:
         self._slots.append(slot)
         self._positions.append(position)
 
+    def extend(self, other: GroupPart) -> None:
+        """Append the commands and the watched keys of another transaction."""
+        self.commands += other.commands
+        self.is_foreseen = self.is_foreseen and other.is_foreseen
+        self.writes += other.writes
+        self.watched += other.watched
+        self._slots += other._slots
+        self._positions += other._positions
+
     def header(self) -> list[bytes]:
         """Return the command that the group gets before the others: see `TOGETHER`."""
         return [TOGETHER, *self.watched]

@@ -1,0 +1,47 @@
+"""The keys that changed recently, by which a leader validates cross-group reads. Not replicated."""
+
+from __future__ import annotations
+
+from typing import Final
+
+GENERATION_BYTES: Final = 1 << 20
+"""A journal has two generations of this size. Versions from before them count as changed."""
+_ENTRY_BYTES: Final = 64
+
+
+class ChangeJournal:
+    """Numbers the changes of one key space. `name` differs from that of any other journal."""
+
+    __slots__ = ("_begin", "_bytes", "_count", "_newer", "_older", "_oldest", "_used", "name")
+
+    def __init__(self, name: bytes) -> None:
+        self.name = name
+        self._newer: dict[bytes, int] = {}
+        self._older: dict[bytes, int] = {}
+        self._count = self._bytes = 0
+        # The versions at which the two generations began, and the last one that a reader got.
+        self._oldest = self._begin = self._used = 0
+
+    def add(self, key: bytes) -> bool:
+        """Record a change. Returns False when no reader can use the journal any more."""
+        self._count += 1
+        self._newer[key] = self._count
+        self._bytes += len(key) + _ENTRY_BYTES
+        if self._bytes > GENERATION_BYTES:
+            self._older, self._newer, self._bytes = self._newer, {}, 0
+            self._oldest, self._begin = self._begin, self._count
+        return self._used >= self._oldest
+
+    def version(self) -> int:
+        """Return the current version."""
+        self._used = self._count
+        return self._count
+
+    def has_changed(self, keys: list[bytes], version: int) -> bool:
+        """Tell whether any of the keys may have changed since a version."""
+        if version == self._count:
+            return False
+        newer, older = self._newer, self._older
+        return version < self._oldest or any(
+            (newer.get(key) or older.get(key, 0)) > version for key in keys
+        )
