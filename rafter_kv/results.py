@@ -270,7 +270,7 @@ def in_parts(result: Any) -> Generator[int, None, Any]:  # noqa: ANN401 - as msg
 
     It takes the result apart.
     """
-    if type(result) is not list or not result:
+    if type(result) is not list or not result or result[0] == NO_ARRAY:
         return result
     mark = result[0] if result[0] in (MAP, SET, PAIRS, BY_KEY) else ""
     first = len(mark)

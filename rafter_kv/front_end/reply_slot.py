@@ -94,6 +94,13 @@ class Replies:
         """Tell whether a long array has to be a list here, and not a `LongReply`."""
         return False
 
+    def needs_outcome(self) -> bool:
+        """Tell whether a write that may have been executed is awaited beyond the usual timeout.
+
+        For results that hold the only copy of what was taken. Such a slot must also `replans`.
+        """
+        return False
+
     def replans(self) -> bool:
         """Tell whether it takes MOVED as a result, and then submits again by the new slot table.
 

@@ -90,7 +90,7 @@ class ServedMachine:
     def await_key(self, database: int, key: bytes) -> None:
         """Watch a key for commands that wait for it. No part of the state; for a leader.
 
-        Like the next four methods, this is for machines that have such commands.
+        Like the next five methods, this is for machines that have such commands.
         """
         raise NotImplementedError
 
@@ -108,6 +108,10 @@ class ServedMachine:
 
     def has_news(self, database: int, key: bytes, seen: bytes) -> bool:
         """Return whether a stream has later entries than the id `seen`."""
+        raise NotImplementedError
+
+    def count_undelivered(self, database: int, key: bytes, group: bytes, count_max: int) -> int:
+        """Count, up to a limit, the entries that are new to a consumer group; -1 if it is gone."""
         raise NotImplementedError
 
     def are_unchanged(self, watched: Sequence[bytes], now_ms: int) -> bool:

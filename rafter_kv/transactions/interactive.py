@@ -152,6 +152,7 @@ class InteractiveTransaction:
         try:
             participants.lock(in_order=self._expects_conflict)
             self.is_open = False
+            participants.needs_outcome = any(job.slot.needs_outcome() for job in self.jobs)
             data = ClusterData(participants, self._found, seed)
             results = [self._run_job(participants, data, job) for job in self.jobs]
             try:

@@ -85,11 +85,16 @@ class LockSet:
 class Answer(Replies):
     """The results of one request. `then` is called with them when they are complete."""
 
-    __slots__ = ("_then",)
+    __slots__ = ("_then", "is_needed")
 
     def __init__(self, count: int, then: Callable[[list[Result]], None]) -> None:
         super().__init__(_NO_CLIENT, count)
         self._then = then
+        self.is_needed = False
+
+    def needs_outcome(self) -> bool:
+        """See `Replies`."""
+        return self.is_needed
 
     def reads_values(self) -> bool:
         """See `Replies`."""
@@ -152,6 +157,8 @@ class Participants:
         self.long_kind = 0
         """The kind of the script that is running, once it may be killed."""
         self.is_killed = False
+        self.needs_outcome = False
+        """Whether the decision is awaited beyond the usual timeout: see `Replies`."""
 
     def lock(self, *, in_order: bool) -> None:
         """Lock the known keys: at once if they are free, or group by group, waiting for each.
@@ -274,6 +281,7 @@ class Participants:
         others = [group for group in self._prepared if group != home]
         decide = [DECIDE, self._name, *[b"%d" % group for group in others]]
         answer = self._step(home, [[TOGETHER], decide, *commands])
+        answer.is_needed = self.needs_outcome
         self._wait([answer])
         if is_unknown(answer.replies[0]):
             self._prepared = []  # their leaders will ask the coordinator group
