@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.connection.routes import Route, find_route
 from rafter_kv.data_commands.arguments import VALUE_CONDITIONS, parse_set_options
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.rdb.payload import level_of
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.client_line import log_refusal
@@ -168,6 +169,10 @@ def needed_level(command: list[bytes], spec: CommandSpec) -> int:
         options = parse_set_options([b"SET", *command[1:]], 3)
         is_conditional = options is not None and options.condition in VALUE_CONDITIONS
         return CONDITIONS_LEVEL if is_conditional else 0
+    if spec.name in (b"RESTORE", b"RESTORE-ASKING"):
+        return level_of(command[3])
+    if spec.name == b"FUNCTION" and len(command) > 2 and command[1].upper() == b"RESTORE":
+        return level_of(command[2])
     is_other_database = spec.name == b"SELECT" and command[1].strip(b"0") != b""
     return DATABASES_LEVEL if is_other_database else spec.level
 

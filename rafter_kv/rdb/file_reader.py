@@ -9,14 +9,15 @@ from dataclasses import dataclass
 from typing import BinaryIO, Final
 
 from rafter_kv.rdb.errors import RdbError, RdbFileError
-from rafter_kv.rdb.payload import VERSION
+from rafter_kv.rdb.payload import is_known
 from rafter_kv.rdb.primitives import read_integer, read_length, read_string
 from rafter_kv.rdb.source import Source
 from rafter_kv.rdb.types import Record, ValueType
-from rafter_kv.rdb.value_reader import PART_BYTES, read_value, unread_kind
+from rafter_kv.rdb.value_reader import PART_BYTES, check_dialect, read_value, unread_kind
 from rafter_kv.rdb.values import Value, is_empty
 
-_MAGIC: Final = b"REDIS"
+_MAGIC: Final = re.compile(rb"(?:REDIS|VALKEY)([0-9]+)")
+_MAGIC_BYTES: Final = 9
 _VERSION_WITH_CHECKSUM: Final = 5
 
 _MARK_BYTES: Final = 40
@@ -74,19 +75,18 @@ class RdbFile:
         if isinstance(error, RdbFileError):
             return error
         reason = str(error)
-        if self.version > VERSION:
-            reason += f"; the file has version {self.version}, and Redis 7.2 writes {VERSION}"
+        if not is_known(self.version):
+            reason += f"; the file has version {self.version}, which this rafter does not know"
         return RdbFileError(reason, self._source.offset, self._key)
 
     def _read_version(self) -> int:
         try:
-            magic = self._source.take(len(_MAGIC))
-            digits = self._source.take(4) if magic == _MAGIC else b""
+            magic = _MAGIC.fullmatch(self._source.take(_MAGIC_BYTES))
         except RdbError:
-            digits = b""
-        if not digits.isdigit():
-            raise RdbFileError("this is no RDB file of Redis: these begin with REDIS", 0, None)
-        return int(digits)
+            magic = None
+        if magic is None:
+            raise RdbFileError("this is no RDB file: these begin with REDIS or VALKEY", 0, None)
+        return int(magic[1])
 
     def _entries(self) -> Iterator[Entry]:
         source = self._source
@@ -119,6 +119,7 @@ class RdbFile:
             self._pass_over_module_data()
             self.passed_over[MODULE_KEYS] += 1
             return
+        check_dialect(kind, self.version)
         parts = self._located_parts(read_value(kind, self._source, PART_BYTES))
         value = next(parts)
         if is_empty(value):

@@ -40,6 +40,8 @@ def inflated_bytes(payload: bytes) -> int:
         at = _COUNT_OFFSETS.get(kind, 0)
         if not at and kind not in _UNCOUNTED:
             return size_bytes
+        if kind == ValueType.EXPIRING_HASH_LISTPACK:
+            source.take(8)  # the earliest deadline
         for _ in range(read_count(source) if kind in _QUICKLISTS or kind in STREAMS else 1):
             is_plain = kind == ValueType.QUICKLIST_2 and read_length(source) == 1
             if kind in STREAMS:

@@ -10,17 +10,15 @@ from rafter_core.long_bytes import Assembly
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.rdb.checksum import crc64
 from rafter_kv.rdb.errors import RdbError
+from rafter_kv.rdb.expiring_hashes import redis_fields, redis_head
 from rafter_kv.rdb.primitives import write_length
 from rafter_kv.rdb.source import Source
 from rafter_kv.rdb.stream_writer import write_stream
-from rafter_kv.rdb.types import ValueType
-from rafter_kv.rdb.value_reader import read_value
+from rafter_kv.rdb.types import REDIS_7_2, REDIS_7_4, REDIS_NEWEST, VALKEY_9, ValueType
+from rafter_kv.rdb.value_reader import check_dialect, read_value, unread_kind
 from rafter_kv.rdb.value_writer import write_value
-from rafter_kv.rdb.values import StreamData, Value, is_empty
+from rafter_kv.rdb.values import HashData, StreamData, Value, is_empty
 from rafter_kv.results import finish, joining
-
-VERSION: Final = 11
-"""That of Redis 7.2: the newest form that is read."""
 
 INFLATED_BYTES_MAX: Final = 256 << 20
 """What the compressed strings of a payload may become together. All replicas must agree on it."""
@@ -31,20 +29,41 @@ _STRING_HEAD_BYTES: Final = 6
 _CHECKED_BYTES: Final = 256 << 10
 _PIECES_PER_SLICE: Final = 16
 """Pieces of a stream, of some kilobytes each, at most 64."""
-_VERSIONS: Final = {ValueType.SORTED_SET_2: 8, ValueType.STREAM: 9, ValueType.STREAM_2: 10}
+_VERSIONS: Final = {
+    ValueType.SORTED_SET_2: 8,
+    ValueType.STREAM: 9,
+    ValueType.STREAM_2: 10,
+    ValueType.EXPIRING_HASH: REDIS_7_4,
+}
 _VERSION_OLDEST: Final = 6
 """That of Redis 2.6, the first with RESTORE."""
 
 
 class FooterError(RdbError):
-    """The payload is of a newer version than VERSION, or was altered."""
+    """The payload is of an unknown version, or was altered."""
+
+
+def version_of(payload: bytes) -> int:
+    """Return the format version in the footer of a payload."""
+    return int.from_bytes(payload[-_FOOTER_BYTES:-8], "little")
+
+
+def is_known(version: int) -> bool:
+    """Tell whether payloads of a format version are read."""
+    return version <= REDIS_NEWEST or version == VALKEY_9
+
+
+def level_of(payload: bytes) -> int:
+    """Return the feature level at which all nodes treat a payload alike."""
+    version = version_of(payload)
+    return 2 if version > REDIS_7_2 and is_known(version) else 1
 
 
 def dump(value: Value) -> bytes:
     """Return the payload that stands for `value`.
 
     Redis restores it from version 2.6 on, sorted sets from 4.0 and streams from 5.0 on; a stream
-    from which entries were removed, or that counts more, needs 7.0.
+    from which entries were removed, or that counts more, needs 7.0, and expiring fields need 7.4.
     """
     kind, pieces = write_value(value)
     version = _VERSIONS.get(ValueType(kind), _VERSION_OLDEST)
@@ -52,17 +71,24 @@ def dump(value: Value) -> bytes:
     return payload + crc64(payload).to_bytes(8, "little")
 
 
-def dump_in_slices(count: int, parts: Iterable[Value]) -> Generator[int, None, bytes]:
+def dump_in_slices(
+    count: int, parts: Iterable[Value], earliest_ms: int = 0
+) -> Generator[int, None, bytes]:
     """Return what `dump` does for a value that comes in parts, but no stream.
 
-    `count` is that of its members, or of the bytes of a string.
+    `count` is that of its members, or of the bytes of a string. For a hash with expiring fields,
+    `earliest_ms` is the earliest of their deadlines.
     """
     pieces: list[bytes] = []
     checksum = kind = 0
     for part in parts:
-        kind, (_, *strings) = write_value(part)
-        head = b"" if pieces else bytes((kind,)) + write_length(count)
-        pieces.append(head + b"".join(strings))
+        if earliest_ms and isinstance(part, HashData):
+            kind, head = ValueType.EXPIRING_HASH, redis_head(count, earliest_ms)
+            body = redis_fields(part, earliest_ms)
+        else:
+            kind, (_, *strings) = write_value(part)
+            head, body = write_length(count), b"".join(strings)
+        pieces.append(body if pieces else bytes((kind,)) + head + body)
         checksum = crc64(pieces[-1], checksum)
         yield STEPS_PER_SLICE
     version = _VERSIONS.get(ValueType(kind), _VERSION_OLDEST).to_bytes(2, "little")
@@ -84,7 +110,7 @@ def dump_stream_in_slices(parts: Iterator[StreamData]) -> Generator[int, None, b
 
 
 def load(payload: bytes) -> Value:
-    """Return the value of a payload of any Redis up to 7.2. An empty collection is refused.
+    """Return the value of a payload of Redis or Valkey. An empty collection is refused.
 
     Raises FooterError, or RdbError for a checksum that is right on data that are not.
     """
@@ -97,12 +123,13 @@ def load(payload: bytes) -> Value:
 def load_in_slices(payload: bytes, part_bytes: int) -> Generator[int, None, Iterator[Value]]:
     """Check a payload in slices; return an iterator over its value, as `read_value` does.
 
-    Raises FooterError.
+    Raises FooterError, or RdbError for a type that the version of the payload does not have.
     """
     body_bytes = len(payload) - _FOOTER_BYTES
     if body_bytes < 0:
         raise FooterError("it is too short")
-    if int.from_bytes(payload[body_bytes : body_bytes + 2], "little") > VERSION:
+    version = version_of(payload)
+    if not is_known(version):
         raise FooterError("it is of a newer version")
     checksum = 0
     checked = memoryview(payload)[:-8]
@@ -113,6 +140,9 @@ def load_in_slices(payload: bytes, part_bytes: int) -> Generator[int, None, Iter
         raise FooterError("its checksum is wrong")
     source = Source(payload, size_bytes=body_bytes, inflated_bytes_max=INFLATED_BYTES_MAX)
     kind = source.take_byte()
+    if kind > ValueType.STREAM_3 and version <= REDIS_7_2:
+        raise RdbError(unread_kind(kind))
+    check_dialect(kind, version)
     length = body_bytes - _STRING_HEAD_BYTES
     is_long = kind == ValueType.STRING and length > _CHECKED_BYTES
     if is_long and payload[1:_STRING_HEAD_BYTES] == write_length(length):  # and not compressed

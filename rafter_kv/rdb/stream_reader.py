@@ -90,6 +90,23 @@ def _read_rest(
             group.entries_read = None if read == _UINT64_MAX else read
         yield from _read_consumers(kind, source, group)
         stream.groups.append(group)
+    if kind >= ValueType.STREAM_4:
+        yield from _skip_producers(source)
+
+
+def _skip_producers(source: Source) -> Iterator[None]:
+    """Skip what Redis 8.6 remembers for XADD IDMP, an option that rafter does not have."""
+    read_length(source)  # for how long
+    read_length(source)  # how many
+    for _ in range(read_count(source)):
+        read_string(source)
+        yield
+        for _ in range(read_count(source)):
+            read_string(source)
+            _read_id(source)
+            yield
+    read_length(source)  # entries added
+    read_length(source)  # duplicates
 
 
 def _read_consumers(kind: int, source: Source, group: ConsumerGroup) -> Iterator[None]:
@@ -100,12 +117,19 @@ def _read_consumers(kind: int, source: Source, group: ConsumerGroup) -> Iterator
     for _ in range(read_count(source)):
         name = read_string(source)
         seen_ms = read_integer(source, 8)
-        active_ms = read_integer(source, 8) if kind == ValueType.STREAM_3 else seen_ms
+        active_ms = read_integer(source, 8) if kind >= ValueType.STREAM_3 else seen_ms
         group.consumers.append(Consumer(name, seen_ms, active_ms))
         yield
         for _ in range(read_count(source)):
             pending.assign(_parse_id(source.take(16)), name)
             yield
+    # XNACK releases entries. XPENDING of Redis lists them under the empty name.
+    released = read_count(source) if kind >= ValueType.STREAM_5 else 0
+    if released and all(consumer.name for consumer in group.consumers):
+        group.consumers.insert(0, Consumer(b"", 0, -1))
+    for _ in range(released):
+        pending.assign(_parse_id(source.take(16)), b"")
+        yield
     if not pending.is_assigned:
         raise RdbError("a group has given an entry to no consumer")
 

@@ -3,6 +3,15 @@
 from __future__ import annotations
 
 from enum import IntEnum
+from typing import Final
+
+REDIS_7_0: Final = 10
+REDIS_7_2: Final = 11
+REDIS_7_4: Final = 12
+REDIS_NEWEST: Final = 14
+"""The format version of Redis 8.8."""
+VALKEY_9: Final = 80
+"""From this format version on, Valkey numbers new types and records independently of Redis."""
 
 
 class ValueType(IntEnum):
@@ -29,6 +38,11 @@ class ValueType(IntEnum):
     STREAM_2 = 19
     SET_LISTPACK = 20
     STREAM_3 = 21
+    VALKEY_EXPIRING_HASH = 22
+    EXPIRING_HASH = 24
+    EXPIRING_HASH_LISTPACK = 25
+    STREAM_4 = 26
+    STREAM_5 = 27
 
 
 class Record(IntEnum):

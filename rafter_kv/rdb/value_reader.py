@@ -1,4 +1,4 @@
-"""The value of a key, in any form that Redis 2.0 to 7.2 has written.
+"""The value of a key, in any form that Redis 2 to 8 or Valkey has written.
 
 A large value comes in parts of about PART_BYTES: several of the same type, to be put together in
 their order. So a list of many GB takes no more memory than one part of it does. What Redis keeps
@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from rafter_kv.rdb.errors import RdbError
+from rafter_kv.rdb.expiring_hashes import EXPIRING_HASHES, read_expiring_hash
 from rafter_kv.rdb.packed import unpack_intset, unpack_listpack, unpack_ziplist, unpack_zipmap
 from rafter_kv.rdb.primitives import (
     parse_double,
@@ -23,7 +24,7 @@ from rafter_kv.rdb.primitives import (
 )
 from rafter_kv.rdb.source import Source
 from rafter_kv.rdb.stream_reader import read_stream
-from rafter_kv.rdb.types import ValueType
+from rafter_kv.rdb.types import VALKEY_9, ValueType
 from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, Value
 
 PART_BYTES: Final = 1 << 20
@@ -43,6 +44,8 @@ def read_value(kind: int, source: Source, part_bytes: int = PART_BYTES) -> Itera
         yield read_string(source)
     elif kind in STREAMS:
         yield from read_stream(kind, source, part_bytes)
+    elif kind in EXPIRING_HASHES:
+        yield from read_expiring_hash(kind, source, part_bytes)
     elif kind in (ValueType.SORTED_SET, ValueType.SORTED_SET_2):
         yield from _read_sorted_set(kind, source, part_bytes)
     else:
@@ -53,21 +56,33 @@ def read_value(kind: int, source: Source, part_bytes: int = PART_BYTES) -> Itera
             yield make(members)
 
 
+def check_dialect(kind: int, version: int) -> None:
+    """Raise RdbError if a format version gives `kind` another meaning than `read_value` does."""
+    is_of_valkey = kind == ValueType.VALKEY_EXPIRING_HASH
+    if kind > ValueType.STREAM_3 and is_of_valkey != (version >= VALKEY_9):
+        raise RdbError(unread_kind(kind))
+
+
 def unread_kind(kind: int) -> str:
     """Say what a kind of value is that is not read."""
     name = _UNREAD_KINDS.get(kind)
     return f"{name} are not read" if name else f"unknown kind of value or record: {kind}"
 
 
-STREAMS: Final = (ValueType.STREAM, ValueType.STREAM_2, ValueType.STREAM_3)
+STREAMS: Final = (
+    ValueType.STREAM,
+    ValueType.STREAM_2,
+    ValueType.STREAM_3,
+    ValueType.STREAM_4,
+    ValueType.STREAM_5,
+)
 
 _UNREAD_KINDS: Final = {
     6: "values of modules from before Redis 4",
     7: "values of modules",
     22: "hashes with expiring fields, of a pre-release of Redis 7.4,",
     23: "hashes with expiring fields, of a pre-release of Redis 7.4,",
-    24: "hashes with expiring fields, of Redis 7.4 and later,",
-    25: "hashes with expiring fields, of Redis 7.4 and later,",
+    28: "arrays of Redis 8.8",
     246: "functions of a pre-release of Redis 7.0",
 }
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable
 
+from rafter_kv.rdb.expiring_hashes import redis_fields, redis_head
 from rafter_kv.rdb.primitives import write_length
 from rafter_kv.rdb.stream_writer import write_stream
 from rafter_kv.rdb.types import ValueType
@@ -21,6 +22,10 @@ def write_value(value: Value) -> tuple[int, list[bytes]]:
             return ValueType.LIST, _strings(len(elements), elements)
         case SetData(members):
             return ValueType.SET, _strings(len(members), members)
+        case HashData(fields, deadlines) if deadlines:
+            earliest_ms = min(deadlines.values())
+            head = redis_head(len(fields), earliest_ms)
+            return ValueType.EXPIRING_HASH, [head, redis_fields(value, earliest_ms)]
         case HashData(fields):
             members = [text for pair in fields.items() for text in pair]
             return ValueType.HASH, _strings(len(fields), members)

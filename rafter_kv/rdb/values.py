@@ -35,6 +35,8 @@ class HashData:
     """A hash: field -> value."""
 
     fields: dict[bytes, bytes]
+    deadlines: dict[bytes, int] = field(default_factory=dict)
+    """Unix times in milliseconds, possibly past, of those of `fields` that expire."""
 
 
 @dataclass

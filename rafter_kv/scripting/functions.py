@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from rafter_kv.data_commands.patterns import compile_pattern
 from rafter_kv.rdb.checksum import crc64
 from rafter_kv.rdb.errors import RdbError
-from rafter_kv.rdb.payload import INFLATED_BYTES_MAX, VERSION
+from rafter_kv.rdb.payload import INFLATED_BYTES_MAX, is_known, version_of
 from rafter_kv.rdb.primitives import read_string, write_length
 from rafter_kv.rdb.source import Source
+from rafter_kv.rdb.types import REDIS_7_0
 from rafter_kv.results import (
     MAP,
     OK,
@@ -224,7 +225,7 @@ class Functions:
         pieces: list[bytes] = []
         for source in self._store.libraries.values():
             pieces += (bytes((_DUMPED,)), write_length(len(source)), source)
-        payload = b"".join(pieces) + (VERSION - 1).to_bytes(2, "little")
+        payload = b"".join(pieces) + REDIS_7_0.to_bytes(2, "little")
         return payload + crc64(payload).to_bytes(8, "little")
 
     def _restore(self, arguments: Arguments, tick: Tick | None) -> Result:
@@ -279,7 +280,7 @@ def _restored(payload: bytes) -> list[bytes]:
     body_bytes = len(payload) - _FOOTER_BYTES
     if (
         body_bytes < 0
-        or int.from_bytes(payload[body_bytes : body_bytes + 2], "little") > VERSION
+        or not is_known(version_of(payload))
         or crc64(memoryview(payload)[:-8]) != int.from_bytes(payload[-8:], "little")
     ):
         raise CommandError(_BAD_FOOTER)

@@ -54,19 +54,30 @@ class RealRedis:
 
 
 @contextmanager
-def running_redis(directory: Path) -> Iterator[RealRedis]:
-    """Run a redis-server that keeps nothing on disk, for the length of the block."""
-    with running_redis_port(directory) as port, closing(RealRedis(port)) as connection:
+def running_redis(
+    directory: Path, *settings: str, program: str | None = None
+) -> Iterator[RealRedis]:
+    """Run a redis-server that keeps nothing on disk, for the length of the block.
+
+    `settings` are further arguments. `program` is another server than that on the PATH.
+    """
+    with (
+        running_redis_port(directory, *settings, program=program) as port,
+        closing(RealRedis(port)) as connection,
+    ):
         yield connection
 
 
 @contextmanager
-def running_redis_port(directory: Path) -> Iterator[int]:
+def running_redis_port(
+    directory: Path, *settings: str, program: str | None = None
+) -> Iterator[int]:
     """Do as `running_redis`, and yield the port of the server."""
-    program = shutil.which("redis-server")
+    program = program or shutil.which("redis-server")
     assert program is not None, MISSING_REASON
     port = free_ports()
     options = ["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", str(directory)]
+    options += settings
     process = subprocess.Popen([program, "--port", str(port), *options], stdout=subprocess.PIPE)
     try:
         assert process.stdout is not None

@@ -5,7 +5,6 @@ from __future__ import annotations
 import http.client
 import json
 import os
-import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -16,10 +15,11 @@ from typing import Final
 import pytest
 
 from tests.ports import HOST, free_ports
+from tests.tools import find_tool
 
-_ROOT: Final = Path(__file__).parents[2]
 _START_SECONDS: Final = 60.0
 _PARTS: Final = ("master", "volume", "filer", "s3")
+_NEWER_OPTIONS: Final = ("-s3.port.iceberg=0", "-s3.port.lance=0")
 
 BUCKET: Final = "backups"
 OWNER: Final = ("AKIDOWNER", "the-secret-of-the-owner")
@@ -30,12 +30,8 @@ READER: Final = ("AKIDREADER", "the-secret-of-the-reader")
 def needs_s3() -> None:
     """Skip the module that calls this where the server or the client is missing."""
     pytest.importorskip("boto3", reason="boto3 is not installed: pip install '.[s3]'")
-    if _program() is None:
-        pytest.skip("SeaweedFS (weed) is not installed", allow_module_level=True)
-
-
-def _program() -> str | None:
-    return shutil.which("weed", path=f"{_ROOT}/build/seaweedfs/bin:{os.environ['PATH']}")
+    if find_tool("weed") is None:
+        pytest.skip("SeaweedFS (weed) is not installed: make servers", allow_module_level=True)
 
 
 def s3_environment(port: int, key: tuple[str, str] = OWNER) -> dict[str, str]:
@@ -55,7 +51,7 @@ def s3_environment(port: int, key: tuple[str, str] = OWNER) -> dict[str, str]:
 @contextmanager
 def s3_server(directory: Path) -> Iterator[int]:
     """Run a server with an empty bucket; its port."""
-    program = _program()
+    program = find_tool("weed")
     assert program is not None
     actions = [f"{action}:{BUCKET}" for action in ("Read", "List")]
     users = [("owner", OWNER, ["Admin"]), ("reader", READER, actions)]
@@ -71,16 +67,14 @@ def s3_server(directory: Path) -> Iterator[int]:
     config.write_text(json.dumps({"identities": identities}), encoding="utf-8")
     first = free_ports(2 * len(_PARTS))
     ports = {part: first + 2 * place for place, part in enumerate(_PARTS)}
+    usage = subprocess.run(
+        [program, "server", "-h"], capture_output=True, text=True, check=False
+    ).stderr
     arguments = [
         *(f"-{part}.port={port}" for part, port in ports.items()),
         *(f"-{part}.port.grpc={port + 1}" for part, port in ports.items()),
-        *(
-            "-s3",
-            f"-s3.config={config}",
-            "-s3.autoCreateBucket=false",
-            "-s3.port.iceberg=0",
-            "-s3.port.lance=0",
-        ),
+        *("-s3", f"-s3.config={config}"),
+        *(option for option in _NEWER_OPTIONS if option.partition("=")[0] in usage),
         *(f"-dir={directory}", f"-ip={HOST}", f"-ip.bind={HOST}"),
         *("-master.volumeSizeLimitMB=64", "-volume.max=0"),
         # It would report to its makers.

@@ -7,7 +7,9 @@ import re
 import ssl
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
@@ -86,12 +88,18 @@ def test_a_large_file_is_sent_in_parts_and_there_when_all_are(store: FileStore) 
 
 
 def test_a_folder_is_told_from_a_file_with_the_same_name(
-    store: FileStore, request: pytest.FixtureRequest
+    store: FileStore, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    put(store, "archive/1", "archives", "both", "both/1")
+    put(store, "archive/1", "archives")
     here = f"s3://{BUCKET}/{request.node.name}"
-    names = ("", "/", "/archive", "/archive/", "/archives", "/both", "/nothing")
+    names = ("", "/", "/archive", "/archive/", "/archives", "/nothing")
     assert [name for name in names if is_folder(here + name)] == ["", "/", "/archive", "/archive/"]
+    # S3 can have an object and a folder of one name. SeaweedFS 4.18 cannot.
+    both = [("both", 1), ("both/1", 1)]
+    monkeypatch.setattr(
+        Bucket, "objects", lambda _, prefix: (each for each in both if each[0].startswith(prefix))
+    )
+    assert not is_folder(f"s3://{BUCKET}/both")
 
 
 def test_nothing_is_left_of_an_upload_that_fails(store: FileStore) -> None:
@@ -181,7 +189,6 @@ def test_backups_are_taken_kept_verified_and_read_back(server: ClusterServer, po
 @pytest.mark.parametrize(
     ("bucket", "key", "reason"),
     [
-        ("nowhere", OWNER, "there is no bucket nowhere at {host}: make it first"),
         (BUCKET, ("AKIDNOBODY", OWNER[1]), "{host} does not know the access key"),
         (BUCKET, (OWNER[0], "wrong"), "{host} knows the access key, but with another secret key"),
         (BUCKET, None, "there are no credentials for {host}: set AWS_ACCESS_KEY_ID and "),
@@ -206,6 +213,31 @@ def test_a_refusal_says_what_is_wrong(
         store.names()
     with pytest.raises(OSError, match=reason):
         put(store, "file")
+
+
+class _WithoutBuckets(BaseHTTPRequestHandler):
+    """Answers an upload as S3 does. SeaweedFS 4.18 would create the bucket."""
+
+    protocol_version = "HTTP/1.1"
+
+    def do_PUT(self) -> None:
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.send_response(404)
+        self.send_header("Connection", "close")
+        self.end_headers()
+        self.wfile.write(b"<Error><Code>NoSuchBucket</Code></Error>")
+
+
+def test_a_missing_bucket_is_named(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    reason = "there is no bucket nowhere at {}:{}: make it first"
+    settle(monkeypatch, port)
+    with pytest.raises(OSError, match=reason.format(HOST, port)):
+        file_store("s3://nowhere/folder").names()
+    with HTTPServer((HOST, 0), _WithoutBuckets) as storage:
+        threading.Thread(target=storage.handle_request, daemon=True).start()
+        settle(monkeypatch, storage.server_port)
+        with pytest.raises(OSError, match=reason.format(HOST, storage.server_port)):
+            put(file_store("s3://nowhere/folder"), "file")
 
 
 def test_a_backup_that_may_not_be_written_is_an_error_without_secrets(

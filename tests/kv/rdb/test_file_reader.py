@@ -130,8 +130,8 @@ def test_a_file_that_is_none_of_redis_is_told_apart() -> None:
 
 
 def test_what_newer_versions_add_is_named_with_the_version() -> None:
-    with pytest.raises(RdbFileError, match=r"expiring fields.*version 12, and"):
-        read(rdb_file(b"\x18\x01h" + bytes(20), version=12))
+    with pytest.raises(RdbFileError, match=r"record: 60.*version 70, which"):
+        read(rdb_file(b"\x3c\x01h" + bytes(20), version=70))
     with pytest.raises(RdbFileError, match=r"of a pre-release of Redis 7.0 are not read$"):
         read(rdb_file(b"\xf6\x01h"))
     assert read(rdb_file(b"\x00\x01a\x01b", version=12)).version == 12

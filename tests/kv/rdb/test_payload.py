@@ -178,7 +178,7 @@ def test_what_compressed_strings_become_is_bounded_in_sum() -> None:
 
 def test_newer_versions_and_truncated_payloads_have_an_error_of_their_own() -> None:
     assert load(sealed(b"\x00\x01a", version=11)) == b"a"
-    for payload in (sealed(b"\x00\x01a", version=12), b"", b"123456789", sealed(b"")[1:]):
+    for payload in (sealed(b"\x00\x01a", version=70), b"", b"123456789", sealed(b"")[1:]):
         with pytest.raises(FooterError):
             load(payload)
 

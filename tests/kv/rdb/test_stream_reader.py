@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import struct
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -9,6 +10,7 @@ from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.payload import dump, load
 from rafter_kv.rdb.primitives import write_length
 from rafter_kv.rdb.source import Source
+from rafter_kv.rdb.stream_reader import read_stream
 from rafter_kv.rdb.types import ValueType
 from rafter_kv.rdb.value_reader import read_value
 from rafter_kv.rdb.values import (
@@ -19,8 +21,10 @@ from rafter_kv.rdb.values import (
     StreamEntry,
 )
 from tests.kv.rdb.old_forms import string
-from tests.kv.rdb.redis_values import joined
+from tests.kv.rdb.redis_values import ask, joined
 from tests.kv.rdb.test_payload import sealed
+from tests.kv.redis_comparison import running_redis
+from tests.tools import need_tool
 
 RAW_ID = (5).to_bytes(8, "big") + (1).to_bytes(8, "big")
 
@@ -105,3 +109,17 @@ def test_another_number_of_entries_than_told_is_refused() -> None:
     assert payload.endswith(write_length(1) + b"\x02\x00\x00", 0, -10)
     with pytest.raises(RdbError, match="another number"):
         load(sealed(payload[:-14] + b"\x05\x02\x00\x00"))
+
+
+def test_streams_of_current_redis_keep_released_entries(tmp_path: Path) -> None:
+    with running_redis(tmp_path, program=need_tool("redis-server")) as redis:
+        ids = [ask(redis, "XADD", "s", "IDMP", "producer", at, "*", "f", at) for at in range(3)]
+        for name in "gh":
+            ask(redis, "XGROUP", "CREATE", "s", name, 0)
+            ask(redis, "XREADGROUP", "GROUP", name, "me", "STREAMS", "s", ">")
+        ask(redis, "XNACK", "s", "g", "FAIL", "IDS", 1, ids[1])
+        source = Source(ask(redis, "DUMP", "s"))
+    (stream,) = read_stream(source.take_byte(), source, 1 << 20)
+    owners = [[entry.consumer for entry in group.pending] for group in stream.groups]
+    assert owners == [[b"me", b"", b"me"], [b"me"] * 3]
+    assert len(source.take_up_to(100)) == 10, "only the footer is left"

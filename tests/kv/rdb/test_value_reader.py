@@ -88,7 +88,7 @@ def test_a_large_value_comes_in_parts_that_are_it_together(value: Value) -> None
         (b"\x0d" + string(ziplist([b"a"])), "no value"),
         (b"\x0c" + string(ziplist([b"a"])), "no score"),
         (b"\x07\x01", "modules are not read"),
-        (b"\x18\x01", "expiring fields"),
+        (b"\x17\x01", "expiring fields"),
         (b"\x63\x01", "unknown kind of value or record: 99"),
         (b"\x00\xc4", "no string has the form 4"),
         (b"\x01\xc0\x01", "where a number should be"),
