@@ -56,15 +56,6 @@ def is_even(table: SlotTable, count: int) -> bool:
     return len(table.groups) == count and slot_counts(table) == slot_counts(founding_table(count))
 
 
-def even_plan(table: SlotTable, count: int, sizes: Mapping[int, int] = {}) -> list[Move]:
-    """Return all `even_moves`, with their bytes estimated from the `sizes` of the groups."""
-    by_slot = slot_sizes(table, sizes)
-    return [
-        move._replace(size_bytes=round(sum(by_slot[slot] for slot in move.slots)))
-        for move in even_moves(table, count)
-    ]
-
-
 def even_moves(table: SlotTable, count: int) -> Iterator[Move]:
     """Yield the moves after which the table `is_even`. Raises ValueError for an invalid count.
 

@@ -15,7 +15,7 @@ from rafterd.cluster_map.sharding import (
     SpreadSlots,
 )
 from rafterd.cluster_map.sharding_changes import table_of
-from rafterd.sharding.moves import Move, even_plan, is_even
+from rafterd.sharding.moves import Move, even_moves, is_even
 from rafterd.sharding.room import NoRoomError
 from tests.daemon.cluster_map.test_sharding_changes import CREATE, after, founded, migrating
 
@@ -31,8 +31,8 @@ class Bench:
         self.lead = Mock()
         self.advisor = Mock(
             fit=lambda _table, move, _members: move,
-            next_even=lambda table, count, _members: even_plan(table, count)[0],
-            plan_even=lambda table, count, _members: even_plan(table, count),
+            next_even=lambda table, count, _members: next(even_moves(table, count)),
+            plan_even=lambda table, count, _members: [*even_moves(table, count)],
             next_automatic=lambda *_: self.decisions.pop() if self.decisions else None,
         )
         self.resharder = Resharder(

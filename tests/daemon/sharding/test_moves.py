@@ -6,21 +6,21 @@ import pytest
 
 from rafter_kv.slot_table import SlotTable, founding_table
 from rafter_kv.slots import SLOT_COUNT
-from rafterd.sharding.moves import even_plan, is_even, slot_counts, slot_sizes
+from rafterd.sharding.moves import even_moves, is_even, slot_counts, slot_sizes
 
 
 def resharded(table: SlotTable, count: int) -> SlotTable:
-    plan = even_plan(table, count)
+    plan = [*even_moves(table, count)]
     surplus = slot_counts(table) - slot_counts(founding_table(count))
     assert sum(len(move.slots) for move in plan) == surplus.total()
     for done, move in enumerate(plan):
         assert not is_even(table, count)
-        assert even_plan(table, count) == plan[done:]
+        assert [*even_moves(table, count)] == plan[done:]
         assert {table.group_by_slot[slot] for slot in move.slots} == {move.source}
         before, table = table, table.with_moved(table.epoch + 1, move.slots, move.target)
         assert len(table.ranges) <= len(before.ranges) + 1
     assert is_even(table, count)
-    assert even_plan(table, count) == []
+    assert [*even_moves(table, count)] == []
     return table
 
 
@@ -39,10 +39,6 @@ def test_any_table_becomes_even_by_moving_the_fewest_slots(seed: int) -> None:
         slots = range(*sorted(random.sample(range(SLOT_COUNT), 2)))
         table = table.with_moved(epoch, slots, random.randint(1, 12))
     resharded(table, random.randint(1, 9))
-
-
-def test_moves_carry_their_share_of_the_source() -> None:
-    assert [move.size_bytes for move in even_plan(founding_table(1), 4, {1: 4000})] == [1000] * 3
 
 
 def test_the_other_slots_of_a_group_share_what_large_slots_leave() -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from rafter_kv.slot_table import founding_table
-from rafterd.sharding.moves import Move, even_plan, is_even
+from rafterd.sharding.moves import Move, even_moves, is_even
 from rafterd.sharding.room import NoRoomError, Room, fitted_plan
 
 MIB = 1 << 20
@@ -15,7 +15,8 @@ def halved(room: Room, large: dict[int, int] | None = None) -> list[Move]:
 
 
 def test_with_enough_room_moves_stay_whole() -> None:
-    assert halved(Room(1024 * MIB, 1536 * MIB)) == halved(Room()) == even_plan(ONE, 2, SIZES)
+    whole = [move._replace(size_bytes=512 * MIB) for move in even_moves(ONE, 2)]
+    assert halved(Room(1024 * MIB, 1536 * MIB)) == halved(Room()) == whole
 
 
 @pytest.mark.parametrize("room", [Room(memory_bytes=256 * MIB), Room(disk_bytes=384 * MIB)])
