@@ -42,7 +42,7 @@ KEEP_SECONDS: Final = 10.0
 _SEARCH_SECONDS: Final = 3.0
 _PAUSE_SECONDS: Final = 0.1
 _MISCOUNTS_MAX: Final = 5
-"""After so many, with the same groups in the status, a migration is not the explanation."""
+"""After so many, with the same groups and no resharding, a shard's port is the explanation."""
 _LET_GO: Final = -1
 _BEHIND_THE_END: Final = (1 << 63) - 1
 """At this offset an image has no bytes, but it counts as read."""
@@ -128,16 +128,17 @@ class BackupSource:
         self.nodes = incarnations(status)
         try:
             moment_ms, count = self._keep_images()
-            self._check_count(count, owners)
+            self._check_count(count, owners, bool(status.others.get("resharding")))
             self._nodes = {group: self._find(group, members[group]) for group in owners}
         except (RafterError, KeyboardInterrupt):
             self._abandon(members)
             raise
         return moment_ms
 
-    def _check_count(self, count: int, owners: tuple[int, ...]) -> None:
+    def _check_count(self, count: int, owners: tuple[int, ...], is_resharding: bool) -> None:
+        """During a resharding, the status may list a merged group long after its handover."""
         if count != len(owners):
-            self._miscounts[owners] += 1
+            self._miscounts[owners] += not is_resharding
             if count < len(owners) and self._miscounts[owners] >= _MISCOUNTS_MAX:
                 check_count(count, len(owners))
             raise Unavailable("slots have moved to other groups")

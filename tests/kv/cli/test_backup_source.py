@@ -49,9 +49,8 @@ class ClusterServer(RespServer):
             | {"slots": "0-1" if group in owners else ""}
             for group, leader in self.leaders.items()
         ]
-        return encode(
-            {"nodes": [{"incarnation": "aa"}], "shards": [], "groups": groups}, resp3=True
-        )
+        status = {"nodes": [{"incarnation": "aa"}], "shards": [], "groups": groups}
+        return encode({**status, "resharding": int(owners != [*self.images])}, resp3=True)
 
     def _keep(self, arguments: list[bytes]) -> bytes:
         self.kept = dict.fromkeys(self.images, arguments[0]) | self.kept
@@ -147,6 +146,16 @@ def test_a_shard_that_speaks_for_its_own_groups_is_no_place_for_a_backup(
     server.answered = 2
     with pytest.raises(ServerError, match="only 2 of 3 groups"):
         source.prepare()
+
+
+def test_a_merge_that_the_status_shows_late_is_not_blamed_on_the_port(
+    server: ClusterServer, source: BackupSource, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 30)
+    server.images = {1: b"merged"}
+    server.stale = [[1, 2, 3]] * 14
+    source.prepare()
+    assert source.groups == [1]
 
 
 def test_a_lost_image_ends_the_backup(server: ClusterServer, source: BackupSource) -> None:
