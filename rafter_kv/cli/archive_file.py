@@ -57,6 +57,10 @@ class PieceHeader(msgspec.Struct, frozen=True, tag="piece"):
     groups: int
     version: str
     format: int = FORMAT
+    users_digest: bytes = b""
+    """Identifies the users of the moment; empty if they are not archived."""
+    users: list[bytes] | None = None
+    """See `backup_users`. Only in the first piece after full copies, and after a change."""
 
 
 class GroupEnd(msgspec.Struct, frozen=True):

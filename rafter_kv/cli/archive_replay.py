@@ -64,6 +64,8 @@ class ArchivedMoment:
         self.moment_ms = moment_ms
         self.offset = 0
         """Nothing: there is no file to compare it with."""
+        self.users: list[bytes] | None = None
+        """See `backup_users`. None if the archive does not include them."""
         self._folder = folder
         self._copies = folder.copies[copies_ms]
         self._logs: BinaryIO = tempfile.TemporaryFile()  # noqa: SIM115 - see `__exit__`
@@ -130,6 +132,8 @@ class ArchivedMoment:
                     self._logs.write(part)
                 sections.append((section.group, section.since, parts))
         self._header, self._ends = reader.header, reader.ends
+        if reader.header.users is not None or not reader.header.users_digest:
+            self.users = reader.header.users
         for group, since, parts in sections:
             stretch = _Stretch(name, reader.header, since, reader.ends[group].position.index, parts)
             self._stretches.setdefault(group, []).append(stretch)

@@ -17,6 +17,7 @@ from rafter_kv.cli.all_groups import (
     slot_owners,
 )
 from rafter_kv.cli.archive_file import GroupEnd, Position
+from rafter_kv.cli.backup_users import users_for_backup
 from rafter_kv.cli.status import fetch_status, number_of
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import (
@@ -105,6 +106,10 @@ class ArchiveSource:
                 return milliseconds(seconds, microseconds)
             case reply:
                 raise _unexpected(reply)
+
+    def users(self, warn: Callable[[str], None]) -> list[bytes] | None:
+        """See `users_for_backup`."""
+        return _patiently(partial(users_for_backup, self._client, warn))
 
     def mark(self, groups: int) -> Mark:
         """Put a mark into the log of each group with slots: so many, unless slots have moved."""

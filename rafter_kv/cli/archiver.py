@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Generator, Iterable
+from hashlib import sha256
 from typing import BinaryIO, Final, NamedTuple
 
 import msgspec
@@ -79,6 +80,8 @@ class Archiver:
         self._quiet: dict[int, int] = {}
         self._has_more = False
         self._must_copy = False
+        self._users_digest = b""
+        self._warning = ""
         self._take_up()
 
     def step(self, *, is_last: bool = False) -> Written | None:
@@ -91,7 +94,7 @@ class Archiver:
             self._follow(view)
             try:
                 self._copy_groups(view)
-                if self._is_quiet(view, is_last):
+                if self._is_quiet(view, is_last) and self._read_users()[1] == self._users_digest:
                     return None
                 return self._write_piece(self._mark(view))
             except LogGone as gone:
@@ -123,6 +126,7 @@ class Archiver:
         for _ in reader.sections():
             pass
         self._history, self._nodes = reader.header.history, reader.header.nodes
+        self._users_digest = reader.header.users_digest
         self._take_ends(reader.ends)
 
     def _take_copy(self, file: BinaryIO) -> None:
@@ -267,11 +271,29 @@ class Archiver:
             self._quiet[group] = end
         return True
 
+    def _read_users(self) -> tuple[list[bytes] | None, bytes]:
+        """Return the users of the cluster, and their digest."""
+        users = self._source.users(self._warn_once)
+        return users, b"" if users is None else sha256(b"\n".join(users)).digest()
+
+    def _warn_once(self, warning: str) -> None:
+        if warning != self._warning:
+            self._warning = warning
+            self._tell(warning)
+
     def _write_piece(self, mark: Mark) -> Written:
         folder = self._folder
         moment_ms = max(mark.moment_ms, folder.last_ms + 1)
+        users, digest = self._read_users()
         header = PieceHeader(
-            moment_ms, self._history, self._nodes, mark.name, len(mark.indexes), RAFTER_VERSION
+            moment_ms,
+            self._history,
+            self._nodes,
+            mark.name,
+            len(mark.indexes),
+            RAFTER_VERSION,
+            users_digest=digest,
+            users=users if self._is_copying or digest != self._users_digest else None,
         )
         ends: dict[int, GroupEnd] = {}
         name = piece_name(moment_ms)
@@ -284,6 +306,7 @@ class Archiver:
             self._look_again()  # requests are retried, and may have outlasted the cluster
             writer.finish(ends)
         folder.pieces[moment_ms] = name
+        self._users_digest = digest
         self._take_ends(ends)
         return Written(moment_ms, writer.size_bytes)
 

@@ -81,6 +81,11 @@ class BackupReader:
         check_format(self.header.format, FORMAT, self.header.version)
 
     @property
+    def users(self) -> list[bytes] | None:
+        """The users, if the backup includes them."""
+        return self.header.users
+
+    @property
     def moment_ms(self) -> int:
         """The moment that the backup is of."""
         return self.header.moment_ms

@@ -1,7 +1,8 @@
-"""The users in a backup: their lines of ACL LIST, with hashes of passwords."""
+"""The users in a backup or archive: their lines of ACL LIST, with hashes of passwords."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from rafter_kv.client.client import Client
@@ -12,15 +13,15 @@ USERS_BYTES_MAX: Final = 900_000
 """They have to fit into the first block."""
 
 
-def users_for_backup(client: Client) -> list[bytes] | None:
+def users_for_backup(client: Client, warn: Callable[[str], None] = complain) -> list[bytes] | None:
     """Return all users but `default`; None, with a warning, if they cannot be included."""
     try:
         lines = [line for name, line in _listed(client).items() if name != b"default"]
     except ServerError as error:
-        complain(f"Warning: the backup has no users; it needs +acl|list: {printable(str(error))}")
+        warn(f"Warning: users are not saved; that needs +acl|list: {printable(str(error))}")
         return None
     if sum(len(line) + 5 for line in lines) > USERS_BYTES_MAX:
-        complain(f"Warning: the backup has no users: they exceed {USERS_BYTES_MAX:,} bytes")
+        warn(f"Warning: users are not saved: they exceed {USERS_BYTES_MAX:,} bytes")
         return None
     return lines
 

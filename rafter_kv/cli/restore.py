@@ -41,6 +41,10 @@ class _Backup(Protocol):
     def offset(self) -> int:
         """How many bytes were read."""
 
+    @property
+    def users(self) -> list[bytes] | None:
+        """The users, if it includes them."""
+
     def groups(self) -> Iterator[GroupImage]:
         """Yield the images of the groups."""
 
@@ -71,7 +75,7 @@ class _Backup(Protocol):
     "--users",
     "with_users",
     is_flag=True,
-    help="Also create the users of FILE; with --replace, overwrite existing ones. Never changes "
+    help="Also create the saved users; with --replace, overwrite existing ones. Never changes "
     "`default` or your own user.",
 )
 @common_options(top=False)
@@ -92,7 +96,6 @@ def restore(
     The cluster may have another number of nodes and groups than the one that was backed up. It has
     to be empty, unless an option says otherwise. Keys that have expired since stay away.
     """
-    from rafter_kv.cli.backup_file import BackupReader
     from rafter_kv.cli.blocks import BackupError
 
     started = time.monotonic()
@@ -103,7 +106,7 @@ def restore(
     with (
         _opened_archive(name, to_ms) if from_archive else _opened_file(name) as (source, size_bytes)
     ):
-        users = source.header.users if isinstance(source, BackupReader) else None
+        users = source.users
         if with_users and users is None:
             fail(f"{printable(name)} does not include users; restore it without --users")
         if not (goes_on or replace):

@@ -133,10 +133,13 @@ def test_settings_take_effect_on_other_nodes(three: Cluster) -> None:
     wait_for(lambda: ask(other, ROOT, "SET key 1") == "OK", "writes are accepted")
 
 
-def test_users_come_back_from_a_backup_only_on_request(three: Cluster, tmp_path: Path) -> None:
-    file = str(tmp_path / "backup")
+@pytest.mark.parametrize("command", ["backup", "archive --once"])
+def test_users_come_back_from_a_backup_only_on_request(
+    three: Cluster, tmp_path: Path, command: str
+) -> None:
+    file = str(tmp_path / "backup" if command == "backup" else tmp_path)
     assert ask(three[1], ROOT, "ACL SETUSER saved on >x (+ping %R~a)") == "OK"
-    cli(three, *AS_ROOT, "backup", file)
+    cli(three, *AS_ROOT, *command.split(), file)
     assert ask(three[1], ROOT, "ACL DELUSER saved") == 1
     cli(three, *AS_ROOT, "restore", file, "--continue")
     assert not logs_in(three[3], "saved x")

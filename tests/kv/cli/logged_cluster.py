@@ -93,7 +93,9 @@ class LoggedCluster(RespServer):
         self.beside_mark: tuple[bytes, bytes] | None = None
         """Commands in front of the next marks and behind them, in the same entries."""
         self._name = b""
+        self.users: list[bytes] = []
         self.handlers |= {
+            b"ACL": lambda _: encode(self.users, resp3=True),
             b"RAFTER.STATUS": self._status,
             b"TIME": lambda _: encode(
                 [b"%d" % (self.now_ms // 1000), b"%d" % (self.now_ms % 1000 * 1000)], resp3=True

@@ -276,3 +276,43 @@ def test_every_restore_point_during_migrations_has_each_key_once(
         (each.moments, each.is_lost) for each in ArchiveCheck(opened(tmp_path)).stretches()
     ]
     assert stretches == [(4, False), (3, True), (5, False)]
+
+
+def test_each_moment_has_its_users_and_only_changes_take_space(
+    cluster: LoggedCluster, tmp_path: Path
+) -> None:
+    moments: dict[int, list[bytes]] = {}
+
+    def step() -> None:
+        with archiving(cluster, tmp_path) as archiver:
+            written = archiver.step()
+        assert written is not None
+        moments[written.moment_ms] = cluster.users
+
+    step()
+    cluster.users = [b"user alice on"]
+    step()
+    cluster.write(1, b"SET a 1")
+    step()
+    cluster.now_ms += 2 * HOUR_MS
+    step()
+    cluster.users = []
+    step()
+    for moment_ms, users in moments.items():
+        with open_moment(opened(tmp_path), moment_ms) as moment:
+            assert moment.users == users
+    assert sum(b"alice" in path.read_bytes() for path in tmp_path.glob("*.log")) == 2
+
+
+def test_without_the_right_to_list_users_keys_are_archived_with_one_warning(
+    cluster: LoggedCluster, tmp_path: Path
+) -> None:
+    told: list[str] = []
+    with archiving(cluster, tmp_path, told) as archiver:
+        archiver.step()
+        cluster.handlers[b"ACL"] = lambda _: b"-NOPERM no\r\n"
+        assert archiver.step() is not None
+        assert archiver.step() is None
+    assert ["+acl|list" in line for line in told] == [True]
+    with open_moment(opened(tmp_path), None) as moment:
+        assert moment.users is None
