@@ -326,7 +326,8 @@ def poison_overtaken(outstanding: deque[OutboundBatch], finished: OutboundBatch)
     Answers come in order unless one is lost. The batches before `finished` have been sent again or
     will be, and their reads are then evaluated after later commands of the same connections.
     """
-    connections = {id(slot.connection) for slot in finished.slots}
+    moved = set(finished.moved)  # not executed: they are sent again in their turn
+    connections = {id(slot.connection) for at, slot in enumerate(finished.slots) if at not in moved}
     for outbound in outstanding:
         if outbound is finished:
             return

@@ -144,3 +144,10 @@ def test_an_answer_that_overtakes_poisons_earlier_reads_of_its_connections() -> 
     poison_overtaken(deque([first, second, third]), second)
     assert first.poisoned == {0}
     assert second.poisoned == third.poisoned == set()
+
+
+def test_a_command_refused_for_moved_slots_poisons_no_earlier_read() -> None:
+    first, second = outbound((ME, "GET a")), outbound((ME, "GET b"))
+    second.moved = [0]
+    poison_overtaken(deque([first, second]), second)
+    assert not first.poisoned
