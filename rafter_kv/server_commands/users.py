@@ -14,6 +14,7 @@ from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import NOT_AN_INTEGER, OK, unfit_subcommand, wrong_arity
 from rafter_kv.server_commands.command import CATEGORIES, categories_of, find
 from rafter_kv.server_commands.every_shard import ask_shards
+from rafter_kv.server_commands.listed_users import ListedUsers
 from rafter_kv.server_commands.local_command import (
     container,
     find_subcommand,
@@ -40,24 +41,34 @@ def _whoami(connection: ClientConnection, _command: list[bytes]) -> Result:
     return connection.user.name
 
 
-def _all(connection: ClientConnection) -> dict[bytes, User]:
-    """Return all users by name. The passwords of the default one are left out."""
+def _default(connection: ClientConnection) -> User:
+    """Return the default user, without its passwords."""
     front_end = connection.front_end
     default = EVERYTHING._replace(needs_no_password=front_end.password is None)
-    users = front_end.clients.users
-    return {**users, DEFAULT_USER: users.get(DEFAULT_USER, default)._replace(passwords=())}
+    return front_end.clients.users.get(DEFAULT_USER, default)._replace(passwords=())
+
+
+def _find(connection: ClientConnection, name: bytes) -> User | None:
+    users = connection.front_end.clients.users
+    return _default(connection) if name == DEFAULT_USER else users.get(name)
 
 
 def _users(connection: ClientConnection, _command: list[bytes]) -> Result:
-    return [*sorted(_all(connection))]
+    return [*sorted({*connection.front_end.clients.users, DEFAULT_USER})]
 
 
 def _list(connection: ClientConnection, _command: list[bytes]) -> Result:
-    return [described(user) for _, user in sorted(_all(connection).items())]
+    users = connection.front_end.clients.users
+    if isinstance(users, ListedUsers):
+        lines = {**users.lines}
+    else:
+        lines = {name: described(user) for name, user in users.items()}
+    lines[DEFAULT_USER] = described(_default(connection))
+    return [lines[name] for name in sorted(lines)]
 
 
 def _get_user(connection: ClientConnection, command: list[bytes]) -> Result:
-    user = _all(connection).get(command[2])
+    user = _find(connection, command[2])
     if user is None:
         return None
     return {
@@ -144,7 +155,7 @@ class _Answers:
 
     def dry_run(self, connection: ClientConnection, command: list[bytes]) -> Result:
         """ACL DRYRUN user command …: whether that would be allowed, and has a right form."""
-        user = _all(connection).get(command[2])
+        user = _find(connection, command[2])
         if user is None:
             return f"-ERR User '{quoted(command[2])}' not found"
         inner = command[3:]

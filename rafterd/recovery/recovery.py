@@ -21,6 +21,7 @@ from rafter_storage.data_directory import (
     RECOVERY_NAME,
     RECOVERY_TEMPORARY_NAME,
     DataDirectory,
+    shard_directory,
 )
 from rafter_storage.errors import DataDirectoryError, StorageError
 from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem, replace_file
@@ -45,6 +46,7 @@ from rafterd.recovery.sole_member import (
     rewritten,
     without_others,
 )
+from rafterd.shard.spare_map import load_spare
 from rafterd.shard.startup import initial_membership
 from rafterd.supervisor.node_identity import identity_from_config
 
@@ -127,6 +129,11 @@ class Recovery:
         if plan is not None:
             forced = ForcedSlots(plan.table, self.groups[-1].group, target.incarnation)
         after = AloneMap(self._map, self._config, slots=forced)
+        system = self.groups[SYSTEM_GROUP].salvaged
+        if system.damages or not self._map.settings.version:
+            path = shard_directory(self._directory.path, self._identity.layout, 0)
+            if (spare := load_spare(path, self._directory.files)) is not None:
+                after.keep_settings(spare.settings)
         replicas: dict[int, int] = {}
         shards: list[list[GroupCopy]] = [[] for _ in range(target.shards)]
         for found in self.groups:

@@ -17,6 +17,7 @@ from rafter_core.conf_change import Change, ChangeKind, ConfChange, decode, enco
 from rafter_core.entries import Entry, EntryKind, HardState
 from rafter_core.membership import Membership
 from rafter_core.state_machine import Update
+from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL
 from rafter_kv.slot_table import MIGRATIONS_LEVEL, SlotTable
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_storage.file_system import FileSystem
@@ -52,6 +53,7 @@ from rafterd.cluster_map.records import (
     create_map_command,
     pack_command,
 )
+from rafterd.cluster_map.settings import ChangeSettings, Settings
 from rafterd.cluster_map.sharding import CreateGroups, ForceTable
 from rafterd.cluster_map.sharding_changes import possible_founders
 from rafterd.config.schema import Config
@@ -174,6 +176,13 @@ class AloneMap:
     def state(self) -> MapState:
         """The map after the commands so far."""
         return self._machine.state
+
+    def keep_settings(self, spare: Settings) -> None:
+        """Add the users and settings of the spare map, if they are newer than those of the log."""
+        if spare.version > self.state.settings.version:
+            if self.state.feature_level < SETTINGS_LEVEL:
+                self._add(RaiseLevel(SETTINGS_LEVEL))
+            self._add(ChangeSettings(self.state.settings.version, 0, spare.document))
 
     def _add(self, command: Command) -> None:
         payload = pack_command(command)

@@ -7,12 +7,18 @@ for any client, so a node whose users differ keeps them, except those that are c
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 from hashlib import sha256
 
 import msgspec
 
 from rafter_kv.front_end.user import DEFAULT_USER
 from rafterd.settings.files import Lines, NodeFiles, is_open
+
+
+@lru_cache(maxsize=1 << 14)
+def _fingerprint(line: bytes) -> bytes:
+    return sha256(line).digest()[:8]
 
 
 class Document(msgspec.Struct):
@@ -52,11 +58,13 @@ class Document(msgspec.Struct):
     def import_files(self, node: int, files: NodeFiles, local: Lines) -> None:
         """Apply the edits to a node's files since their last import. The first finds no edits."""
         users, before = files.users, self.files.get(node)
-        found = {name: sha256(line).digest()[:8] for name, line in users.items()}
+        found = {name: _fingerprint(line) for name, line in users.items()}
         if before is None:
             self.files[node] = found
             if node in self.original:
                 self._offer_initial(node, local)
+            return
+        if found == before:
             return
         # A forgotten setting must neither delete the users nor remove the password.
         if files.acl is None:

@@ -7,6 +7,7 @@ in. Shard 0 commits them as soon as there is a quorum.
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -17,6 +18,7 @@ from rafter_kv.front_end.command_watch import USE_USERS
 from rafter_kv.front_end.user import DEFAULT_USER, User
 from rafter_kv.front_end.user_list import EditUsers, Finish
 from rafter_kv.results import OK, CommandError, Result
+from rafter_kv.server_commands.listed_users import ListedUsers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import RulesError, lines_of, parse_user
 from rafter_transport.exchanger import Exchanger
@@ -27,6 +29,7 @@ from rafterd.clients.node_users import NO_FILE
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.settings import NO_SETTINGS, ChangeSettings, Settings
 from rafterd.config.users import UsersError
+from rafterd.placement import SYSTEM_GROUP
 from rafterd.settings.document import Document
 from rafterd.settings.files import (
     Lines,
@@ -38,7 +41,7 @@ from rafterd.settings.files import (
     shared_files,
 )
 from rafterd.settings.writer import COMMIT_SECONDS, SettingsWriter
-from rafterd.words import Counter
+from rafterd.words import Counter, GroupState, GroupWord
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -61,8 +64,13 @@ class ShardSettings:
         schedule: Callable[[], None],
         random_bits: Callable[[int], int],
         loop: asyncio.AbstractEventLoop,
+        was_rebuilt: Callable[[], bool],
     ) -> None:
-        """`send` reaches the leader of the system group; `use_events` sets keyspace events."""
+        """`send` reaches the leader of the system group; `use_events` sets keyspace events.
+
+        `was_rebuilt` returns whether this node has given up its first replica of the system group.
+        """
+        self._was_rebuilt = was_rebuilt
         self._boot = boot
         self._shared = boot.shared
         self._node = boot.identity.incarnation
@@ -84,7 +92,9 @@ class ShardSettings:
         self._settings = NO_SETTINGS
         self._files = NodeFiles()
         self._file_changes = -1
-        self._users: dict[bytes, User] = {}  # by their lines
+        self._users = ListedUsers({}, _user)
+        self._lines_of = lru_cache(maxsize=1)(lines_of)
+        self._is_loading = False
         self._origin: tuple[int, Lines] = (0, {})
         self._was_member = False
         self._has_edits = False
@@ -101,12 +111,24 @@ class ShardSettings:
     # Following the map and the files ----------------------------------------------------------
 
     @property
+    def are_users_lost(self) -> bool:
+        """True while a node has neither a map nor its first replica of the system group."""
+        if self._publication().version:
+            return False
+        state = self._shared.get_group(SYSTEM_GROUP, GroupWord.STATE)
+        return state in (GroupState.ABSENT, GroupState.DAMAGED) or self._was_rebuilt()
+
+    @property
     def are_users_known(self) -> bool:
         """False while a node that joins has not received the users of the cluster."""
         if self._boot.config.cluster.joining is None:
             return True
         is_expected = self._publication().feature_level >= SETTINGS_LEVEL
         return self._was_member and (self._settings.version > 0 or not is_expected)
+
+    def lines(self) -> Mapping[bytes, bytes]:
+        """Return the line of ACL LIST for each user in force."""
+        return self._users.lines
 
     def follow(self) -> None:
         """Apply what has changed. Call it in each tick, and when a map arrives."""
@@ -131,7 +153,7 @@ class ShardSettings:
 
     def _document(self) -> tuple[Document, Lines]:
         """Return the document with the edits to this node's files, and the node's own users."""
-        local = self._files.with_default(lines_of(self._front.node_users.read()))
+        local = self._files.with_default(self._lines_of(self._front.node_users.read()))
         document = Document.unpack(self._settings.document, self._nodes())
         document.import_files(self._node, self._files, local)
         return document, local
@@ -143,10 +165,9 @@ class ShardSettings:
         lines = document.users(self._node, local)
         loads = document.loads + self._files.loads
         origin = loads, document.initial if self._settings.version else {}
-        if {*lines.values()} != self._users.keys():
-            self._users = {line: self._users.get(line) or _user(line) for line in lines.values()}
-            users = {user.name: user for user in self._users.values()}
-            self._front.clients.use_users(users, keeps_changed and origin == self._origin)
+        if lines != self._users.lines:
+            self._users = self._users.with_lines(lines)
+            self._front.clients.use_users(self._users, keeps_changed and origin == self._origin)
         self._origin = origin
         values = self._files.values | document.values
         self._front.use_settings(values, document.values.keys())
@@ -199,12 +220,21 @@ class ShardSettings:
 
     def load(self, finish: Finish) -> None:
         """See `ClusterSettings`. The default user changes only if the file has it."""
+        if self._is_loading:
+            self._loop.call_soon(finish, "-BUSY Another ACL LOAD is reading the file")
+            return
+        self._is_loading = True
+        reading = self._loop.run_in_executor(None, read_acl, self._boot.config)
+        reading.add_done_callback(partial(self._load, finish))
+
+    def _load(self, finish: Finish, reading: asyncio.Future[Lines | None]) -> None:
+        self._is_loading = False
+        error = reading.exception()
 
         def change(document: Document, local: Lines) -> Result:
-            try:
-                acl = read_acl(self._boot.config)
-            except UsersError as error:
-                raise CommandError(f"-ERR {error}") from None
+            if isinstance(error, UsersError):
+                raise CommandError(f"-ERR {error}")
+            acl = reading.result()
             if acl is None:
                 raise CommandError(f"-ERR {NO_FILE}")
             files = replace(self._files, acl=acl)

@@ -1,10 +1,9 @@
-"""Watches a growing cluster: calls of former peers, the number of replicas, and what is missing."""
+"""Watches a growing cluster: the number of replicas, and what is missing."""
 
 import os
 from collections.abc import Callable, Collection
 from typing import Final
 
-from rafter_transport.handshake import Hello, Lane
 from rafterd.cluster_map.layout import SetReplication, Stage
 from rafterd.cluster_map.layout_changes import REPAIR_LEVEL
 from rafterd.cluster_map.messages import ChangeRequest, Publication
@@ -44,17 +43,6 @@ class GrowthWatch:
         self._publication = publication
         self._send = send
         self._counted: tuple[int, int, set[int]] | None = None
-
-    def refused(self, hello: Hello) -> None:
-        """Report a caller that may be a former peer; `rafterd.supervisor.probation` decides."""
-        config = self._config
-        if not config.founds_alone or self._publication().layout.last_node:
-            return
-        earlier = config.with_earlier_groups() if config.cluster.is_automatic else config
-        # Nodes that join get higher ids than the founder.
-        is_joined = hello.lane == Lane.EXCHANGE and hello.node_id > config.node.id
-        if is_joined and hello.cluster_id in (config.cluster_id, earlier.cluster_id):
-            self._shared.set_counter(0, Counter.FORMER_PEER, hello.node_id)
 
     def housekeep(self, present: Collection[int]) -> None:
         """Update the metrics and raise the replication. `present` are the connected nodes."""

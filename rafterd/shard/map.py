@@ -156,11 +156,13 @@ class ShardMap:
     def stop_system_group(self) -> None:
         """In shard 0, continue without the system group, until its replica is rebuilt.
 
-        The map comes from other nodes from now on. Until then the shards use the spare copy, or
-        else the configuration.
+        The map comes from other nodes from now on. Until then the shards use the spare copy.
+        Without one they accept no clients.
         """
         self._distribution.restore(self._spare.load())
         if self._system is None and not self._distribution.publication.version:
+            advice = "start the other nodes; else replace this one, or use `rafterd recover`"
+            logger.error(LogEvent("users unknown, client ports stay closed", advice=advice))
             self._distribution.publish(MapState(), is_committed=False)
         self._system = self.requests.system = None
         self._distribution.subscribe()
@@ -172,9 +174,9 @@ class ShardMap:
         await self._distribution.wait_for_map()
         boot, send = self._boot, self.requests.send_to_leader
         if boot.shard == 0:
-            watch = GrowthWatch(boot.config, boot.shared, self._places, self.publication, send)
-            self._growth = watch
-            self._exchanger.watch_refusals(watch.refused)
+            self._growth = GrowthWatch(
+                boot.config, boot.shared, self._places, self.publication, send
+            )
         self._take_layout()
 
     def _take_layout(self) -> None:

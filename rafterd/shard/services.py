@@ -40,6 +40,7 @@ from rafterd.pubsub.exchange import MessageExchange
 from rafterd.settings.service import ShardSettings
 from rafterd.shard.data_groups import DataGroups
 from rafterd.shard.expiry_deadlines import GroupDeadlines
+from rafterd.shard.former_peers import FormerPeers
 from rafterd.shard.group_keeping import GroupKeeper
 from rafterd.shard.group_metrics import GroupMetrics
 from rafterd.shard.growth import client_delay_seconds
@@ -124,6 +125,7 @@ class ShardServices:
         self._data_groups = self._make_data_groups()
         self._settings = self._make_settings(environment)
         self._map.node_requests.record_backup = self._settings.record_backup
+        self._former = FormerPeers(config, shared, self._map.publication, self._settings.lines)
         self._listen_at_seconds = loop.time() + client_delay_seconds(config)
         self._keeper = self._make_keeper(owned, environment, on_fatal)
         if boot.shard == 0 and not self._keeper.open_system_group():
@@ -332,7 +334,9 @@ class ShardServices:
         )
 
     def _make_settings(self, environment: Environment) -> ShardSettings:
+        marks = ReplicaMarks(Path(self._config.node.data_dir), environment.files)
         return ShardSettings(
+            was_rebuilt=lambda: marks.find(SYSTEM_GROUP) is not None,
             boot=self._boot,
             front=self.front,
             publication=self._map.publication,
@@ -368,6 +372,8 @@ class ShardServices:
         """
         await self._map.wait_for_map()
         self._settings.follow()
+        if self._boot.shard == 0:
+            self.exchanger.watch_refusals(self._former.refused)
         self._keeper.open_present()
         self._follow_sharding()
         peer = self._config.peer
@@ -375,7 +381,7 @@ class ShardServices:
 
     def is_replayed(self) -> bool:
         """Whether the users are known, and all groups have applied what was committed at start."""
-        if self._loop.time() < self._listen_at_seconds:
+        if self._loop.time() < self._listen_at_seconds or self._settings.are_users_lost:
             return False
         may_listen = self._settings.are_users_known or self._map.is_shut_out
         return may_listen and self.host.groups.is_replayed()
@@ -578,6 +584,9 @@ class ShardServices:
         publish_peers(self._shared, self._boot.shard, self.exchanger)
         self._map.housekeep()
         self._map.store_spare()
+        if self._boot.shard == 0:
+            present = self.exchanger.present_hellos()
+            self._former.call_founder(present, self.host.registry, self._loop)
         self._memory.tell_leaders(self.engine.replicas.values())
         self._messages.housekeep()
         self._images.look()
@@ -622,6 +631,7 @@ class ShardServices:
         self.front.slices.close()
         self._migrations.close()
         self._settings.close()
+        await self._former.close()
         await self.checker.close()
         await self._keeper.close()
         self._images.close()

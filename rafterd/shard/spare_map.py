@@ -1,8 +1,8 @@
 """A copy of the cluster's map outside the log, for a node whose system group is damaged.
 
 Without it the node would refuse the peers that its configuration does not name, and could not be
-repaired. It would also serve clients without the cluster's users. The copy is in the directory of
-shard 0, so `rafterd recover` discards it with the old logs.
+repaired. Nor could it serve clients, whose users are in the map. The copy is in the directory of
+shard 0, so `rafterd recover` takes its users and discards it with the old logs.
 """
 
 from __future__ import annotations
@@ -25,6 +25,24 @@ logger = logging.getLogger(f"rafter.{__name__}")
 _CHECKSUM_BYTES = 8
 
 
+def load_spare(directory: Path, files: FileSystem) -> Publication | None:
+    """Return the map stored in the directory of shard 0, None if it is missing or damaged."""
+    try:
+        descriptor = files.open(directory / "map", os.O_RDONLY)
+        try:
+            data = read_exactly(files, descriptor, files.size(descriptor), 0)
+        finally:
+            files.close(descriptor)
+        body = data[_CHECKSUM_BYTES:]
+        if data.startswith(xxh3_64_digest(body)):
+            return msgspec.msgpack.decode(body, type=Publication)
+    except FileNotFoundError:
+        return None
+    except (OSError, msgspec.MsgspecError) as error:
+        logger.warning(LogEvent("spare map not read", error=error))
+    return None
+
+
 class SpareMap:
     """The file `map` in `directory`. Call it on the event loop of shard 0."""
 
@@ -38,19 +56,7 @@ class SpareMap:
 
     def load(self) -> Publication | None:
         """Return the stored map, None if it is missing or damaged."""
-        files = self._files
-        try:
-            descriptor = files.open(self._path, os.O_RDONLY)
-            try:
-                data = read_exactly(files, descriptor, files.size(descriptor), 0)
-            finally:
-                files.close(descriptor)
-            body = data[_CHECKSUM_BYTES:]
-            if data.startswith(xxh3_64_digest(body)):
-                return msgspec.msgpack.decode(body, type=Publication)
-        except (OSError, msgspec.MsgspecError) as error:
-            logger.warning(LogEvent("spare map not read", error=error))
-        return None
+        return load_spare(self._path.parent, self._files)
 
     def follow(self, publication: Publication) -> None:
         """Store the map on another thread, if its nodes or users have changed. Once a second."""

@@ -3,6 +3,7 @@
 Such a node knows no peers, so it founds a second cluster; only their calls can tell it. Calls count
 until the cluster is established: it has grown, or has run for PROBATION_SECONDS. The state is the
 name of an empty file in the data directory, so it survives restarts. No data is changed.
+`rafterd.shard.former_peers` decides which calls are credible.
 """
 
 from __future__ import annotations

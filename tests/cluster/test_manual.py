@@ -278,7 +278,7 @@ def test_one_node_grows_by_one_command_and_survives_the_loss_of_its_disk(tmp_pat
         assert "s ago" in ask("health")[1]
         first.kill()
         shutil.rmtree(first.data_directory)
-        first.start()
+        first.start({"RAFTERD_CLIENT__REQUIREPASS": "open-sesame"})
         assert first.process is not None
         assert first.process.wait(60) == 2
         assert "rafter-cli node replace 1" in first.log()

@@ -2,7 +2,14 @@ import asyncio
 from pathlib import Path
 
 from rafter_kv.results import OK, Result
+from rafter_storage.replica_marks import ReplicaMark, ReplicaMarks
+from rafterd.shard.startup import own_directory
 from tests.daemon.shard_kit import RunningServices, make_config
+from tests.sim.damage import flip_header
+from tests.sim.idle import kill
+from tests.sim.plans import CLIENT_PORT
+from tests.sim.scripted import LOST, ask, scripted
+from tests.sim.simulation import Cluster
 
 
 def test_a_restarted_shard_has_its_users_and_settings_before_any_election(tmp_path: Path) -> None:
@@ -22,3 +29,47 @@ def test_a_restarted_shard_has_its_users_and_settings_before_any_election(tmp_pa
             assert not front.clients.users[b"bob"].is_on
 
     asyncio.run(scenario())
+
+
+def run_for(cluster: Cluster, seconds: float) -> None:
+    cluster.world.run_until(cluster.world.now + seconds)
+
+
+def start(cluster: Cluster, *nodes: int) -> None:
+    for number in nodes:
+        cluster.nodes[number].is_kept_down = False
+        cluster.nodes[number].start()
+
+
+def test_a_founder_that_lost_both_maps_accepts_no_client_until_a_peer_sends_one() -> None:
+    with scripted(shards=2) as cluster:
+        assert ask(cluster, 1, "CONFIG SET requirepass x") == ["OK"]
+        run_for(cluster, 2.0)
+        first, *others = cluster.nodes.values()
+        spare = own_directory(first.shards[0].boot) / "map"
+        for node in others:
+            kill(cluster, node)
+        first.lose_power()
+        flip_header(first, 0)
+        first.disk.files.flip_bit(spare, 0, 0)
+        first.power_up()
+        run_for(cluster, 2.0)
+        for shard in (1, 2):
+            assert ask(cluster, 1, "PING", port=CLIENT_PORT + shard) == [LOST]
+        start(cluster, 2, 3)
+        run_for(cluster, 4.0)
+        assert ask(cluster, 1, "GET a")[0].startswith("NOAUTH")
+
+
+def test_a_recovery_without_group_0_takes_the_users_from_the_spare_map() -> None:
+    with scripted(nodes=1) as cluster:
+        assert ask(cluster, 1, "CONFIG SET requirepass x") == ["OK"]
+        run_for(cluster, 2.0)
+        node = cluster.nodes[1]
+        node.kill()
+        ReplicaMarks(Path("/disk/data"), node.disk.files).store(0, ReplicaMark(1, is_gone=True))
+        cluster.checks.ownership.is_recovering = True
+        node.go_on_alone()
+        node.start()
+        run_for(cluster, 2.0)
+        assert ask(cluster, 1, "GET a")[0].startswith("NOAUTH")

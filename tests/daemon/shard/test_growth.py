@@ -1,10 +1,9 @@
-"""Former peers, and the replication of a cluster that grows."""
+"""The replication of a cluster that grows."""
 
 from pathlib import Path
 
 import pytest
 
-from rafter_transport.handshake import Hello
 from rafterd.cluster_map.layout import LayoutRecord, SetReplication
 from rafterd.cluster_map.messages import ChangeRequest, Publication
 from rafterd.cluster_map.places import Places
@@ -13,23 +12,8 @@ from rafterd.config.joining import NEW_CLUSTER_FILE
 from rafterd.config.loading import load_config
 from rafterd.shard.growth import GrowthWatch, client_delay_seconds
 from rafterd.shared import SharedState
-from rafterd.words import Counter
 
 WILDCARD = {"peer.listen": "0.0.0.0:17379", "peer.insecure": "true"}
-
-
-@pytest.mark.parametrize(
-    ("caller", "last_node", "reported"),
-    [({}, 0, 2), ({"cluster.groups": "8"}, 0, 2), ({"cluster.name": "other"}, 0, 0), ({}, 2, 0)],
-)
-def test_only_a_caller_of_the_same_cluster_that_never_grew_is_a_former_peer(
-    caller: dict[str, str], last_node: int, reported: int
-) -> None:
-    config, shared = load_config().config, SharedState(1, 1)
-    known = Publication(1, [], layout=LayoutRecord(last_node=last_node))
-    watch = GrowthWatch(config, shared, Places(config), lambda: known, lambda _: None)
-    watch.refused(Hello(3, 6, load_config(overrides=caller).config.cluster_id, 2, 7, 0, 1, "", 0))
-    assert shared.get(0, Counter.FORMER_PEER) == reported
 
 
 @pytest.mark.parametrize(

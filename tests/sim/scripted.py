@@ -1,0 +1,66 @@
+"""A small simulated cluster without faults, for tests that send single commands."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Callable, Iterator
+
+from rafterd.testing.determinism import determined_by
+from rafterd.testing.world import World
+from tests.nemesis.clients import Connection, LostError
+from tests.sim.plans import CLIENT_PORT, make_plan
+from tests.sim.simulation import Cluster
+
+LOST = "no connection"
+
+
+@contextlib.contextmanager
+def scripted(nodes: int = 3, shards: int = 1) -> Iterator[Cluster]:
+    """Run nodes with one group until they take all commands."""
+    world = World(1)
+    with determined_by(world):
+        plan = dataclasses.replace(
+            make_plan(world.draw, ()), nodes=nodes, replication=nodes, groups=1, shards=shards,
+            starts_old=False, has_moves=False, buggify_chance=0.0, delay_seconds=(1e-4, 1e-3),
+            sync_seconds=(1e-4, 1e-3), settings={"storage.segment_bytes": 64 << 10},
+        )  # fmt: skip
+        cluster = Cluster(world, plan)
+        for node in cluster.nodes.values():
+            node.start()
+        cluster._await_start()
+        world.run_until(world.now + 1.0)
+        yield cluster
+        world.raise_violation()
+
+
+def send(
+    cluster: Cluster, node: int, *lines: str, port: int = CLIENT_PORT
+) -> Callable[[], list[str]]:
+    """Send a pipeline on a new connection. The result waits for the replies, and returns them."""
+    replies: list[str] = []
+
+    async def talk() -> None:
+        try:
+            address = cluster.nodes[node].host, port
+            with contextlib.closing(await Connection.open(address)) as connection:
+                connection.send([tuple(line.encode().split()) for line in lines])
+                for _ in lines:
+                    reply = await connection.receive(20.0)
+                    replies.append(reply.decode() if isinstance(reply, bytes) else str(reply))
+        except LostError:
+            replies.append(LOST)
+
+    task = cluster._make_loop("of a test").create_task(talk())
+
+    def wait() -> list[str]:
+        cluster.world.wait(60.0, task.done)
+        task.result()
+        return replies
+
+    return wait
+
+
+def ask(cluster: Cluster, node: int, *lines: str, port: int = CLIENT_PORT) -> list[str]:
+    """Return the replies to a pipeline; LOST stands for all that are missing."""
+    return send(cluster, node, *lines, port=port)()
