@@ -121,7 +121,8 @@ def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if is_undivided(text):
         return after_dividing(bitfield, keyspace, arguments, now_ms)
     length = (end + 7) >> 3
-    if text is None or len(text) < length:
+    grows, is_written = text is None or len(text) < length, False
+    if grows:
         # As in Redis the string has room for all fields, also for those that overflow.
         keyspace.write_part(key, text, length - 1, b"\0")
     results: list[Result] = []
@@ -137,9 +138,12 @@ def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
             results.append(None)
             continue
         results.append(new if step.name == b"INCRBY" else old)
+        is_written = is_written or grows or new != old
         if new != old:
             begin, patch = _patch(value, step, new)
             keyspace.write_part(key, value, begin, patch)
+    if is_written:
+        keyspace.notify(b"setbit", key)
     return results
 
 

@@ -62,7 +62,7 @@ def setbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     old = (part_of(value or b"", at, at + 1) or b"\0")[0]
     new = old | mask if arguments[3] == b"1" else old & ~mask
     if new != old or value is None or at >= len(value):
-        keyspace.write_part(key, value, at, bytes([new]))
+        keyspace.write_part(key, value, at, bytes([new]), b"setbit")
     return int(old & mask != 0)
 
 
@@ -177,7 +177,7 @@ def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         _combined(operation, [part_of(value, begin, begin + _STEP_BYTES) for value in values])
         for begin in range(0, length, _STEP_BYTES)
     ]
-    keyspace.put(destination, b"".join(parts))
+    keyspace.put(destination, b"".join(parts), b"set")
     return length
 
 
@@ -190,7 +190,7 @@ def _combine_in_slices(
         pieces = [part_of(value, begin, begin + _STEP_BYTES) for value in values]
         parts.append(_combined(operation, pieces))
         yield _PART_STEPS * len(values)
-    keyspace.put(destination, (yield from joining(parts)))
+    keyspace.put(destination, (yield from joining(parts)), b"set")
     return length
 
 

@@ -47,7 +47,7 @@ def incrbyfloat(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     value = keyspace.take_string(arguments[1], now_ms)
     total = _float_sum(value if value is not None else b"0", arguments[2])
     if isinstance(total, bytes):
-        keyspace.replace(arguments[1], total)
+        keyspace.replace(arguments[1], total, b"incrbyfloat")
     return total
 
 
@@ -59,7 +59,7 @@ def _increment(keyspace: KeySpace, key: bytes, amount: int, now_ms: int) -> Resu
     value += amount
     if not INTEGER_MIN <= value <= INTEGER_MAX:
         return INCREMENT_OVERFLOW
-    keyspace.replace(key, b"%d" % value)
+    keyspace.replace(key, b"%d" % value, b"incrby")
     return value
 
 

@@ -118,9 +118,9 @@ def _keep(keyspace: KeySpace, key: bytes, value: Value, deadline_ms: int, now_ms
     if deadline_ms and deadline_ms <= now_ms:
         keyspace.remove(key)
         return OK
-    keyspace.put(key, value)
+    keyspace.put(key, value, b"restore")
     if deadline_ms:
-        keyspace.set_deadline(key, deadline_ms)
+        keyspace.set_deadline(key, deadline_ms, b"")
     return OK
 
 

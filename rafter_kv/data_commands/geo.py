@@ -422,7 +422,8 @@ def search_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> R
     wanted.parse(arguments)
     if wanted.destination is None:
         return begin(_reply(wanted))
-    return begin(store_in_slices(keyspace, wanted.destination, _gather(wanted), now_ms))
+    event = b"geosearchstore" if arguments[0] == b"GEOSEARCHSTORE" else b"georadiusstore"
+    return begin(store_in_slices(keyspace, wanted.destination, _gather(wanted), now_ms, event))
 
 
 def _gather(wanted: _Search) -> Generator[int, None, SortedSet]:

@@ -70,7 +70,7 @@ def hset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     added = 0
     for at in range(2, len(arguments), 2):
         added += fields.put(arguments[at], arguments[at + 1])
-    keyspace.changed(key, fields)
+    keyspace.changed(key, fields, b"hset")
     return OK if arguments[0] == b"HMSET" else added
 
 
@@ -81,7 +81,7 @@ def hsetnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if fields.get(field) is not None:
         return 0
     fields.put(field, value)
-    keyspace.changed(key, fields)
+    keyspace.changed(key, fields, b"hset")
     return 1
 
 
@@ -146,7 +146,7 @@ def hdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return 0
     removed = sum(fields.remove(field) for field in arguments[2:])
     if removed:
-        keyspace.changed(key, fields)
+        keyspace.changed(key, fields, b"hdel")
     return removed
 
 
@@ -165,7 +165,7 @@ def hincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if not INTEGER_MIN <= value <= INTEGER_MAX:
         return INCREMENT_OVERFLOW
     fields.put(field, b"%d" % value)
-    keyspace.changed(key, fields)
+    keyspace.changed(key, fields, b"hincrby")
     return value
 
 
@@ -188,7 +188,7 @@ def hincrbyfloat(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
     except long_double.NotFiniteError:
         return INCREMENT_NOT_FINITE
     fields.put(field, total)
-    keyspace.changed(key, fields)
+    keyspace.changed(key, fields, b"hincrbyfloat")
     return total
 
 

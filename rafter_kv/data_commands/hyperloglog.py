@@ -70,7 +70,7 @@ def _add(
         return _CORRUPT
     if value is old:
         return 0
-    keyspace.replace(key, value)
+    keyspace.replace(key, value, b"pfadd")
     return 1
 
 
@@ -116,7 +116,7 @@ def _merge(
         value = yield from merged(old, union, any(map(is_dense, values)))
     except CorruptError:
         return _CORRUPT
-    keyspace.replace(key, value)
+    keyspace.replace(key, value, b"pfadd")
     return OK
 
 

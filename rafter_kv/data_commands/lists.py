@@ -105,7 +105,7 @@ def _push(keyspace: KeySpace, arguments: Arguments, now_ms: int, must_exist: boo
     at_left = arguments[0][0] == ord("L")
     for at in range(2, len(arguments)):
         elements.push(arguments[at], at_left)
-    keyspace.changed(key, elements)
+    keyspace.changed(key, elements, b"lpush" if at_left else b"rpush")
     return len(elements)
 
 
@@ -128,7 +128,7 @@ def _pop_some(
     popped: list[Result] = [*chain.from_iterable(elements.cut(count, at_left))]
     if not at_left:
         popped.reverse()
-    keyspace.changed(key, elements)
+    keyspace.changed(key, elements, b"lpop" if at_left else b"rpop")
     return popped
 
 
@@ -136,7 +136,7 @@ def _pop_in_slices(
     keyspace: KeySpace, key: bytes, elements: ListValue, count: int, at_left: bool
 ) -> Generator[int, None, Result]:
     popped = yield from keep_in_slices("", _popped(elements, count, at_left))
-    keyspace.changed(key, elements)
+    keyspace.changed(key, elements, b"lpop" if at_left else b"rpop")
     return popped
 
 
@@ -160,7 +160,7 @@ def pop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         if elements is None:
             return None
         element = elements.pop(at_left)
-        keyspace.changed(key, elements)
+        keyspace.changed(key, elements, b"lpop" if at_left else b"rpop")
         return element
     if len(arguments) > 3:
         return wrong_arity(arguments[0])
@@ -230,7 +230,8 @@ def move(
     element = elements.pop(from_left)
     others.push(element, to_left)
     # Not before: a list that gives its only element to itself stays.
-    keyspace.changed(source, elements)
+    keyspace.notify(b"lpush" if to_left else b"rpush", destination)  # first, as in Redis
+    keyspace.changed(source, elements, b"lpop" if from_left else b"rpop")
     keyspace.changed(destination, others)
     return element
 
@@ -284,7 +285,7 @@ def lset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if not 0 <= index < len(elements):
         return "-ERR index out of range"
     elements.put(index, arguments[3])
-    keyspace.changed(key, elements)
+    keyspace.changed(key, elements, b"lset")
     return OK
 
 
@@ -312,13 +313,14 @@ def ltrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     count = len(elements)
     begin, end = _within(borders, count)
     if not end:
+        keyspace.notify(b"ltrim", key)
         keyspace.remove(key)
         return OK
     if count - (end - begin) > MEMBERS_AT_ONCE_MAX:
         return LongCommand(_trim_in_slices(keyspace, key, elements, begin, end))
     elements.cut(count - end, False)
     elements.cut(begin, True)
-    keyspace.changed(key, elements)
+    keyspace.changed(key, elements, b"ltrim")
     return OK
 
 
@@ -327,7 +329,7 @@ def _trim_in_slices(
 ) -> Generator[int, None, Result]:
     for _ in chain(_popped(elements, len(elements) - end, False), _popped(elements, begin, True)):
         yield STEPS_PER_SLICE
-    keyspace.changed(key, elements)
+    keyspace.changed(key, elements, b"ltrim")
     return OK
 
 
@@ -346,7 +348,7 @@ def lrem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return LongCommand(_remove_in_slices(keyspace, key, elements, removing))
     removed = elements.remove(arguments[3], count_max, count >= 0)
     if removed:
-        keyspace.changed(key, elements)
+        keyspace.changed(key, elements, b"lrem")
     return removed
 
 
@@ -355,7 +357,7 @@ def _remove_in_slices(
 ) -> Generator[int, None, Result]:
     removed = yield from removing
     if removed:
-        keyspace.changed(key, elements)
+        keyspace.changed(key, elements, b"lrem")
     return removed
 
 
@@ -374,7 +376,7 @@ def linsert(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if index < 0:
         return -1
     elements.insert(index + (place.upper() == b"AFTER"), element)
-    keyspace.changed(key, elements)
+    keyspace.changed(key, elements, b"linsert")
     return len(elements)
 
 
@@ -389,7 +391,7 @@ def _insert_in_slices(
     for found in _positions_in_parts(elements, pivot, True, len(elements)):
         if found:
             elements.insert(found[0] + is_after, element)
-            keyspace.changed(key, elements)
+            keyspace.changed(key, elements, b"linsert")
             return len(elements)
         yield STEPS_PER_SLICE
     return -1

@@ -103,20 +103,20 @@ def _join(keyspace: KeySpace, keys: Sequence[bytes], now_ms: int) -> Iterator[in
 
 
 def write_part(
-    keyspace: KeySpace, key: bytes, value: Text | None, begin: int, patch: bytes
+    keyspace: KeySpace, key: bytes, value: Text | None, begin: int, patch: bytes, event: bytes
 ) -> Result:
     """Do as `KeySpace.write_part`, in slices if the patch is long."""
     if len(patch) <= AT_ONCE_BYTES_MAX:
-        return keyspace.write_part(key, value, begin, patch)
-    return LongCommand(_write_part(keyspace, key, value, begin, patch))
+        return keyspace.write_part(key, value, begin, patch, event)
+    return LongCommand(_write_part(keyspace, key, value, begin, patch, event))
 
 
 def _write_part(
-    keyspace: KeySpace, key: bytes, value: Text | None, begin: int, patch: bytes
+    keyspace: KeySpace, key: bytes, value: Text | None, begin: int, patch: bytes, event: bytes
 ) -> Generator[int, None, Result]:
     text = value.fork() if isinstance(value, LongString) else LongString(value or b"")
     yield from _write(text, begin, patch)
-    keyspace.replace(key, text)
+    keyspace.replace(key, text, event)
     return len(text)
 
 

@@ -89,9 +89,9 @@ def copy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         copied = value.fork()
         keyspace.renew(source, value.fork())
         value.readers -= 1
-    target.put(destination, copied)
+    target.put(destination, copied, b"copy_to")
     if deadline_ms is not None:
-        target.set_deadline(destination, deadline_ms)
+        target.set_deadline(destination, deadline_ms, b"")
     return 1
 
 
@@ -126,10 +126,10 @@ def _move(
 ) -> None:
     """Take a value with its deadline to another place, whatever is there."""
     deadline_ms = keyspace.deadline_ms(key)
-    keyspace.remove(key)
-    target.put(destination, value)
+    keyspace.remove(key, b"rename_from" if target is keyspace else b"move_from")
+    target.put(destination, value, b"rename_to" if target is keyspace else b"move_to")
     if deadline_ms is not None:
-        target.set_deadline(destination, deadline_ms)
+        target.set_deadline(destination, deadline_ms, b"")
 
 
 GENERIC_ROWS: Final = (

@@ -87,6 +87,7 @@ class Row(NamedTuple):
     differs: str = ""
     division: Division | None = None
     is_logged: bool = False
+    level: int = 1
 
     def declare(self, group: str) -> CommandSpec:
         """Return the declaration of the command, which belongs to a group of COMMAND DOCS."""
@@ -112,7 +113,7 @@ class Row(NamedTuple):
             tips=self.tips,
             categories=self.categories,
             differs=self.differs,
-            level=0 if self.name in LEVEL_0_COMMANDS else 1,
+            level=0 if self.name in LEVEL_0_COMMANDS else self.level,
         )
 
 

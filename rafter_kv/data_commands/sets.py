@@ -81,7 +81,7 @@ def sadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     for at in range(2, len(arguments)):
         added += members.add(arguments[at])
     if added:
-        keyspace.changed(key, members)
+        keyspace.changed(key, members, b"sadd")
     return added
 
 
@@ -93,7 +93,7 @@ def srem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return 0
     removed = sum(members.remove(member) for member in arguments[2:])
     if removed:
-        keyspace.changed(key, members)
+        keyspace.changed(key, members, b"srem")
     return removed
 
 
@@ -140,11 +140,12 @@ def spop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if members is not None and count:
         chosen = members.table.sample(count, keyspace.chance_of_write().below)
         if len(chosen) == len(members):
+            keyspace.notify(b"spop", key)
             keyspace.remove(key)
         else:
             for member in chosen:
                 members.remove(member)
-            keyspace.changed(key, members)
+            keyspace.changed(key, members, b"spop")
     if len(arguments) == 3:
         return [SET, *chosen]
     return chosen[0] if chosen else None
@@ -156,6 +157,7 @@ def _pop_in_slices(
     chosen = sample_in_parts(members.table, count, keyspace.chance_of_write().below)
     popped = yield from keep_in_slices(SET, chosen)
     if count >= len(members):
+        keyspace.notify(b"spop", key)
         keyspace.remove(key)
         return popped
     yield from members.table.copy_in_slices()
@@ -163,7 +165,7 @@ def _pop_in_slices(
         for member in part:
             members.remove(member)
         yield PUT_STEPS * len(part)
-    keyspace.changed(key, members)
+    keyspace.changed(key, members, b"spop")
     return popped
 
 
@@ -211,11 +213,11 @@ def smove(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return int(source.has(member))
     if not source.remove(member):
         return 0
-    keyspace.changed(source_key, source)
+    keyspace.changed(source_key, source, b"srem")
     if destination is None:
         destination = SetValue()
     if destination.add(member):
-        keyspace.changed(destination_key, destination)
+        keyspace.changed(destination_key, destination, b"sadd")
     return 1
 
 
@@ -321,7 +323,7 @@ def _difference_in_parts(sets: list[SetValue | None]) -> Iterator[list[bytes]]:
 
 
 def _store_in_slices(
-    keyspace: KeySpace, key: bytes, parts: Iterator[list[bytes]]
+    keyspace: KeySpace, key: bytes, parts: Iterator[list[bytes]], event: bytes
 ) -> Generator[int, None, Result]:
     """Do as `_store`."""
     found = SetValue()
@@ -332,16 +334,16 @@ def _store_in_slices(
         yield PUT_STEPS * STEPS_PER_SLICE
         yield from found.table.split_in_slices()
     if len(found):
-        keyspace.put(key, found)
+        keyspace.put(key, found, event)
     else:
         keyspace.remove(key)
     return len(found)
 
 
-def _store(keyspace: KeySpace, key: bytes, members: list[bytes]) -> int:
+def _store(keyspace: KeySpace, key: bytes, members: list[bytes], event: bytes) -> int:
     """Put a set in the place of whatever a key has; without members the key goes."""
     if members:
-        keyspace.put(key, SetValue(members))
+        keyspace.put(key, SetValue(members), event)
     else:
         keyspace.remove(key)
     return len(members)
@@ -382,8 +384,10 @@ def sinterstore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     """SINTERSTORE destination key [key ...]."""
     sets = _read_all(keyspace, arguments[2:], now_ms)
     if _are_large(sets):
-        return LongCommand(_store_in_slices(keyspace, arguments[1], _intersection_in_parts(sets)))
-    return _store(keyspace, arguments[1], _intersection(sets))
+        return LongCommand(
+            _store_in_slices(keyspace, arguments[1], _intersection_in_parts(sets), b"sinterstore")
+        )
+    return _store(keyspace, arguments[1], _intersection(sets), b"sinterstore")
 
 
 def sunion(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -400,8 +404,10 @@ def sunionstore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     """SUNIONSTORE destination key [key ...]."""
     sets = _read_all(keyspace, arguments[2:], now_ms)
     if _are_large(sets):
-        return LongCommand(_store_in_slices(keyspace, arguments[1], _union_in_parts(sets)))
-    return _store(keyspace, arguments[1], _union(sets))
+        return LongCommand(
+            _store_in_slices(keyspace, arguments[1], _union_in_parts(sets), b"sunionstore")
+        )
+    return _store(keyspace, arguments[1], _union(sets), b"sunionstore")
 
 
 def sdiff(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -416,8 +422,10 @@ def sdiffstore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SDIFFSTORE destination key [key ...]."""
     sets = _read_all(keyspace, arguments[2:], now_ms)
     if _are_large(sets):
-        return LongCommand(_store_in_slices(keyspace, arguments[1], _difference_in_parts(sets)))
-    return _store(keyspace, arguments[1], _difference(sets))
+        return LongCommand(
+            _store_in_slices(keyspace, arguments[1], _difference_in_parts(sets), b"sdiffstore")
+        )
+    return _store(keyspace, arguments[1], _difference(sets), b"sdiffstore")
 
 
 _PER_MEMBER: Final = "O(N) where N is the number of members given."

@@ -297,12 +297,12 @@ def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 def combine_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZUNIONSTORE destination numkeys key [key ...] …, ZINTERSTORE and ZDIFFSTORE."""
-    request = _Request(keyspace, arguments, now_ms)
+    request, event = _Request(keyspace, arguments, now_ms), arguments[0].lower()
     if _are_large(request.sources):
         combining = _combine_in_slices(arguments[0], request)
-        return LongCommand(store_in_slices(keyspace, arguments[1], combining, now_ms))
+        return LongCommand(store_in_slices(keyspace, arguments[1], combining, now_ms, event))
     scores = _COMBINE[arguments[0]](request)
-    return store(keyspace, arguments[1], _entries(scores), now_ms)
+    return store(keyspace, arguments[1], _entries(scores), now_ms, event)
 
 
 def zintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:

@@ -29,14 +29,16 @@ def take_sorted_set(keyspace: KeySpace, key: bytes, now_ms: int) -> SortedSet | 
     return _as_sorted_set(keyspace.take(key, now_ms))
 
 
-def store(keyspace: KeySpace, key: bytes, entries: Iterable[Entry], now_ms: int) -> int:
+def store(
+    keyspace: KeySpace, key: bytes, entries: Iterable[Entry], now_ms: int, event: bytes
+) -> int:
     """Put a sorted set in the place of whatever a key has; return its size. An empty one is none.
 
     The members must differ.
     """
     result = SortedSet()
     result.fill(entries)
-    return _keep(keyspace, key, result, now_ms)
+    return _keep(keyspace, key, result, now_ms, event)
 
 
 def as_added(entries: Iterable[Entry], expected: int) -> Iterator[Entry]:
@@ -54,10 +56,14 @@ def as_added(entries: Iterable[Entry], expected: int) -> Iterator[Entry]:
 
 
 def store_in_slices(
-    keyspace: KeySpace, key: bytes, gathering: Generator[int, None, SortedSet], now_ms: int
+    keyspace: KeySpace,
+    key: bytes,
+    gathering: Generator[int, None, SortedSet],
+    now_ms: int,
+    event: bytes,
 ) -> Generator[int, None, Result]:
     """Do as `store` with a set that is still to be made."""
-    return _keep(keyspace, key, (yield from gathering), now_ms)
+    return _keep(keyspace, key, (yield from gathering), now_ms, event)
 
 
 def gather(parts: Iterable[list[Entry]]) -> Generator[int, None, SortedSet]:
@@ -74,10 +80,10 @@ def gather(parts: Iterable[list[Entry]]) -> Generator[int, None, SortedSet]:
     return result
 
 
-def _keep(keyspace: KeySpace, key: bytes, result: SortedSet, now_ms: int) -> int:
+def _keep(keyspace: KeySpace, key: bytes, result: SortedSet, now_ms: int, event: bytes) -> int:
     if len(result):
         result.settle_zeros()
-        keyspace.put(key, result)
+        keyspace.put(key, result, event)
     else:
         # As any write, it counts a key past its deadline as one that has expired.
         keyspace.take(key, now_ms)

@@ -245,9 +245,11 @@ def zrangestore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     expected = end - first if options.kind == _RANK else 0
     if members is not None and visits_long(members.table, end - first):
         parts = slices_of(as_added(members.between(first, end, options.is_reverse), expected))
-        return LongCommand(store_in_slices(keyspace, arguments[1], gather(parts), now_ms))
+        return LongCommand(
+            store_in_slices(keyspace, arguments[1], gather(parts), now_ms, b"zrangestore")
+        )
     entries = as_added(_selected(members, first, end, options), expected)
-    return store(keyspace, arguments[1], entries, now_ms)
+    return store(keyspace, arguments[1], entries, now_ms, b"zrangestore")
 
 
 def _find(
@@ -294,21 +296,21 @@ def zremrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return 0
     first, end = wanted.span(members.order(), False)
     if removes_long(members.table, end - first):
-        return LongCommand(_remove_in_slices(keyspace, key, members, first, end))
+        return LongCommand(_remove_in_slices(keyspace, key, members, first, end, name.lower()))
     if first < end:
         members.remove_between(first, end)
-        keyspace.changed(key, members)
+        keyspace.changed(key, members, name.lower())
     return end - first
 
 
 def _remove_in_slices(
-    keyspace: KeySpace, key: bytes, members: SortedSet, first: int, end: int
+    keyspace: KeySpace, key: bytes, members: SortedSet, first: int, end: int, event: bytes
 ) -> Generator[int, None, Result]:
     yield from members.table.copy_in_slices()
     for left in range(end - first, 0, -STEPS_PER_SLICE):
         members.remove_between(first, first + min(left, STEPS_PER_SLICE))
         yield 2 * STEPS_PER_SLICE  # to take a member out takes as long as two steps
-    keyspace.changed(key, members)
+    keyspace.changed(key, members, event)
     return end - first
 
 

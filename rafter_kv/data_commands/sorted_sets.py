@@ -96,7 +96,7 @@ def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
             members = SortedSet()
         old = members.put(member, score)
         if old is None or old != score:
-            keyspace.changed(key, members)
+            keyspace.changed(key, members, b"zadd")
         return int(old is None)
     first = _first_score(arguments)
     options = {option.upper() for option in arguments[2:first]}
@@ -155,7 +155,7 @@ def _add(
         if (added + updated) % _CHANGES_PER_SLICE == 0:
             yield STEPS_PER_SLICE
     if added or updated:
-        keyspace.changed(key, members)
+        keyspace.changed(key, members, b"zadd")
     return added + updated if b"CH" in options else added
 
 
@@ -196,7 +196,7 @@ def _increment(
         return None
     if score != old:
         members.put(member, score)
-        keyspace.changed(key, members)
+        keyspace.changed(key, members, b"zincr")
     return score
 
 
@@ -232,7 +232,7 @@ def _remove(
             if removed % _CHANGES_PER_SLICE == 0:
                 yield STEPS_PER_SLICE
     if removed:
-        keyspace.changed(key, members)
+        keyspace.changed(key, members, b"zrem")
     return removed
 
 
@@ -299,7 +299,7 @@ def _pop_in_slices(
 ) -> Generator[int, None, LongList]:
     yield from members.table.copy_in_slices()
     popped = yield from keep_in_slices(PAIRS, _popped(members, is_max, count, is_flat=True))
-    keyspace.changed(key, members)
+    keyspace.changed(key, members, b"zpopmax" if is_max else b"zpopmin")
     return popped
 
 
@@ -309,7 +309,7 @@ def _pop_nested(
     """Do as `pop_first` with the set that it has found."""
     yield from members.table.copy_in_slices()
     popped = yield from keep_in_slices("", _popped(members, is_max, count, is_flat=False))
-    keyspace.changed(key, members)
+    keyspace.changed(key, members, b"zpopmax" if is_max else b"zpopmin")
     return NestedList("", [key, popped])
 
 
@@ -393,7 +393,7 @@ def pop(keyspace: KeySpace, key: bytes, is_max: bool, count: int, now_ms: int) -
         entries.reverse()
     else:
         entries = members.remove_between(0, min(count, size))
-    keyspace.changed(key, members)
+    keyspace.changed(key, members, b"zpopmax" if is_max else b"zpopmin")
     return entries
 
 

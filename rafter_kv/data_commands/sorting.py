@@ -206,7 +206,7 @@ def _store(keyspace: KeySpace, key: bytes, parts: list[list[Any]]) -> Generator[
             stored.push(element or b"", at_left=False)
         yield 1 + len(elements) // _ELEMENTS_PER_STEP
     if len(stored):
-        keyspace.put(key, stored)
+        keyspace.put(key, stored, b"sortstore")
     else:
         keyspace.remove(key)
     return len(stored)

@@ -10,7 +10,7 @@ from rafter_kv.data_commands.stream_ids import id_text
 from rafter_kv.results import NOT_AN_INTEGER, WRONG_TYPE, CommandError, Result, printable
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Value
-from rafter_kv.values.consumer_group import ConsumerGroup
+from rafter_kv.values.consumer_group import Consumer, ConsumerGroup
 from rafter_kv.values.id_table import ID_MAX, IdTable
 from rafter_kv.values.stream import Stream, unpack_fields
 
@@ -45,6 +45,15 @@ def take_group(
     if stream is None or group is None:
         raise CommandError(no_group(key, name))
     return stream, group
+
+
+def meet_consumer(
+    keyspace: KeySpace, key: bytes, group: ConsumerGroup, name: bytes, now_ms: int
+) -> Consumer:
+    """Return the consumer that asks for entries. Creating it is a keyspace event."""
+    if keyspace.events is not None and group.consumer(name) is None:
+        keyspace.notify(b"xgroup-createconsumer", key)
+    return group.meet(name, now_ms)
 
 
 def no_group(key: bytes, name: bytes) -> str:

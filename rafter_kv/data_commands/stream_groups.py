@@ -13,6 +13,7 @@ from rafter_kv.data_commands.stream_access import (
     ENTRIES_PER_SLICE,
     entry_reply,
     integer_option,
+    meet_consumer,
     no_group,
     read_stream,
     take_group,
@@ -109,7 +110,7 @@ def xgroup_create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resu
     elif stream.group(name) is not None:
         return "-BUSYGROUP Consumer Group name already exists"
     stream.add_group(name, last_id, read_count)
-    keyspace.changed(key, stream)
+    keyspace.changed(key, stream, b"xgroup-create")
     return OK
 
 
@@ -120,7 +121,7 @@ def xgroup_setid(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
     text = arguments[4]
     group.last_id = stream.last_id if text == b"$" else parse_bound(text)
     group.read_count = read_count
-    keyspace.changed(arguments[2], stream)
+    keyspace.changed(arguments[2], stream, b"xgroup-setid")
     return OK
 
 
@@ -133,7 +134,7 @@ def xgroup_destroy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Res
     if stream.group(name) is None:
         return 0
     keyspace.let_go(stream.remove_group(name))
-    keyspace.changed(key, stream)
+    keyspace.changed(key, stream, b"xgroup-destroy")
     return 1
 
 
@@ -144,7 +145,7 @@ def xgroup_createconsumer(keyspace: KeySpace, arguments: Arguments, now_ms: int)
         return 0
     group.add_consumer(arguments[4], now_ms)
     stream.settle(group)
-    keyspace.changed(arguments[2], stream)
+    keyspace.changed(arguments[2], stream, b"xgroup-createconsumer")
     return 1
 
 
@@ -166,7 +167,7 @@ def _remove_consumer(
     parts = yield from group.remove_consumer(arguments[4])
     keyspace.let_go(parts)
     stream.settle(group)
-    keyspace.changed(arguments[2], stream)
+    keyspace.changed(arguments[2], stream, b"xgroup-delconsumer")
     return before - len(group.pending)
 
 
@@ -329,7 +330,7 @@ def _claim(
     """Do as XCLAIM for entries of a group, which are all there is to change."""
     stream, group = place
     group.last_id = max(group.last_id, options.last_id)
-    consumer = group.meet(name, now_ms)
+    consumer = meet_consumer(keyspace, key, group, name, now_ms)
     replies = Gathering()
     # An ID may be repeated any number of times: its replies share one copy of the fields.
     made: dict[int, Result] = {}
@@ -399,7 +400,7 @@ def _claim_next(
     """Do as XAUTOCLAIM with up to a number of pending entries from an ID on: the `span`."""
     stream, group = place
     position, count = span
-    consumer = group.meet(name, now_ms)
+    consumer = meet_consumer(keyspace, key, group, name, now_ms)
     claimed, deleted = Gathering(), Gathering()
     wanted, left = count, _LOOKED_AT * count
     while left and wanted:

@@ -15,6 +15,7 @@ from rafter_kv.data_commands.stream_access import (
     ENTRIES_AT_ONCE_MAX,
     entry_reply,
     integer_option,
+    meet_consumer,
     no_group,
     pages,
     range_reply,
@@ -201,7 +202,7 @@ def _read_as_group(
     seen: list[Result] = []
     for key, after in found:
         stream, group = take_group(keyspace, key, request.group, now_ms)
-        group.meet(request.consumer, now_ms)
+        meet_consumer(keyspace, key, group, request.consumer, now_ms)
         replies = Gathering()
         if after != NEW_ENTRIES:
             yield from _read_again(stream, group, request, after, now_ms, replies)

@@ -178,7 +178,7 @@ def _add(
     untrimmed: int,
 ) -> Result:
     stream.append(entry_id, fields)
-    keyspace.changed(key, stream)
+    keyspace.changed(key, stream, b"xadd")
     if trimming.is_given:
         _trim(keyspace, key, stream, trimming, untrimmed)
     return id_text(entry_id)
@@ -230,7 +230,7 @@ def _trim(
     """Trim a stream; return how many it has lost of its `untrimmed` entries, in slices or now."""
     trimming.trim(keyspace, stream)
     if len(stream) < untrimmed:
-        keyspace.changed(key, stream)
+        keyspace.changed(key, stream, b"xtrim")
     return untrimmed - len(stream)
 
 
@@ -266,7 +266,7 @@ def xdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     ids = [parse_id(text) for text in arguments[2:]]
     removed = sum([stream.remove(entry_id) for entry_id in ids])
     if removed:
-        keyspace.changed(arguments[1], stream)
+        keyspace.changed(arguments[1], stream, b"xdel")
     return removed
 
 
@@ -302,7 +302,7 @@ def xsetid(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         stream.added_count = added_count
     if max_deleted_id:
         stream.max_deleted_id = max_deleted_id
-    keyspace.changed(arguments[1], stream)
+    keyspace.changed(arguments[1], stream, b"xsetid")
     return OK
 
 

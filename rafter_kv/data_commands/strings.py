@@ -46,7 +46,7 @@ def set_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """
     key, value = arguments[1], arguments[2]
     if len(arguments) == 3:
-        keyspace.put(key, value)
+        keyspace.put(key, value, b"set")
         return OK
     options = parse_set_options(arguments, 3)
     if options is None:
@@ -71,7 +71,7 @@ def set_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     else:
         is_set = not options.condition or (old is None) == (options.condition == b"NX")
     if is_set and options.ttl:
-        keyspace.replace(key, value)
+        keyspace.replace(key, value, b"set")
     elif is_set:
         _put_until(keyspace, key, value, deadline_ms, now_ms)
     if options.returns_old:
@@ -84,7 +84,7 @@ def setnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SETNX key value."""
     if keyspace.take(arguments[1], now_ms) is not None:
         return 0
-    keyspace.put(arguments[1], arguments[2])
+    keyspace.put(arguments[1], arguments[2], b"set")
     return 1
 
 
@@ -101,7 +101,7 @@ def setex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def getset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETSET key value."""
     old = keyspace.get(arguments[1], now_ms)
-    keyspace.put(arguments[1], arguments[2])
+    keyspace.put(arguments[1], arguments[2], b"set")
     return old
 
 
@@ -152,7 +152,7 @@ def mset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if only_new and any(keyspace.take(key, now_ms) is not None for key in keys):
         return 0
     for key, value in zip(keys, arguments[2::2], strict=True):
-        keyspace.put(key, value)
+        keyspace.put(key, value, b"set")
     return 1 if only_new else OK
 
 
@@ -169,7 +169,7 @@ def _msetnx_in_slices(
     for begin in range(1, len(arguments), size):
         pairs = arguments[begin : begin + size]
         for key, value in zip(pairs[::2], pairs[1::2], strict=True):
-            keyspace.put(key, value)
+            keyspace.put(key, value, b"set")
         yield size
     return 1
 
@@ -183,7 +183,7 @@ def append(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return STRING_TOO_LONG
     if is_undivided(value):
         return after_dividing(append, keyspace, arguments, now_ms)
-    return write_part(keyspace, key, value, length, tail)
+    return write_part(keyspace, key, value, length, tail, b"append")
 
 
 def strlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -219,7 +219,7 @@ def setrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return STRING_TOO_LONG
     if is_undivided(value):
         return after_dividing(setrange, keyspace, arguments, now_ms)
-    return write_part(keyspace, key, value, offset, patch)
+    return write_part(keyspace, key, value, offset, patch, b"setrange")
 
 
 def _put_until(
@@ -227,10 +227,11 @@ def _put_until(
 ) -> None:
     """Set a value that goes at `deadline_ms`; if that has passed, the key is gone at once."""
     if deadline_ms is None:
-        keyspace.put(key, value)
+        keyspace.put(key, value, b"set")
     elif deadline_ms <= now_ms:
-        keyspace.put(key, value)  # for those who watch the key
-        keyspace.remove(key)
+        keyspace.put(key, value, b"set")
+        keyspace.notify(b"expire", key)
+        keyspace.remove(key, b"expired")
     else:
-        keyspace.replace(key, value)
+        keyspace.replace(key, value, b"set")
         keyspace.set_deadline(key, deadline_ms)

@@ -36,6 +36,7 @@ from rafter_kv.machine.effects import (
 from rafter_kv.results import OK, Arguments, LongCommand, Portions, Result, finish
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.databases import DATABASES, MARKS, Databases, without_mark
+from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.keyspace import KeySpace, type_name
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.values.collection import Collection, Value
@@ -154,6 +155,8 @@ class Overlay:
         """Frees large values incrementally."""
         self.notes_changes = False
         """Whether `changes` is wanted; set it before the first command."""
+        self.events: EventSink | None = None
+        """Receives the keyspace events of the writes; set it before the first command."""
         self.written_bytes = 0
         """The size of the recorded writes."""
         self.grown_bytes = 0
@@ -312,6 +315,7 @@ class Overlay:
                 databases.first.on_miss = self._shadow_missed
                 databases.first.begin_entry(self.random.below(1 << 32))
                 databases.first.changes = [] if self.notes_changes else None
+                databases.first.events = self.events
             layer = self._layers[database] = _Layer(databases.open(database), database)
         return layer
 
@@ -343,7 +347,7 @@ class Overlay:
         changes, keyspace.changes = keyspace.changes, None
         keyspace.put(key, value)
         if deadline_ms is not None:
-            keyspace.set_deadline(key, deadline_ms)
+            keyspace.set_deadline(key, deadline_ms, b"")
         keyspace.changes = changes
         self.fiber.spend(1 if isinstance(value, bytes) else _CLONE_COST)
         if key in layer.deferred:

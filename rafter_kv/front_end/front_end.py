@@ -355,6 +355,10 @@ class Groups(Protocol):
         """The number of the database; 0 for the front end of the shard."""
 
     @property
+    def feature_level(self) -> int:
+        """The feature level of the cluster, as far as this node knows; it only grows."""
+
+    @property
     def key_waits(self) -> KeyWaits:
         """Where commands wait for keys."""
 
@@ -405,10 +409,6 @@ class FrontEnd(Groups, Protocol):
     @property
     def clients(self) -> ClientRegistry:
         """The connections of this shard."""
-
-    @property
-    def feature_level(self) -> int:
-        """The feature level of the cluster, as far as this node knows; it only grows."""
 
     def nodes_below(self, level: int) -> Sequence[int]:
         """Return the nodes that keep the cluster from a feature level: down, or of an old version.

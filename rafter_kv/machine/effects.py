@@ -79,6 +79,9 @@ def replay(
     `on_command` is called after each write, and with each message to publish.
     """
     now_ms, cost = time_of(effects), 0
+    sink, entry_ms = databases.first.events, 0
+    if sink is not None:
+        entry_ms, sink.now_ms = sink.now_ms, now_ms
     for at in range(_FIRST_CHUNK, len(effects)):
         for marked in _decode_chunk(effects[at]):
             database, command = without_mark(marked)
@@ -99,6 +102,8 @@ def replay(
             if cost >= STEPS_PER_TURN:
                 yield cost
                 cost = 0
+    if sink is not None:
+        sink.now_ms = entry_ms
     reply: Any = effects[3]
     if len(reply) <= WINDOW_BYTES // 2:
         whole: Result = msgpack.unpackb(reply)

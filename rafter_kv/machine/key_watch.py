@@ -6,13 +6,12 @@ from typing import TYPE_CHECKING
 
 from mypy_extensions import mypyc_attr
 
+from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.key_changes import FLUSHED
 
 if TYPE_CHECKING:
     from rafter_kv.machine.key_events import KeyEvents
-    from rafter_kv.results import Arguments
     from rafter_kv.state.databases import Databases
-    from rafter_kv.state.key_changes import KeyChange
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -36,49 +35,43 @@ class KeyWatch:
     `events` are for subscribers, who hear of an entry from the replica that proposed it.
     """
 
-    __slots__ = ("_events", "_is_proposed_here", "_keys", "_owners")
+    __slots__ = ("_events", "_keys", "_owners")
 
     def __init__(self, events: KeyEvents | None, owners: CacheOwners) -> None:
         self._events = events
         self._owners = owners
-        self._is_proposed_here = False
         self._keys: dict[bytes, None] | None = None  # that the entry has changed, for the caches
 
     def use_events(self, events: KeyEvents | None) -> None:
-        """Replace the events. An entry may be in progress."""
+        """Replace the events, from the next entry on."""
         self._events = events
-        self._is_proposed_here = self._is_proposed_here and events is not None
 
-    def begin_entry(self, *, is_proposed_here: bool) -> bool:
-        """Tell whether anybody wants to hear of the changes of the next entry."""
-        self._is_proposed_here = is_proposed_here and self._events is not None
+    def begin_entry(self, databases: Databases, now_ms: int, *, is_proposed_here: bool) -> None:
+        """Have the databases report what subscribers and caches need of the next entry."""
+        events = self._events if is_proposed_here else None
+        sink = None if events is None else EventSink(events.publish, now_ms)
         self._keys = {} if self._owners.are_there() else None
-        return self._is_proposed_here or self._keys is not None
+        for keyspace in databases.used():
+            keyspace.events = sink
+            keyspace.changes = None if self._keys is None else []
 
-    def command_ended(self, command: Arguments, databases: Databases) -> None:
-        """Take the changes since the last call, which `command` made."""
-        for number, keyspace in databases.numbered():
-            changes = keyspace.changes
-            if changes:
-                self._take(command, number, changes)
-                changes.clear()
-
-    def entry_ended(self) -> None:
-        """Have the changed keys forgotten."""
-        if self._keys:
-            self._owners.forget([*self._keys])
-        self._keys = None
-
-    def _take(self, command: Arguments, database: int, changes: list[KeyChange]) -> None:
-        if self._is_proposed_here:
-            assert self._events is not None, "see begin_entry"
-            self._events.tell(command, database, changes)
+    def collect(self, databases: Databases) -> None:
+        """Take the keys that have changed since the last call. Caches ignore the database."""
         keys = self._keys
-        if keys is not None:
-            # As in Redis, caches do not tell databases apart.
-            for change, key in changes:
+        if keys is None:
+            return
+        for keyspace in databases.used():
+            changes, keyspace.changes = keyspace.changes, []
+            for change, key in changes or ():
                 if change == FLUSHED:
                     keys.clear()
                     self._owners.forget(None)
                 else:
                     keys[key] = None
+
+    def entry_ended(self, databases: Databases) -> None:
+        """Invalidate the changed keys."""
+        self.collect(databases)
+        if self._keys:
+            self._owners.forget([*self._keys])
+        self._keys = None

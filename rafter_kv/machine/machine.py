@@ -63,8 +63,6 @@ DUE_KEYS_PER_UPDATE_MAX: Final = 64
 
 _HEAD_BYTES: Final = 32
 """Of a packed batch: its first command has its name here."""
-_TIME: Final[Arguments] = (b"",)
-"""Stands for the command that removes keys past their deadline."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -163,13 +161,10 @@ class KeyValueMachine(MachineState):
         now_ms = self._stamp_ms = max(self._stamp_ms, stamp_ms)
         for keyspace in self._databases.used():
             keyspace.begin_entry(update.index)
-        watch = self._watch
-        if watch is not None:
-            self._begin_watch(watch, batches is not None)
+        if self._watch is not None:
+            self._watch.begin_entry(self._databases, now_ms, is_proposed_here=batches is not None)
         for keyspace in self._databases.used():
             keyspace.remove_due(min(now_ms, expiry_ms), DUE_KEYS_PER_UPDATE_MAX)
-        if watch is not None:
-            watch.command_ended(_TIME, self._databases)
         self._sessions.evict(now_ms)
         return items
 
@@ -230,21 +225,10 @@ class KeyValueMachine(MachineState):
     def _end_entry(self, batches: list[Batch] | None) -> None:
         self.is_mid_entry = False
         if self._watch is not None:
-            self._watch.entry_ended()
+            self._watch.entry_ended(self._databases)
         if batches is None:
             self.take_counts()
         self._counted = None
-
-    def _begin_watch(self, watch: KeyWatch, is_proposed_here: bool) -> None:
-        is_heard = watch.begin_entry(is_proposed_here=is_proposed_here)
-        self.scripts.changed = self._script_changed if is_heard else None
-        for keyspace in self._databases.used():
-            keyspace.changes = [] if is_heard else None
-
-    def _script_changed(self, command: Arguments) -> None:
-        """Tell of what a command of a script has changed."""
-        assert self._watch is not None, "changes are noted for it"
-        self._watch.command_ended(command, self._databases)
 
     def _apply_batch(self, fields: list[Any], batch: Batch | None) -> BatchOutcome:
         identity, sequence, acknowledged_below, blob = fields
@@ -341,24 +325,14 @@ class KeyValueMachine(MachineState):
         self.let_go(commands)
 
     def _run(self, commands: Sequence[Arguments]) -> list[Result]:
-        """Run commands at the log's time, and tell of what they change.
+        """Run commands at the log's time.
 
         Returns fewer results if it has come to a `_long_command`: `_run_left` goes on there.
         """
-        if self._databases.first.changes is None:
-            executed = self._execute(commands)
-            self._replies.position += len(executed)
-            return executed
-        assert self._watch is not None, "changes are noted for it"
-        results: list[Result] = []
-        for command in commands:
-            results += self._execute([command])
-            if self._long_command is not None:
-                self._left = commands[len(results) :]
-                break
-            self._replies.position += 1
-            _, plain = without_mark(command)
-            self._watch.command_ended(plain, self._databases)
+        results = self._execute(commands)
+        self._replies.position += len(results)
+        if self._watch is not None:
+            self._watch.collect(self._databases)
         return results
 
     def _run_left(self, results: list[Result]) -> Generator[int, None, None]:
@@ -378,9 +352,6 @@ class KeyValueMachine(MachineState):
                     self.let_go_of_source(made)
             results.append(self._replies.take(command[0], result, 0))
             self._replies.position += 1
-            if self._databases.first.changes is not None:
-                assert self._watch is not None, "changes are noted for it"
-                self._watch.command_ended(command, self._databases)
             results += self._run(commands[1:])
             yield len(commands)
 
@@ -452,8 +423,8 @@ class KeyValueMachine(MachineState):
         if command[0] in MESSAGES:
             if self.publish is not None and self.scripts.is_heard:
                 self.publish(command)
-        elif self._databases.first.changes is not None:
-            self._script_changed(command)
+        elif self._watch is not None:
+            self._watch.collect(self._databases)
 
     def _is_to_keep(self, command: Arguments, result: Portions) -> bool:
         """Tell whether a long array has to be made now, since the session keeps it.
@@ -502,10 +473,10 @@ def _set_plainly(keyspace: KeySpace, command: Arguments) -> bool:
     """
     if isinstance(command, tuple):
         if len(command) == 3 and command[0] == b"SET":
-            keyspace.put(command[1], command[2])
+            keyspace.put(command[1], command[2], b"set")
             return True
     elif isinstance(command, list) and len(command) == 3 and command[0] == b"SET":
-        keyspace.put(command[1], command[2])
+        keyspace.put(command[1], command[2], b"set")
         return True
     return False
 

@@ -391,7 +391,7 @@ class MachineState(ServedMachine):
         Call it between two entries, and nothing afterwards. An image in the making stays whole.
         """
         self._databases.discard()
-        self.scripts.changed = self.run_read_only = None
+        self.run_read_only = None
 
     def hash(self) -> int:
         """Digest keys, values, deadlines, sessions with their results, and the log's time.

@@ -3,6 +3,7 @@
 from typing import Final
 
 from rafter_kv.command_spec import CommandSpec
+from rafter_kv.data_commands.event_scope import EVENTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.server_commands import (
     cluster,
@@ -25,7 +26,7 @@ from rafter_kv.server_commands.command import declare_command
 from rafter_kv.server_commands.users import declare_users
 
 COMMANDS: Final[dict[bytes, CommandSpec]] = {
-    name: spec for name, spec in DATA_COMMANDS.items() if b"|" not in name
+    name: spec for name, spec in DATA_COMMANDS.items() if b"|" not in name and name != EVENTS
 }
 
 SERVER_COMMANDS: Final[dict[bytes, CommandSpec]] = {

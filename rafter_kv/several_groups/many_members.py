@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.slices import Work
 from rafter_kv.command_spec import CommandSpec, Division, Joining
+from rafter_kv.data_commands.event_scope import EVENTS_LEVEL, as_one_command
 from rafter_kv.front_end.reply_slot import Combine, combine_sum
 from rafter_kv.resp.long_array import LongArray
 from rafter_kv.results import CommandError, Result
@@ -57,7 +58,10 @@ def _divide(
     parts = yield from parts_of(division, command)
     group = front_end.group_by_slot[slot_of(command[spec.first_key])]
     combine = COMBINES.get(division.joining) or _Joining(slot.protocol)
-    gather = PartsOfCommand(slot, position, [parts], combine, spec.is_write, front_end.slices)
+    kind: type[PartsOfCommand] = PartsOfCommand
+    if spec.is_write and len(parts) > 1 and front_end.feature_level >= EVENTS_LEVEL:
+        kind, parts = _EnclosedParts, as_one_command(parts)
+    gather = kind(slot, position, [parts], combine, spec.is_write, front_end.slices)
     front_end.submit_together(group, parts, spec.is_write, gather, 0)
     end_dividing(front_end, command, slot)
 
@@ -96,6 +100,17 @@ def _find_wrong(division: Division, members: list[bytes]) -> list[bytes] | None:
             except CommandError:
                 return words
     return None
+
+
+class _EnclosedParts(PartsOfCommand):
+    """The parts of a write, between the two commands that `as_one_command` adds."""
+
+    __slots__ = ()
+
+    def complete(self) -> None:
+        """Combine the results of the parts alone."""
+        self.replies = self.replies[1:-1]
+        super().complete()
 
 
 class _Joining:

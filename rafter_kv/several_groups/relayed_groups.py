@@ -43,6 +43,11 @@ class RelayedGroups:
         """See `Groups`."""
         return self._groups.groups
 
+    @property
+    def feature_level(self) -> int:
+        """See `Groups`."""
+        return self._groups.feature_level
+
     def cluster_view(self) -> ClusterView:
         """See `Groups`."""
         return self._groups.cluster_view()

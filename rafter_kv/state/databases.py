@@ -105,6 +105,7 @@ class Databases(Siblings):
             keyspace.databases = self
             keyspace.begin_entry(self.first.entry)
             keyspace.changes = None if self.first.changes is None else []
+            keyspace.events = self.first.events
             keyspace.repeats_reads = self.first.repeats_reads
             keyspace.on_miss = self.first.on_miss
             keyspace.number = number

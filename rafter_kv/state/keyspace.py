@@ -18,17 +18,11 @@ from xxhash import xxh3_64_digest
 
 from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
 from rafter_kv.state.chance import Chance
+from rafter_kv.state.change_journal import ChangeJournal
 from rafter_kv.state.deadlines import NO_KEYS
+from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.frozen_keys import FrozenKeys, KeyBuckets
-from rafter_kv.state.key_changes import (
-    CHANGED,
-    EXPIRED,
-    FLUSHED,
-    GIVEN_DEADLINE,
-    MADE_LASTING,
-    REMOVED,
-    KeyChange,
-)
+from rafter_kv.state.key_changes import CHANGED, EXPIRED, FLUSHED, REMOVED, KeyChange
 from rafter_kv.state.removed import RemovedBuckets, RemovedKeys
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.state.slot_state import MovingSlots, SlotState
@@ -146,7 +140,7 @@ class KeySpace(KeyBuckets):
     """Keys, values and deadlines of one group.
 
     One owner changes it. Readers of `buckets` must hide keys past their deadline themselves, and
-    change none.
+    change none. A mutation names its keyspace `event` as Redis does; b"" emits none.
 
     `hits` and `misses` count the keys that were read and were there or not, `expired` those
     that were removed for their deadline. They are for statistics, and no part of the state.
@@ -165,8 +159,10 @@ class KeySpace(KeyBuckets):
         "databases",
         "divided_count",
         "entry",
+        "events",
         "expired",
         "hits",
+        "journal",
         "let_go",
         "live_bytes_max",
         "misses",
@@ -214,6 +210,9 @@ class KeySpace(KeyBuckets):
         """Decides the random choice of the present write, instead of its position in the log."""
         self.changes: list[KeyChange] | None = None
         """Takes note of each change; None if nobody wants to know."""
+        self.events: EventSink | None = None
+        """Receives keyspace events; None while they are off."""
+        self.journal: ChangeJournal | None = None
         self.watched: dict[bytes, int] = {}
         """Numbers of keys that clients watch, until they change. This is no part of the state: see
         `rafter_kv.state.watched_keys`."""
@@ -442,7 +441,7 @@ class KeySpace(KeyBuckets):
         if value is None:
             if self._remove(key):
                 self.expired += 1
-                self.note(EXPIRED, key)
+                self.note(EXPIRED, key, b"expired")
         elif isinstance(value, Collection) and (value.epoch != self._epoch or value.readers):
             return self._fork(key, value)
         return value
@@ -458,7 +457,9 @@ class KeySpace(KeyBuckets):
         """
         return _text(self.take(key, now_ms))
 
-    def write_part(self, key: bytes, value: Text | None, begin: int, patch: bytes) -> int:
+    def write_part(
+        self, key: bytes, value: Text | None, begin: int, patch: bytes, event: bytes = b""
+    ) -> int:
         """Overwrite a part of what `take_text` returned, and return the length of the string.
 
         A gap before the part is filled with zero bytes. The deadline stays. Copies no more than
@@ -466,17 +467,17 @@ class KeySpace(KeyBuckets):
         """
         if isinstance(value, LongString):
             value.write(begin, patch)
-            self.changed(key, value)
+            self.changed(key, value, event)
             return len(value)
         value = value or b""
         if max(len(value), begin + len(patch)) > LONG_BYTES:
             text = LongString(value)
             text.write(begin, patch)
-            self.replace(key, text)
+            self.replace(key, text, event)
             return len(text)
         head = value[:begin].ljust(begin, b"\0")
         value = b"".join((head, patch, value[begin + len(patch) :]))
-        self.replace(key, value)
+        self.replace(key, value, event)
         return len(value)
 
     def _fork(self, key: bytes, value: Collection) -> Collection:
@@ -495,12 +496,12 @@ class KeySpace(KeyBuckets):
         self.buckets[number][key] = fork
         return fork
 
-    def changed(self, key: bytes, value: Collection) -> None:
+    def changed(self, key: bytes, value: Collection, event: bytes = b"") -> None:
         """Take note that a collection has changed; its key goes unless that `is_to_stay`.
 
         It is the one that `take` returned, or a new one for a key that is not there.
         """
-        self.note(CHANGED, key)
+        self.note(CHANGED, key, event)
         if not value.is_to_stay:
             self.remove(key)
             return
@@ -525,19 +526,23 @@ class KeySpace(KeyBuckets):
         """Tell whether a key that is there has a value of a type, as TYPE names it."""
         return type_name(self.buckets[bucket_of(key)][key]) == name
 
-    def put(self, key: bytes, value: Value) -> None:
+    def put(self, key: bytes, value: Value, event: bytes = b"") -> None:
         """Set a key's value, and clear its deadline. A collection must have members."""
+        if self.events is not None and self._is_due(key, self.events.now_ms):
+            self.notify(b"expired", key)
         number = bucket_of(key)
         self._keep(number, key)
         self._store(number, key, value)
         if self.deadlines.discard(number, key):
             self.used_bytes -= DEADLINE_BYTES
-        self.note(CHANGED, key)
+        self.note(CHANGED, key, event)
 
-    def replace(self, key: bytes, value: Text) -> None:
+    def replace(self, key: bytes, value: Text, event: bytes = b"") -> None:
         """Set a key's value, and keep its deadline."""
+        if self.events is not None and self._is_due(key, self.events.now_ms):
+            self.notify(b"expired", key)
         self.renew(key, value)
-        self.note(CHANGED, key)
+        self.note(CHANGED, key, event)
 
     def renew(self, key: bytes, value: Value) -> None:
         """Put an equal value in a key's place, which is no change, and keep its deadline."""
@@ -545,14 +550,26 @@ class KeySpace(KeyBuckets):
         self._keep(number, key)
         self._store(number, key, value)
 
-    def remove(self, key: bytes) -> bool:
+    def remove(self, key: bytes, event: bytes = b"del") -> bool:
         """Remove a key with its deadline; tell whether it was there, due or not."""
+        if self.events is not None and self._is_due(key, self.events.now_ms):
+            event = b"expired"
         if not self._remove(key):
             return False
-        self.note(REMOVED, key)
+        self.note(REMOVED, key, event)
         return True
 
-    def note(self, change: int, key: bytes) -> None:
+    def _is_due(self, key: bytes, now_ms: int) -> bool:
+        deadline_ms = self.deadline_ms(key)
+        return deadline_ms is not None and deadline_ms <= now_ms
+
+    def notify(self, event: bytes, key: bytes) -> None:
+        """Emit a keyspace event, unless events are off or the key belongs to another group."""
+        events, moving = self.events, self.moving
+        if events is not None and not (moving is not None and moving.is_hidden and moving.has(key)):
+            events.emit(self.number, event, key)
+
+    def note(self, change: int, key: bytes, event: bytes = b"") -> None:
         """Take note of a change, if anybody wants to know."""
         moving = self.moving
         if moving is not None:
@@ -564,6 +581,10 @@ class KeySpace(KeyBuckets):
                 self._moving_touched(key, True)
         if self.changes is not None:
             self.changes.append((change, key))
+        if self.events is not None and event:
+            self.events.emit(self.number, event, key)
+        if self.journal is not None and (change == FLUSHED or not self.journal.add(key)):
+            self.journal = None
         if self.watched:
             if change == FLUSHED:
                 self.watched.clear()
@@ -588,7 +609,7 @@ class KeySpace(KeyBuckets):
         """Return the deadline of a key, None if it has none."""
         return self.deadlines.by_bucket[bucket_of(key)].get(key)
 
-    def set_deadline(self, key: bytes, deadline_ms: int) -> None:
+    def set_deadline(self, key: bytes, deadline_ms: int, event: bytes = b"expire") -> None:
         """Give a key that is there a deadline."""
         number = bucket_of(key)
         assert key in self.buckets[number], "a deadline needs a key"
@@ -596,7 +617,7 @@ class KeySpace(KeyBuckets):
         if key not in self.deadlines.by_bucket[number]:
             self.used_bytes += DEADLINE_BYTES
         self.deadlines.set(number, key, deadline_ms)
-        self.note(GIVEN_DEADLINE, key)
+        self.note(CHANGED, key, event)
 
     def clear_deadline(self, key: bytes) -> bool:
         """Make a key stay; tell whether it had a deadline."""
@@ -605,7 +626,7 @@ class KeySpace(KeyBuckets):
         if not self.deadlines.discard(number, key):
             return False
         self.used_bytes -= DEADLINE_BYTES
-        self.note(MADE_LASTING, key)
+        self.note(CHANGED, key, b"persist")
         return True
 
     def remove_due(self, now_ms: int, count_max: int) -> int:
@@ -620,7 +641,7 @@ class KeySpace(KeyBuckets):
             self.used_bytes -= len(key) + KEY_BYTES + DEADLINE_BYTES
             self._drop(key, self.buckets[number].pop(key))
             self._moving_replaced(number, key, -1)
-            self.note(EXPIRED, key)
+            self.note(EXPIRED, key, b"expired")
         return count_max
 
     def clear(self) -> None:

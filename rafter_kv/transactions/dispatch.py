@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from rafter_kv.command_spec import CommandSpec, Joining, Routing
+from rafter_kv.data_commands.event_scope import EVENTS_LEVEL, as_one_command
 from rafter_kv.data_commands.slot_scan import Round, scan_now
 from rafter_kv.data_commands.sorted_set_encoding import converting
 from rafter_kv.data_commands.sorting import has_valid_options
@@ -32,6 +33,7 @@ from rafter_kv.several_groups.many_members import COMBINES, parts_of
 from rafter_kv.slots import slot_of
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.databases import with_mark
+from rafter_kv.state.event_sink import EventSink
 from rafter_kv.transactions.copied_values import TOO_LARGE, CopiedValues, copying_reads
 from rafter_kv.transactions.moves import Move, move_of
 from rafter_kv.transactions.participants import Commands, Participants
@@ -56,6 +58,7 @@ class Dispatcher:
         self._table = participants.front_end.table
         self._groups = participants.front_end.groups
         self._group_by_slot = participants.front_end.group_by_slot
+        self._names_events = participants.front_end.feature_level >= EVENTS_LEVEL
         self._queued: dict[int, Commands] = {}
         self._takers: dict[int, list[Take]] = {}
         self._queued_bytes = 0
@@ -83,7 +86,9 @@ class Dispatcher:
             group, joining = self.group_of(command[spec.first_key]), spec.division.joining
             parts = self._fiber.finish(parts_of(spec.division, command))
             combine = combine_arrays if joining is Joining.ARRAY else COMBINES[joining]
-            take(_combined(self.ask(database, [(group, part) for part in parts]), combine))
+            sent = self._as_one(parts, ()) if spec.is_write else parts
+            results = self.ask(database, [(group, part) for part in sent])
+            take(_combined(results if sent is parts else results[1:-1], combine))
         elif spec.routing is Routing.KEY:
             self.queue(self.group_of(command[spec.first_key]), database, command, take)
         elif spec.is_keyless:
@@ -127,6 +132,10 @@ class Dispatcher:
 
     def _ask_by_key(self, database: int, commands: Iterable[list[bytes]]) -> list[Any]:
         return self.ask(database, [(self.group_of(each[1]), each) for each in commands])
+
+    def _as_one(self, writes: Commands, events: Sequence[bytes]) -> Commands:
+        """Do as `as_one_command`, if the feature level allows it."""
+        return as_one_command(writes, events) if self._names_events else writes
 
     def _write(self, commands: Iterable[tuple[int, list[bytes]]]) -> None:
         """Execute writes, each with its database, that have their key at [1] and cannot fail."""
@@ -213,10 +222,13 @@ class Dispatcher:
             raise ScriptStopped(TOO_LARGE)  # for the link
         copied.reserve(sum([len(each) for each in found if isinstance(each, bytes)]))
         moved = move.execute((found[0], found[1]), (found[2], found[3]))
+        writes: Commands = []
+        for at, write in enumerate(moved.commands):
+            writes += self._as_one([write], [moved.events[at]]) if moved.events else [write]
         if is_local:
-            self._one_by_one(database, moved.commands)
+            self._one_by_one(database, writes)
         else:
-            self._write([(database, command) for command in moved.commands])
+            self._write([(database, command) for command in writes])
         return moved.result
 
     def _one_by_one(self, database: int, commands: Iterable[list[bytes]]) -> list[Any]:
@@ -232,12 +244,16 @@ class Dispatcher:
         while True:
             self._copy(wanted, copied)
             overlay = Overlay(copied, self._participants.now_ms, 0, self._fiber)
+            events: dict[tuple[int, bytes], list[bytes]] = {}
             overlay.notes_changes = True
+            overlay.events = EventSink(partial(_take_event, events), overlay.now_ms)
             overlay.let_go = self._participants.front_end.slices.let_go
             try:
                 result = overlay.whole(overlay.execute_on_clones(database, spec, command))
                 if not copied.missing:
-                    self._write(copied.changes(overlay))
+                    for number, write in copied.changes(overlay):
+                        writes = self._as_one([write], events.get((number, write[1]), []))
+                        self._write([(number, each) for each in writes])
                     return result
             finally:
                 overlay.close()
@@ -292,6 +308,12 @@ def groups_of(
     """Return the groups of the keys that a command names, also by patterns; None for all."""
     slots = slots_of(spec, command)
     return None if slots is None else {group_by_slot[slot] for slot in slots}
+
+
+def _take_event(
+    events: dict[tuple[int, bytes], list[bytes]], database: int, event: bytes, key: bytes
+) -> None:
+    events.setdefault((database, key), []).append(event)
 
 
 def _combined(results: list[Result], combine: Combine) -> Result:

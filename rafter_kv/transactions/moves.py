@@ -25,6 +25,8 @@ class Moved(NamedTuple):
 
     result: Result
     commands: tuple[list[bytes], ...] = ()
+    events: tuple[bytes, ...] = ()
+    """The keyspace event of each command, unless they emit the right ones themselves."""
 
 
 class Move:
@@ -96,8 +98,9 @@ class _ValueMove(Move):
             return Moved(0)
         restore = restoring(self.destination, payload, deadline_ms)
         if name == b"COPY":
-            return Moved(1, (restore,))
-        return Moved(OK if name == b"RENAME" else 1, ([b"DEL", self.source], restore))
+            return Moved(1, (restore,), (b"copy_to",))
+        commands = [b"DEL", self.source], restore
+        return Moved(OK if name == b"RENAME" else 1, commands, (b"rename_from", b"rename_to"))
 
 
 def move_of(command: Arguments) -> Move | None:

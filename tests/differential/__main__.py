@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
-from tests.differential.run import Piece, pieces, run
+from tests.differential.run import Piece, pieces, run, run_writes
 from tests.differential.servers import Difference, running_servers
 from tests.kv.redis_comparison import MISSING, MISSING_REASON
 
@@ -54,7 +54,8 @@ def _run_share(share: Sequence[Piece], size: tuple[int, int]) -> tuple[int, list
         tempfile.TemporaryDirectory() as directory,
         running_servers(Path(directory), *size) as servers,
     ):
-        return run(servers, share, _write)
+        count, found = run(servers, share, _write)
+        return count, found + run_writes(servers, _write)
 
 
 def _write(text: str) -> None:

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from tests.differential.everything import Commands
 from tests.differential.servers import Difference, Servers
+from tests.differential.writes import in_every_context
 
 COMMANDS_AT_ONCE = 10_000
 """So many are made of what was drawn once."""
@@ -25,6 +26,17 @@ def pieces(count: int, seed: int) -> Sequence[Piece]:
         Piece(seed + done, min(COMMANDS_AT_ONCE, count - done))
         for done in range(0, count, COMMANDS_AT_ONCE)
     ]
+
+
+def run_writes(servers: Servers, tell: Callable[[str], None]) -> list[Difference]:
+    """Compare the replies and events of every write command, in every context."""
+    found = []
+    for commands in in_every_context():
+        difference = servers.compare(commands)
+        if difference is not None:
+            found.append(difference)
+            tell(f"{difference}\n\n")
+    return found
 
 
 def run(

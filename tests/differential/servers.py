@@ -3,11 +3,12 @@
 import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import pairwise, zip_longest
 from pathlib import Path
 
 from rafter_kv.version import FEATURE_LEVEL
 from tests.cluster.kit import Cluster, running_cluster, wait_for
+from tests.differential.events import Subscriber
 from tests.differential.replies import are_alike, are_alike_together
 from tests.kv.raw_client import RawClient, request
 from tests.kv.redis_comparison import running_redis_port
@@ -21,6 +22,8 @@ REFUSED_ACROSS = b"-EXECABORT Transaction discarded because of: a command whose 
 NO_SCORE = b"-ERR One or more scores can't be converted into double"
 CLEARS_ERRNO = (b"ZADD", b"no key", b"XX", b"1", b"member")
 """Changes nothing. The SORT of Redis fails for the ERANGE that an earlier command has left."""
+EVENTS = (b"ECHO", b"keyspace events")
+"""Ends a list whose replies are alike and whose events are not."""
 PATIENT = {"node": "watchdog_seconds = 60", "client": "request_timeout_seconds = 60"}
 """Interpreted, on a busy machine, a list of long commands may keep a shard for seconds."""
 
@@ -72,8 +75,15 @@ class Servers:
         for protocol, clients in self._clients.items():
             for client in clients:
                 client.command(b"HELLO", b"%d" % protocol)
+        # The servers of the other protocol run with events off.
+        self._subscribers = [
+            Subscriber(client, port, groups)
+            for client, port in zip(self._clients[PROTOCOLS[0]], ports[0], strict=True)
+        ]
 
     def close(self) -> None:
+        for subscriber in self._subscribers:
+            subscriber.connection.socket.close()
         for clients in self._clients.values():
             for client in clients:
                 client.socket.close()
@@ -111,9 +121,20 @@ class Servers:
             for client in (ours, theirs):
                 for command in END:
                     _reply(client, command)
+        in_events = self._compare_events(commands)
+        if not is_over:
+            return in_events
         if found is not None and NO_SCORE in found.theirs and CLEARS_ERRNO not in commands:
             return self.compare([each for command in commands for each in _cleared(command)])
         return None if found is None or self._lists_a_set(found) else found
+
+    def _compare_events(self, commands: Sequence[Sequence[bytes]]) -> Difference | None:
+        events = [subscriber.take() for subscriber in self._subscribers]
+        for ours, theirs in zip_longest(*events, fillvalue=b"no event"):
+            if ours != theirs:
+                listed = [command for command in commands if command != EVENTS]
+                return Difference(PROTOCOLS[0], [*listed, EVENTS], ours, theirs)
+        return None
 
     def _lists_a_set(self, difference: Difference) -> bool:
         """Tell whether SORT returns the members of a set unsorted, in no order that is promised."""
@@ -125,6 +146,7 @@ class Servers:
         replies = [theirs.command(*command) for command in (*BEGIN, *before, (b"TYPE", last[1]))]
         for command in END:
             theirs.command(*command)
+        self._subscribers[1].take()
         return replies[-1] == b"+set\r\n"
 
     def shortened(self, difference: Difference) -> Difference:

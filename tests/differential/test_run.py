@@ -53,6 +53,18 @@ def test_a_score_of_minus_zero_stays_where_it_does_in_redis(tmp_path: Path, grou
             assert servers.compare([filling, *commands]) is None, (count, line)
 
 
+@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
+def test_an_event_that_only_redis_emits_is_a_difference(tmp_path: Path) -> None:
+    # In Redis 7 an approximate trim ends at a node of 4 KiB, and here at one of 100 entries.
+    adding = [
+        [b"XADD", b"s", b"MAXLEN", b"~", b"1", b"%d" % at, b"f", bytes(5000)] for at in (1, 2)
+    ]
+    with running_servers(tmp_path) as servers:
+        difference = servers.compare(adding)
+    assert difference is not None
+    assert (difference.ours, difference.theirs) == (b"no event", b"xtrim s@0")
+
+
 CONVERSIONS = (
     b"SORT z|SORT_RO z|SORT z nonsense|SORT_RO z STORE to|SORT z STORE to|SORT z BY w_*|"
     b"SORT_RO z BY w_*|SORT_RO z GET {z}*|ZADD z 2 text;SORT_RO z|ZADD z 2 text;SORT z STORE to|"

@@ -103,8 +103,6 @@ class ScriptEngine(ScriptHost):
         self.steps_max = STEPS_MAX
         self.owns_slot: Callable[[int], bool] | None = None
         """Tells the slots of the group; None if it has all. The same at all replicas."""
-        self.changed: Callable[[Arguments], None] | None = None
-        """Is told of each write that a script makes."""
         self.publish: Callable[[bytes, bytes], None] | None = None
         """Takes what scripts publish, while `is_heard`."""
         self.log: Callable[[int, bytes], None] | None = None
@@ -217,7 +215,6 @@ class ScriptEngine(ScriptHost):
         self, context: ScriptContext, program: Program, keys: list[bytes], arguments: list[bytes]
     ) -> Result:
         context.owns_slot = self.owns_slot
-        context.changed = self.changed
         if self.is_heard:
             context.publish = self.publish
             context.log = self.log

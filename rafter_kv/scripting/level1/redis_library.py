@@ -133,8 +133,6 @@ class ScriptContext:
         self.is_full = is_full
         self.owns_slot: Callable[[int], bool] | None = None
         """Tells the slots of this group; None if it has all."""
-        self.changed: Callable[[Arguments], None] | None = None
-        """Is told of each write."""
         self.publish: Callable[[bytes, bytes], None] | None = None
         self.log: Callable[[int, bytes], None] | None = None
 
@@ -424,8 +422,6 @@ class RedisLibrary:
         if found.may_copy and self._keeps_results:
             self._copy_first(keyspace, command, context.now_ms)
         result = self._executed(operation, keyspace, command, context.now_ms)
-        if found.is_write and context.changed is not None:
-            context.changed(command)
         self._count_written(found, command)
         return self._whole(result)
 

@@ -5,138 +5,20 @@ from pathlib import Path
 import pytest
 
 from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.machine.effects import begin_command
 from rafter_kv.machine.key_events import KeyEvents, canonical_classes
 from rafter_kv.machine.key_watch import CacheOwners, KeyWatch
-from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.machine import DUE_KEYS_PER_UPDATE_MAX, KeyValueMachine
+from rafter_kv.results import Portions
+from rafter_kv.state.databases import Databases
+from rafter_kv.state.event_sink import EventSink
+from tests.differential.writes import WRITES
 from tests.kv.differential import canonical_name
 from tests.kv.machine.test_machine import Log, apply
 from tests.kv.raw_client import RawClient, request
 from tests.kv.redis_comparison import MISSING, MISSING_REASON, running_redis
 
-COMMANDS = """
-SET a 1
-SET a 1 EX 100
-SET a 1 NX
-SET a 1 KEEPTTL
-SETEX a 10 v
-PSETEX a 1000000 v
-SETNX n 1
-SETNX n 1
-GETSET a 5
-INCR a
-DECR a
-INCRBY a 5
-DECRBY a 5
-INCRBY a x
-INCRBYFLOAT a 1.5
-APPEND a x
-SETRANGE a 0 y
-MSET a 1 b 2
-MSETNX a 1 c 2
-MSETNX c 1 d 2
-EXPIRE a 100
-EXPIRE a 100 NX
-PERSIST a
-PERSIST a
-EXPIRE a -1
-GETEX b EX 100
-GETEX b PERSIST
-GETEX b
-GETEX b PXAT 1
-GETDEL c
-GETDEL c
-DEL d n nothing
-HSET h a 1 b 2
-HSET h a 1
-HMSET h a 1
-HSETNX h a 1
-HSETNX h c 1
-HINCRBY h a 1
-HINCRBYFLOAT h a 1
-HDEL h zz
-HDEL h a b c
-COPY h g
-UNLINK h g
-SET a 1 EX 100
-RENAME a r
-RENAMENX r a
-SET r 1
-RENAMENX r a
-RENAME r a
-COPY a c
-COPY a c
-COPY a c REPLACE
-MOVE c 1
-MOVE c 1
-SADD s a b c d e
-SADD s a
-SREM s a
-SREM s zz
-SADD t b f
-SMOVE s t c
-SMOVE s t zz
-SINTERSTORE u s t
-SUNIONSTORE u s t
-SDIFFSTORE u s s
-SINTERSTORE u s nothing
-SPOP s
-SPOP s 5
-SMOVE t v b
-DEL t v
-RPUSH l a b c d e f g
-LPUSH l a
-LPUSHX l a
-RPUSHX l a
-LSET l 0 z
-LINSERT l BEFORE z y
-LREM l 1 y
-LTRIM l 0 6
-LPOP l
-RPOP l 2
-LMOVE l l LEFT RIGHT
-RPOPLPUSH l k
-SORT l ALPHA
-SORT l ALPHA STORE s
-SORT nothing STORE s
-LMPOP 1 l LEFT COUNT 9
-ZADD z 1 a 2 b 3 c 4 d 5 e
-ZADD z INCR 1 a
-ZINCRBY z 1 a
-ZREM z a
-ZPOPMIN z
-ZPOPMAX z
-ZREMRANGEBYRANK z 0 0
-ZUNIONSTORE y 1 z
-ZRANGESTORE y z 0 -1
-ZREMRANGEBYSCORE z 0 9
-SETBIT i 1 1
-BITFIELD i SET u8 0 1
-BITOP NOT j i
-PFADD p a b
-PFMERGE q p
-XADD x 1-1 f v
-XADD x 1-2 f v
-XADD x MAXLEN 5 1-3 f v
-XADD x MAXLEN 2 1-4 f v
-XTRIM x MAXLEN 2
-XTRIM x MAXLEN 1
-XDEL x 1-3
-XGROUP CREATE x g 0
-XGROUP SETID x g 0
-XGROUP CREATECONSUMER x g a
-XGROUP CREATECONSUMER x g a
-XREADGROUP GROUP g a STREAMS x >
-XCLAIM x g a 0 1-4
-XACK x g 1-4
-XGROUP DELCONSUMER x g a
-XGROUP DELCONSUMER x g a
-XGROUP DESTROY x g
-XGROUP DESTROY x g
-XDEL x 1-4
-XSETID x 1-5
-DEL x
-FLUSHALL
-"""
 Messages = list[tuple[bytes, bytes]]
 
 
@@ -166,23 +48,48 @@ class Told:
 
 
 @pytest.mark.skipif(MISSING, reason=MISSING_REASON)
-def test_the_events_are_those_of_redis(tmp_path: Path) -> None:
-    ours = Told()
+@pytest.mark.parametrize("classes", ["KEA", *("E" + letter for letter in "g$lshzt")])
+def test_events_and_their_classes_are_those_of_redis(tmp_path: Path, classes: str) -> None:
+    keyspace = Databases().first
+    found: Messages = []
+    events = KeyEvents(classes, lambda channel, text: found.append((channel, text)))
+    keyspace.events = EventSink(events.publish, 1000)
     with running_redis(tmp_path) as theirs, RawClient(theirs.port) as subscriber:
-        theirs.run([[b"CONFIG", b"SET", b"notify-keyspace-events", b"KEA"]])
+        theirs.run([[b"CONFIG", b"SET", b"notify-keyspace-events", classes.encode()]])
         subscriber.command(b"PSUBSCRIBE", b"__key*")
-        different = []
-        for line in COMMANDS.strip().splitlines():
-            theirs.run([line.encode().split()])
-            name = canonical_name(line.encode().split()).decode()
-            found = ours.run(" ".join([name, *line.split()[1:]]))
-            expected = _heard(subscriber)
-            if "MOVE" in line or "POPLPUSH" in line:
-                # Redis puts a member to its new place before it takes it from the old one.
-                found, expected = sorted(found), sorted(expected)
-            if found != expected:
-                different.append((line, found, expected))
-        assert not different
+        for command in WRITES:
+            theirs.run([command])
+            result = begin_command(keyspace, [canonical_name(command), *command[1:]], 1000)
+            if isinstance(result, Portions):
+                result.whole()
+            assert found == _heard(subscriber), command[:8]
+            found.clear()
+
+
+def test_every_write_command_of_redis_7_0_is_compared() -> None:
+    writes = {
+        name
+        for name, spec in DATA_COMMANDS.items()
+        if spec.is_write and spec.group != "scripting" and spec.since < "7.1"
+    }
+    assert writes <= {canonical_name(command) for command in WRITES}
+
+
+@pytest.mark.parametrize(
+    ("line", "events"),
+    [
+        ("SET k 2", b"expired set"),
+        ("SETEX k 9 2", b"expired set expire"),
+        ("INCR k", b"expired incrby"),
+        ("GETDEL k", b"expired"),
+        ("SET k 2 PXAT 1", b"expired set expire expired"),
+    ],
+)
+def test_a_write_that_finds_an_expired_key_emits_expired_first(line: str, events: bytes) -> None:
+    told = Told("KA")
+    told.run(*(f"SET {at} 1 PX 5" for at in range(DUE_KEYS_PER_UPDATE_MAX)), "SET k 1 PX 10")
+    messages = told.run(line, now_ms=2_000)
+    assert [event for channel, event in messages if channel.endswith(b":k")] == events.split()
 
 
 def _heard(subscriber: RawClient) -> Messages:

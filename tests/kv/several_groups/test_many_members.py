@@ -156,7 +156,7 @@ def test_the_parts_are_executed_together_and_in_turns_of_the_loop() -> None:
         assert client.command(b"SADD", b"k", *MEMBERS) == b":2500\r\n"
         assert front_end.slice_turns - turns >= COUNT // STEPS_PER_TURN
         ((_, commands),) = front_end.together
-        assert [member for command in commands for member in command[3:]] == MEMBERS
+        assert [member for command in commands[1:-1] for member in command[3:]] == MEMBERS
 
 
 def test_commands_behind_one_of_many_members_take_effect_behind_it() -> None:

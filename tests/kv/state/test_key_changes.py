@@ -3,8 +3,6 @@
 from rafter_kv.state.key_changes import (
     CHANGED,
     EXPIRED,
-    GIVEN_DEADLINE,
-    MADE_LASTING,
     REMOVED,
     KeyChange,
 )
@@ -24,7 +22,7 @@ def test_changes_are_noted_in_their_order_and_looks_are_not() -> None:
     assert not keyspace.clear_deadline(b"a")
     assert keyspace.remove(b"a")
     assert not keyspace.remove(b"a")
-    kinds = [CHANGED, CHANGED, GIVEN_DEADLINE, MADE_LASTING, REMOVED]
+    kinds = [CHANGED, CHANGED, CHANGED, CHANGED, REMOVED]
     assert changes == [(kind, b"a") for kind in kinds]
 
 

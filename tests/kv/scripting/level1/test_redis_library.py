@@ -1,5 +1,6 @@
 """What `redis` does that depends on the server. The rest: test_against_redis.py."""
 
+from rafter_kv.state.event_sink import EventSink
 from tests.kv.scripting.kit import Group
 
 
@@ -14,12 +15,13 @@ def test_the_leader_tells_of_what_scripts_publish_and_log() -> None:
     assert told == [(b"news", b"hello"), (3, b"a 5 b"), (2, b"c")]
 
 
-def test_each_write_of_a_script_is_told() -> None:
+def test_each_write_of_a_script_emits_its_event() -> None:
     group = Group()
     told: list[bytes] = []
-    group.machines[0].scripts.changed = lambda command: told.append(command[0])
+    sink = EventSink(lambda _database, event, _key: told.append(event), 0)
+    group.machines[0].databases.first.events = sink
     group.eval("redis.call('set','a',1) redis.call('get','a') redis.call('del','a')")
-    assert told == [b"SET", b"DEL"]
+    assert told == [b"set", b"del"]
 
 
 def test_numbers_are_arguments_in_the_digits_of_redis_7_2() -> None:

@@ -1,0 +1,41 @@
+"""RAFTER.EVENTS: gives the writes that stand for one client command the events of that command.
+
+    RAFTER.EVENTS key BEGIN
+    RAFTER.EVENTS key END [event…]
+
+The pair encloses the parts of a split command, or the RESTORE or DEL of a cross-group command.
+It changes no data, and clients cannot send it.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from rafter_kv.data_commands.rows import WRITE_FAST, Row
+from rafter_kv.results import OK, Arguments, Result
+from rafter_kv.state.keyspace import KeySpace
+
+EVENTS: Final = b"RAFTER.EVENTS"
+EVENTS_LEVEL: Final = 2
+
+
+def as_one_command(writes: list[list[bytes]], events: Sequence[bytes] = ()) -> list[list[bytes]]:
+    """Enclose writes to the key at [1], so that they emit `events`, or each of their own once."""
+    key = writes[0][1]
+    return [[EVENTS, key, b"BEGIN"], *writes, [EVENTS, key, b"END", *events]]
+
+
+def event_scope(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
+    """RAFTER.EVENTS key BEGIN | END [event ...]."""
+    sink, key = keyspace.events, arguments[1]
+    if sink is not None and arguments[2] == b"BEGIN":
+        sink.begin(key)
+    elif sink is not None:
+        for event in sink.end(arguments[3:]):
+            keyspace.notify(event, key)
+    return OK
+
+
+ROWS: Final = (
+    Row("RAFTER.EVENTS", -3, (*WRITE_FAST, "noscript"), event_scope, "7.2.4",
+        "Encloses writes that emit the keyspace events of one command.", level=EVENTS_LEVEL),
+)  # fmt: skip
