@@ -289,7 +289,6 @@ ROWS: Final = (
     Row("XREADGROUP", -7, ("write", "blocking", "movablekeys"), xreadgroup, "5.0.0",
         "Returns entries of streams to a consumer of a group.", _PER_ENTRY, NONE, Routing.WAIT,
         find_keys, blocking=_READING_AS_GROUP,
-        differs="Of consumers that wait, any may get the next entry. They go on waiting when "
-                "the group or the stream is removed."),
+        differs="A consumer that has just come may get an entry before one that waits."),
 )  # fmt: skip
 """The commands that read several streams."""

@@ -45,6 +45,8 @@ from rafter_kv.state.snapshots import (
 from rafter_kv.state.transactions import Hold, Outcome, Transactions
 from rafter_kv.state.watched_keys import WatchedKeys
 from rafter_kv.values.collection import Collection
+from rafter_kv.values.id_table import ID_MAX
+from rafter_kv.values.stream import Stream
 
 _HASH_MASK: Final = (1 << 64) - 1
 
@@ -204,6 +206,13 @@ class MachineState(ServedMachine):
         """Return whether a stream has later entries than the id `seen`."""
         value = self._databases.find(database).look_at(key, self._stamp_ms)
         return isinstance(value, Collection) and value.has_news(seen)
+
+    def count_undelivered(self, database: int, key: bytes, group: bytes, count_max: int) -> int:
+        """See `ServedMachine`."""
+        value = self._databases.find(database).look_at(key, self._stamp_ms)
+        if not isinstance(value, Stream) or (found := value.group(group)) is None:
+            return -1
+        return len(value.entries.between(found.last_id + 1, ID_MAX, count_max)[0])
 
     def are_unchanged(self, watched: Sequence[bytes], now_ms: int) -> bool:
         """See `ServedMachine`."""

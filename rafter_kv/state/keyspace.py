@@ -662,6 +662,7 @@ class KeySpace(KeyBuckets):
         self.note(FLUSHED, b"")
         self.set_moving(self.moving)
         self.watched.update(absent)
+        self.touched = dict.fromkeys(sorted(self.awaited))
         self.let_go(parts)
 
     def _store(self, number: int, key: bytes, value: Value) -> None:
@@ -695,6 +696,8 @@ class KeySpace(KeyBuckets):
             return
         self.used_bytes -= value.counted_bytes
         self._count(value, -1)
+        if self.awaited and key in self.awaited:
+            self.touched[key] = None
         self._live.pop(key, None)
         value.is_dropped = True
         if value.counted_bytes > _SMALL_BYTES and not isinstance(value, PackedCollection):

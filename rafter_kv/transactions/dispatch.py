@@ -332,7 +332,7 @@ def _in_key_order(part_of_key: list[int], results: list[Any]) -> Result:
 
 def _joined_streams(results: list[Any]) -> Result:
     found = [value for result in results if result[0] == BY_KEY for value in result[1:]]
-    return [BY_KEY, *found] if found else [NO_ARRAY]
+    return [BY_KEY, *found] if found else [NO_ARRAY, *[result[1] for result in results]]
 
 
 def _take_copy(
