@@ -342,12 +342,28 @@ class FlowControl(ClientConnection):
         self._is_closing = True
 
     def close_after_replies(self) -> None:
-        """Take no further request, answer those that were taken, then close (a draining server)."""
+        """Take no further request, answer those that were taken, then close (a draining server).
+
+        A blocked command gets a reply only if it is taking something at this moment.
+        """
         self._is_closing = True
         self._closes_when_answered = True
         self._resume_transport()
-        if not self._slots:
+        if self.blocked is not None:
+            self.blocked.stop(self._drop_blocked)
+        elif not self._slots and self._transport is not None:
             self._close()
+
+    def _drop_blocked(self) -> None:
+        """Close without a reply to the blocked command, which has the last slot to itself."""
+        self._give_up_waiting()
+        if self._slots:
+            self.unanswered_commands -= len(self._slots.pop().replies)
+        self.close_after_replies()
+
+    def _give_up_waiting(self) -> None:
+        """Abandon the blocked command, if there is one."""
+        raise NotImplementedError
 
     def _close_if_paced(self) -> bool:
         """Close a paced transport, whose backlog the loop would drop; return whether it is one."""

@@ -25,6 +25,8 @@ _LONGEST_SECONDS: Final = 10 * 365 * 86_400.0
 
 def parse_timeout(text: bytes) -> float | None:
     """Return the seconds that a command may wait, None for ever. Raises CommandError."""
+    if len(text) < 9 and text.isdigit():
+        return float(int(text)) or None
     try:
         seconds = long_double.parse(text)
     except long_double.NotFiniteError:

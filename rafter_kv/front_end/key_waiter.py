@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
 from rafter_kv.results import Result
+from rafter_kv.version import FEATURE_LEVEL
+
+ANY_KEY: Final = -1
+"""In a call: the leader does not say which key is ready."""
 
 
 class AwaitedKeys(NamedTuple):
@@ -14,6 +19,8 @@ class AwaitedKeys(NamedTuple):
 
     `kind` is the type, as TYPE names it, that makes a key ready. `seen` are, for each key of a
     stream, the last id that the command knows; then a key is ready when it has a later one.
+    With a `consumer_group` it is ready when that group has undelivered entries, or is gone. The
+    command then takes up to `wanted` entries, or all if that is 0.
     """
 
     group: int
@@ -21,6 +28,8 @@ class AwaitedKeys(NamedTuple):
     kind: str
     keys: list[bytes]
     seen: list[bytes]
+    consumer_group: bytes | None = None
+    wanted: int = 1
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -42,8 +51,11 @@ class KeyWaiter:
         """Wait for the keys. Called by the connection, once the commands before are answered."""
         raise NotImplementedError
 
-    def call(self, group: int) -> None:
-        """Try now: a key of this group is ready. May be called within `KeyWaits.begin`."""
+    def call(self, group: int, index: int = ANY_KEY) -> None:
+        """Try now: the key at `index` in `places[group]` is the first that is ready there.
+
+        May be called within `KeyWaits.begin`.
+        """
         raise NotImplementedError
 
     def queue(self, group: int) -> None:
@@ -66,6 +78,10 @@ class KeyWaiter:
         """Answer with `result`, and return True, unless the command is being tried just now."""
         raise NotImplementedError
 
+    def stop(self, give_up: Callable[[], None]) -> None:
+        """Call `give_up` instead of waiting on. A try in progress may still answer the command."""
+        raise NotImplementedError
+
     def abandon(self) -> None:
         """Give up: the client has gone. Called by the connection."""
         raise NotImplementedError
@@ -80,8 +96,13 @@ class KeyWaits:
 
     __slots__ = ()
 
+    @property
+    def feature_level(self) -> int:
+        """The feature level of the cluster."""
+        return FEATURE_LEVEL
+
     def begin(self, waiter: KeyWaiter, group: int) -> None:
-        """Let a command wait for its keys in one group, or go on after it was called in vain."""
+        """Let a command wait for its keys in one group, or ask again; it keeps its place."""
         raise NotImplementedError
 
     def end(self, waiter: KeyWaiter) -> None:

@@ -5,32 +5,45 @@ ready, at once or later, and it then tries: it sends the command itself to the g
 what it can at that moment and never waits. An empty answer lets it wait on. So a command that waits
 costs no entry in the log, and one that was called and goes away leaves the keys as they are.
 
-Keys may lie in several groups: then one group is tried at a time. The first is that with the
-earliest key that is ready, so nothing is tried before the groups of earlier keys have answered. If
-the client has gone when the answer to a try comes, what was taken is put back.
+A try does not time out while it may have taken something (`Replies.needs_outcome`). If the client
+has gone when the answer comes, what was taken is put back.
 
-Streams in several groups are all tried at first, and their entries become one reply. For BLMOVE and
-BLMPOP across groups each try is a transaction. When slots move, the command is divided anew and
-registers with the new owners; it keeps its timeout, its age and the stream IDs that `$` stood for.
+Keys may lie in several groups. BLPOP and its like then try the group with the earliest ready key,
+after the groups of earlier keys have confirmed that those are still empty: a transaction may have
+filled them too. For other commands each try is a transaction. At feature level 1, where that would
+copy whole streams, these are read group by group.
+
+When slots move, the command is divided anew and registers with the new owners; it keeps its
+timeout, its age and the stream IDs that `$` stood for.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from itertools import chain, takewhile
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
+from itertools import chain
+from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import NO_WAIT, CommandSpec
+from rafter_kv.data_commands.stream_reading import ReadRequest
 from rafter_kv.front_end.jobs import Job, Step
-from rafter_kv.front_end.key_waiter import AwaitedKeys, KeyWaiter
+from rafter_kv.front_end.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
 from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
 from rafter_kv.results import BY_KEY, NO_ARRAY, CommandError, Result, is_error
+from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
     from rafter_kv.front_end.reply_slot import ReplySlot
+
+# The state of a group. It has none until it is asked, and after a try.
+_ASKED: Final = 0
+_OVERDUE: Final = 1
+_QUEUED: Final = 2
+_CALLED: Final = 3
+
+_NO_LEADER: Final = "-CLUSTERDOWN No "
 
 
 class BlockedCommand(KeyWaiter):
@@ -40,7 +53,9 @@ class BlockedCommand(KeyWaiter):
         "_blocking",
         "_called",
         "_command",
+        "_confirmed",
         "_found",
+        "_give_up",
         "_groups",
         "_is_across",
         "_is_ended",
@@ -49,10 +64,9 @@ class BlockedCommand(KeyWaiter):
         "_keys",
         "_parts",
         "_position",
-        "_queued",
-        "_silent",
         "_slot",
         "_spec",
+        "_states",
         "_table",
         "_tried",
     )
@@ -64,7 +78,8 @@ class BlockedCommand(KeyWaiter):
         command: list[bytes],
         slot: ReplySlot,
         position: int,
-        parts: dict[int, list[bytes]],
+        keys: Sequence[bytes],
+        parts: dict[int, list[int]],
     ) -> None:
         super().__init__()
         assert spec.blocking is not None
@@ -72,16 +87,17 @@ class BlockedCommand(KeyWaiter):
         self._groups = groups
         self._spec = spec
         self._command = command.copy()
-        self._keys = spec.keys(command)
+        self._keys = keys
         self._found: list[tuple[bytes, Result]] = []  # streams that have returned entries
         self._slot = slot
         self._position = position
         self._table = groups.table
         self._is_across = False
         self._parts = self._awaited(parts)
-        self._called: dict[int, None] = {}
-        self._queued: set[int] = set()
-        self._silent: set[int] = set()  # groups that have yet to say whether a key is ready
+        self._states: dict[int, int] = {}
+        self._called: dict[int, int] = {}  # by group, the index of its first ready key
+        self._confirmed = 0  # the position of the key for which earlier groups were asked again
+        self._give_up: Callable[[], None] | None = None
         self._is_trying = False
         self._is_expired = False
         self._is_ended = False
@@ -91,24 +107,38 @@ class BlockedCommand(KeyWaiter):
     @property
     def reads_values(self) -> bool:
         """Whether it looks into the result of a try, to put it back or to join it with others."""
-        is_joined = len(self._parts) > 1 and self._blocking.resume is not None
-        return self._is_ended or is_joined or bool(self._found)
+        is_divided = len(self._parts) > 1 and not self._is_across
+        return self._is_ended or (is_divided and self._blocking.resume is not None)
+
+    @property
+    def is_write(self) -> bool:
+        """Whether a try may take something."""
+        return self._spec.is_write
 
     # The plan ---------------------------------------------------------------------------------
 
-    def _awaited(self, parts: dict[int, list[bytes]]) -> dict[int, list[bytes]]:
-        """Decide whether tries are transactions, and return the keys to wait for, by group."""
+    def _awaited(self, parts: dict[int, list[int]]) -> dict[int, list[int]]:
+        """Decide whether tries are transactions, and return the parts to wait for."""
         blocking = self._blocking
-        self._is_across = len(parts) > 1 and not blocking.is_divisible and blocking.resume is None
-        if self._is_across and blocking.is_move:
-            return _by_group(self._groups, self._keys[:1])
-        return parts
+        self._is_across = (
+            len(parts) > 1
+            and not blocking.is_divisible
+            and (blocking.resume is None or self._groups.key_waits.feature_level >= EFFECTS_LEVEL)
+        )
+        return _by_group(self._groups, self._keys[:1]) if blocking.is_move else parts
 
     def _set_places(self) -> None:
-        self.places = {
-            group: AwaitedKeys(group, self._groups.database, self._blocking.kind, keys, [])
-            for group, keys in self._parts.items()
-        }
+        consumer_group: bytes | None = None
+        database, kind, wanted = self._groups.database, self._blocking.kind, 1
+        if self._spec.name == b"XREADGROUP":
+            request = ReadRequest(self._command)
+            consumer_group, wanted = request.group, request.count
+        self.places = {}
+        for group, positions in self._parts.items():
+            keys = [self._keys[at] for at in positions]
+            self.places[group] = AwaitedKeys(
+                group, database, kind, keys, [], consumer_group, wanted
+            )
 
     def _is_outdated(self) -> bool:
         """Tell whether the table was replaced. A transaction is replanned as a whole instead."""
@@ -119,71 +149,62 @@ class BlockedCommand(KeyWaiter):
         if not self._is_outdated():
             return False
         self._table = self._groups.table
-        read = {key for key, _ in self._found}
-        parts = self._awaited(_by_group(self._groups, [k for k in self._keys if k not in read]))
+        parts = self._awaited(_by_group(self._groups, self._keys))
         if parts == self._parts:
             return False
         self._groups.key_waits.end(self)
         self._parts = parts
         self._set_places()
         self._called.clear()
-        self._queued.clear()
-        self._silent.clear()
+        self._states.clear()
+        self._confirmed = 0
         return True
 
-    def _part_for(self, group: int) -> list[bytes]:
-        """Return the command for the keys in a group if it can be divided, otherwise the whole."""
-        command, keys = self._command, self._parts[group]
-        if self._blocking.is_divisible:
-            return [command[0], *keys, command[-1]]
-        if self._blocking.resume is None:
+    def _part_for(self, group: int, index: int) -> list[bytes]:
+        """Return the command to try in a group, whose first ready key is at `index`."""
+        command, keys, count = self._command, self.places[group].keys, len(self._keys)
+        if self._is_across or len(self._parts) == 1:
             return command.copy()
-        ids = [command[at] for at in self._id_positions(group)]
-        return [*command[: -2 * len(self._keys)], *keys, *ids]
-
-    def _id_positions(self, group: int) -> list[int]:
-        """Return where the command has the IDs of the streams in a group, counted from its end."""
-        own = set(self._parts[group])
-        return [at for at, key in enumerate(self._keys, -len(self._keys)) if key in own]
+        if self._blocking.is_divisible:
+            return [command[0], *(keys if index == ANY_KEY else keys[: index + 1]), command[-1]]
+        ids = [command[at - count] for at in self._parts[group]]
+        return [*command[: -2 * count], *keys, *ids]
 
     # Called by `KeyWaits` ---------------------------------------------------------------------
 
-    def call(self, group: int) -> None:
+    def call(self, group: int, index: int = ANY_KEY) -> None:
         """See `KeyWaiter`."""
-        self._called[group] = None
-        self._silent.discard(group)
+        self._states[group], self._called[group] = _CALLED, index
         self._try()
 
     def queue(self, group: int) -> None:
         """See `KeyWaiter`."""
-        self._queued.add(group)
-        self._called.pop(group, None)
-        self._silent.discard(group)
+        self._states[group] = _QUEUED
+        if self._called.pop(group, None) is not None:
+            self._confirmed = 0
         self._try()
 
     def hurry(self) -> None:
         """See `KeyWaiter`."""
-        self._silent.clear()
+        for group, state in self._states.items():
+            if state == _ASKED:
+                self._states[group] = _OVERDUE
         self._try()
 
     def replan(self) -> None:
         """See `KeyWaiter`. A try in progress is awaited first."""
         if not (self._is_trying or self._is_ended):
-            self._continue(0)
+            self._continue()
 
     # Called by the connection -----------------------------------------------------------------
 
     def begin(self) -> None:
         """See `KeyWaiter`."""
         self._follow_keys()
-        if self._blocking.resume is not None:
-            self._called.update(dict.fromkeys(self._parts))
-            self._try()
-            return
-        self._silent.update(self._parts)
-        for group in self._parts:
-            if not self._is_ended:
-                self._groups.key_waits.begin(self, group)
+        if self._blocking.resume is None:
+            self._ask()
+        else:
+            self._try_unless_queued()
 
     def expire(self) -> None:
         """Answer with nothing, since the time is over; but for a group that has not answered."""
@@ -191,13 +212,15 @@ class BlockedCommand(KeyWaiter):
         if self._is_trying or self._is_ended:
             return
         self._follow_keys()
-        silent = [group for group in self._parts if group not in self._queued]
-        if silent:
-            self._silent.clear()
-            self._called.update(dict.fromkeys(silent))
-            self._try()
-        else:
+        if not self._try_unless_queued():
             self._end([NO_ARRAY])
+
+    def stop(self, give_up: Callable[[], None]) -> None:
+        """See `KeyWaiter`."""
+        if self._is_trying:
+            self._give_up = give_up
+        else:
+            give_up()
 
     def unblock(self, result: Result) -> bool:
         """See `KeyWaiter`."""
@@ -214,19 +237,58 @@ class BlockedCommand(KeyWaiter):
 
     # One try ----------------------------------------------------------------------------------
 
+    def _ask(self) -> None:
+        """Register with the groups that have no state, until a try makes that needless."""
+        for group in self._parts:
+            if group not in self._states and not (self._is_trying or self._is_ended):
+                self._states[group] = _ASKED
+                self._groups.key_waits.begin(self, group)
+
+    def _try_unless_queued(self) -> bool:
+        """Try, without a call, the groups that may have a ready key; tell if there are any."""
+        groups = [group for group in self._parts if self._states.get(group) != _QUEUED]
+        for group in groups:
+            self._states[group] = _CALLED
+            self._called.setdefault(group, ANY_KEY)
+        self._try()
+        return bool(groups)
+
+    def _is_first(self, group: int, position: int) -> bool:
+        """Tell whether other groups had no earlier key after this one was ready; ask if unknown."""
+        states = self._states
+        earlier = [
+            other
+            for other, positions in self._parts.items()
+            if other != group and positions[0] < position and states.get(other) != _OVERDUE
+        ]
+        if any(states.get(other, _ASKED) == _ASKED for other in earlier):
+            return False
+        if not earlier or self._confirmed == position:
+            return True
+        self._confirmed = position
+        for other in earlier:
+            del states[other]
+            self._called.pop(other, None)
+        self._ask()
+        return False
+
     def _try(self) -> None:
-        """Send the command to a group that has called, those of earlier keys first."""
-        if self._is_trying or self._is_ended or self._is_outdated():  # `replan` will follow
+        """Send the command to the group that has called for the earliest key."""
+        if not self._called or self._is_trying or self._is_ended or self._is_outdated():
+            return  # in the last case `replan` will follow
+        group, position = 0, len(self._keys)
+        for caller, index in self._called.items():
+            at = self._parts[caller][max(index, 0)]
+            if at < position:
+                group, position = caller, at
+        is_in_doubt = position > 0 and self._blocking.is_divisible and not self._is_expired
+        if is_in_doubt and not self._is_first(group, position):
             return
-        answered = takewhile(lambda group: group not in self._silent, self._parts)
-        group = next((group for group in answered if group in self._called), None)
-        if group is None:
-            return
-        del self._called[group]
-        self._queued.discard(group)
-        self._is_trying = True
-        self._tried = group
-        command, attempt = self._part_for(group), _Attempt(self._slot.connection, self)
+        command = self._part_for(group, self._called[group])
+        for tried in [*self._called] if self._is_across else [group]:
+            del self._called[tried], self._states[tried]
+        self._is_trying, self._tried, self._confirmed = True, group, 0
+        attempt = _Attempt(self._slot.connection, self)
         if self._is_across:
             job = Job(attempt)
             job.steps.append(Step(self._groups.database, command, 0))
@@ -243,42 +305,60 @@ class BlockedCommand(KeyWaiter):
             if values[0] != NO_ARRAY:
                 self._put_back(result)
         elif result == MOVED:
-            self._called[group] = None
-            self._queued.discard(group)
-            self._continue(0)
+            if self._blocking.resume is not None:
+                self._states[group], self._called[group] = _CALLED, ANY_KEY
+            self._continue()
         elif values[0] == NO_ARRAY:
-            self._note_seen(group, [text for text in values[1:] if type(text) is bytes])
-            self._continue(group)
+            tried = [*self._parts] if self._is_across else [group]
+            self._note_seen(tried, [text for text in values[1:] if type(text) is bytes])
+            for each in tried if self._is_expired else []:
+                self._states[each] = _QUEUED
+                self._called.pop(each, None)
+            self._continue()
         elif values[0] == BY_KEY and self.reads_values:
             for key, entries in zip(values[1::2], values[2::2], strict=True):
                 assert isinstance(key, bytes)
                 self._found.append((key, entries))
             self._called.pop(group, None)
-            self._queued.add(group)
-            self._continue(0)
+            self._continue()
+        elif isinstance(result, str) and result.startswith(_NO_LEADER) and self._may_wait_on():
+            self._continue()
         else:
             self._end(result)
 
-    def _note_seen(self, group: int, seen: list[bytes]) -> None:
-        self.places[group] = self.places[group]._replace(seen=seen)
-        if self._blocking.resume is not None:
-            ids = self._blocking.resume(self._part_for(group), seen)[-len(seen) :]
-            for at, text in zip(self._id_positions(group), ids, strict=True):
-                self._command[at] = text
+    def _may_wait_on(self) -> bool:
+        """Tell whether the next leader of the group that was tried will know when to call."""
+        has_ids = self._blocking.resume is None or bool(self.places[self._tried].seen)
+        return has_ids and not (self._is_expired or self._is_across)
 
-    def _continue(self, empty_group: int) -> None:
-        """Try or wait again. `empty_group` has just been tried in vain, unless it is 0."""
-        if self._is_expired:
-            self._queued.add(empty_group)
+    def _note_seen(self, groups: list[int], seen: list[bytes]) -> None:
+        """Take the last IDs of the streams in some groups, in the order of the command."""
+        if self._blocking.resume is None:
+            return
+        ids = self._command[-len(self._keys) :]
+        positions = sorted([at for group in groups for at in self._parts[group]])
+        for at, text in zip(positions, seen, strict=True):
+            ids[at] = text
+        self._command = self._blocking.resume(self._command, ids)
+        for group in groups:
+            own = [ids[at] for at in self._parts[group]]
+            self.places[group] = self.places[group]._replace(seen=own)
+
+    def _continue(self) -> None:
+        """Try again, wait on, or end."""
+        if self._found:
+            self._try()
+            if not self._is_trying:
+                self._end([])
+        elif self._give_up is not None:
+            self._give_up()
+        elif self._is_expired:
             self.expire()
         elif self._follow_keys():
             self.begin()
         else:
-            if empty_group:
-                self._groups.key_waits.begin(self, empty_group)
             self._try()
-        if self._found and not (self._is_trying or self._is_ended):
-            self._end([])
+            self._ask()
 
     def _put_back(self, result: Result) -> None:
         if is_error(result):
@@ -297,10 +377,12 @@ class BlockedCommand(KeyWaiter):
         self._slot.connection.release()
 
 
-def _by_group(groups: Groups, keys: Iterable[bytes]) -> dict[int, list[bytes]]:
-    parts: dict[int, list[bytes]] = {}
-    for key in keys:
-        parts.setdefault(groups.group_by_slot[slot_of(key)], []).append(key)
+def _by_group(groups: Groups, keys: Sequence[bytes]) -> dict[int, list[int]]:
+    """Return the positions in `keys` by group."""
+    parts: dict[int, list[int]] = {}
+    group_by_slot = groups.group_by_slot
+    for at, key in enumerate(keys):
+        parts.setdefault(group_by_slot[slot_of(key)], []).append(at)
     return parts
 
 
@@ -316,6 +398,10 @@ class _Attempt(Replies):
     def reads_values(self) -> bool:
         """See `Replies`."""
         return self._blocked is not None and self._blocked.reads_values
+
+    def needs_outcome(self) -> bool:
+        """See `Replies`."""
+        return self._blocked is not None and self._blocked.is_write
 
     def replans(self) -> bool:
         """See `Replies`. What is put back is rerouted like any other command."""
@@ -338,7 +424,8 @@ def block(
     except CommandError as error:
         slot.replies[position] = error.line
         return 1
-    parts = _by_group(groups, spec.keys(command))
+    keys = spec.keys(command)
+    parts = _by_group(groups, keys)
     if not parts:  # the operation says what is wrong with the command
         groups.submit(groups.groups[0], command, spec.is_write, slot, position)
         return 0
@@ -348,6 +435,6 @@ def block(
     if timeout_seconds == NO_WAIT:
         groups.submit(next(iter(parts)), command, spec.is_write, slot, position)
         return 0
-    blocked = BlockedCommand(groups, spec, command, slot, position, parts)
+    blocked = BlockedCommand(groups, spec, command, slot, position, keys, parts)
     slot.connection.block(blocked, timeout_seconds)
     return 0

@@ -91,6 +91,10 @@ class _Relay(Replies):
         """See `Replies`."""
         return any(each.slot.reads_values() for each in self._submissions)
 
+    def needs_outcome(self) -> bool:
+        """See `Replies`."""
+        return self._submissions[0].slot.needs_outcome()
+
     def replans(self) -> bool:
         """See `Replies`."""
         return self._submissions[0].slot.replans()

@@ -46,6 +46,7 @@ from rafterd.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.placement import shard_of_group
 from rafterd.routing.batch_forming import BATCH_COMMANDS_MAX, NO_WRITES, form_batch, pack_unit
 from rafterd.routing.group_service import GroupService
+from rafterd.routing.inquiry import take_over
 from rafterd.routing.leader_lookup import LeaderLookup
 from rafterd.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
 from rafterd.routing.requests import CONFIRMATION_LEVEL, Reply, ReplyStatus, Request, encode_request
@@ -670,6 +671,11 @@ class Router:
 
     def _time_out(self, route: Route) -> None:
         """Answer all outstanding batches of a group and leave its session behind."""
+        inquiry = take_over(route, self._node, self.newest_ticket, self._now_seconds())
+        for repeated in inquiry.outstanding:  # the next tick sends them
+            self.newest_ticket = repeated.ticket
+            self._tickets[repeated.ticket] = repeated
+            self._watch(inquiry)
         for outbound in list(route.outstanding):
             is_unknown = outbound.unresolved and not outbound.is_read
             self._fail(outbound, UNKNOWN_OUTCOME if is_unknown else self._no_leader())

@@ -5,6 +5,14 @@ members, as many of them are called as there are members, and each then tries to
 ordinary command, which the log has once. Who is called and gets nothing waits on in its old place.
 So a lost call, a lost leader or a lost client loses no member of any key.
 
+The consumers of a stream have a line for each consumer group, whose members are the undelivered
+entries. XREAD takes nothing away: its line is ordered by the ID that each waiter has seen, and all
+are called who are behind the stream. No change of a key visits a waiter that it does not call.
+
+A call reserves members until the waiter ends or begins again, or until `expire_calls` gives up on
+it. Calls to that node then reserve nothing until it is heard from, so a hung node delays others
+once, however many waiters it has.
+
 The state says nothing yet of a key that a transaction over several groups holds, which may be
 executed already. Who begins to wait for it hears only after that whether it is ready.
 
@@ -13,10 +21,11 @@ A waiter for a key that has moved to another group is called: its try learns the
 The list is no part of the replicated state. The routers tell a new leader of all their waiters.
 """
 
-from bisect import insort
+from bisect import bisect_left, insort
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final
 
+from rafter_kv.data_commands.stream_ids import parse_id
 from rafter_kv.front_end.key_waiter import AwaitedKeys
 from rafter_kv.machine.served_machine import ServedMachine
 
@@ -32,26 +41,40 @@ CallWaiter = Callable[[WaiterId, bool], None]
 HolderOf = Callable[[list[bytes]], int]
 """Returns the transaction on whose end the state of keys depends, or 0."""
 
-FOR_ALL: Final = "stream"
-"""Reading a stream takes nothing away, so all who wait for it are called."""
+_RESERVED_ENTRIES_MAX: Final = 4096
+"""Undelivered entries are counted up to this. Further consumers are called as others finish."""
 
 
-class _Turn(NamedTuple):
-    """The place of a waiter in a line."""
+class _Line:
+    """Those who wait for the same of one key."""
 
-    began_ms: int
-    waiter: WaiterId
+    __slots__ = ("consumer_group", "is_for_all", "kind", "place", "reserved", "size", "turns")
+
+    def __init__(self, place: Place, kind: str, consumer_group: bytes | None) -> None:
+        self.place = place
+        self.kind = kind
+        self.consumer_group = consumer_group
+        self.is_for_all = kind == "stream" and consumer_group is None
+        self.turns: list[tuple[int, WaiterId, bytes]] = []
+        """Rank, waiter and seen ID of those who are not called, in ascending order."""
+        self.size = 0
+        """The number of waiters, called or not."""
+        self.reserved = 0
 
 
 class _Waiter:
     """A waiter as the leader knows it."""
 
-    __slots__ = ("awaited", "began_ms", "is_called")
+    __slots__ = ("awaited", "called_for", "is_called", "is_old_call", "share", "turns")
 
-    def __init__(self, awaited: AwaitedKeys, began_ms: int) -> None:
+    def __init__(self, awaited: AwaitedKeys) -> None:
         self.awaited = awaited
-        self.began_ms = began_ms
+        self.turns: list[tuple[_Line, tuple[int, WaiterId, bytes]]] = []
+        self.share = awaited.wanted or _RESERVED_ENTRIES_MAX
+        self.called_for: _Line | None = None
+        """Where its share is reserved."""
         self.is_called = False
+        self.is_old_call = False
 
 
 class WaitingList:
@@ -60,7 +83,17 @@ class WaitingList:
     Bounded by the connections of all nodes, each of which waits for one command at most.
     """
 
-    __slots__ = ("_call", "_epoch", "_holder_of", "_lines", "_machine", "_unsure", "_waiters")
+    __slots__ = (
+        "_call",
+        "_epoch",
+        "_holder_of",
+        "_late_nodes",
+        "_lines",
+        "_machine",
+        "_reserving",
+        "_unsure",
+        "_waiters",
+    )
 
     def __init__(self, machine: ServedMachine, call: CallWaiter, holder_of: HolderOf) -> None:
         self._machine = machine
@@ -68,47 +101,77 @@ class WaitingList:
         self._call = call
         self._holder_of = holder_of
         self._waiters: dict[WaiterId, _Waiter] = {}
-        self._lines: dict[Place, list[_Turn]] = {}
+        self._lines: dict[Place, dict[str | bytes, _Line]] = {}  # by type or consumer group
+        self._reserving: dict[WaiterId, _Waiter] = {}
+        # Nodes that have let a call expire, and their shards that were heard from since.
+        self._late_nodes: dict[int, set[int]] = {}
         # By transaction, those who are told nothing before its end.
         self._unsure: dict[int, list[WaiterId]] = {}
 
     def __len__(self) -> int:
         return len(self._waiters)
 
+    def count_at(self, place: Place) -> int:
+        """Return how many wait for a key."""
+        return sum([line.size for line in self._lines.get(place, {}).values()])
+
     def begin(self, waiter: WaiterId, awaited: AwaitedKeys, began_ms: int) -> None:
         """Put a waiter in line, by the moment at which its command began, and call it if it may.
 
         One that is known waits on: it was called and got nothing, or tells of itself again.
         """
-        self.end(waiter, is_served=False)
-        known = self._waiters[waiter] = _Waiter(awaited, began_ms)
-        for key in dict.fromkeys(awaited.keys):  # a command may name a key twice
-            place = awaited.database, key
-            line = self._lines.get(place)
-            if line is None:
-                line = self._lines[place] = []
-                self._machine.await_key(*place)
-            insort(line, _Turn(began_ms, waiter))
+        freed = self._remove(waiter)
+        known = self._waiters[waiter] = _Waiter(awaited)
+        for at, key in enumerate(awaited.keys):
+            line = self._line_for(awaited, key)
+            seen = awaited.seen[at] if awaited.seen else b"0-0"
+            turn = parse_id(seen) if line.is_for_all else began_ms, waiter, seen
+            insort(line.turns, turn)
+            line.size += 1
+            known.turns.append((line, turn))
         self._tell(waiter, known)
+        if freed is not None:
+            self._serve(freed)
+
+    def _line_for(self, awaited: AwaitedKeys, key: bytes) -> _Line:
+        place, consumer_group = (awaited.database, key), awaited.consumer_group
+        lines = self._lines.get(place)
+        if lines is None:
+            lines = self._lines[place] = {}
+            self._machine.await_key(awaited.database, key)
+        name = awaited.kind if consumer_group is None else consumer_group
+        line = lines.get(name)
+        if line is None:
+            line = lines[name] = _Line(place, awaited.kind, consumer_group)
+        return line
 
     def _tell(self, waiter: WaiterId, known: _Waiter) -> None:
         """Tell a waiter whether it may try now, once that is known."""
-        awaited = known.awaited
         if self._is_misplaced(known):
-            self._call_all([(waiter, known)])
+            self._call_one(waiter, None)
             return
-        holder = self._holder_of(awaited.keys)
+        holder = self._holder_of(known.awaited.keys)
         if holder:
             self._unsure.setdefault(holder, []).append(waiter)
             return
-        for key in awaited.keys:
-            kind, _ = self._machine.kind_of_key(awaited.database, key)
-            if kind in ("", awaited.kind):
-                self._look_at((awaited.database, key))
-            elif not known.is_called:  # the command is answered with an error
-                self._call_all([(waiter, known)])
-        if not known.is_called:
-            self._call(waiter, False)
+        for line, _ in known.turns:
+            kind = self._machine.kind_of_key(line.place[0], line.place[1])[0]
+            if kind == line.kind:
+                self._serve(line)
+            elif kind or line.consumer_group is not None:  # the try will fail
+                self._call_one(waiter, None)
+            if known.is_called:
+                return
+        self._call(waiter, False)
+
+    def first_ready(self, waiter: WaiterId) -> int:
+        """Return the index of a called waiter's first key that exists, or may after a commit."""
+        awaited = self._waiters[waiter].awaited
+        if len(awaited.keys) > 1:
+            for at, key in enumerate(awaited.keys):
+                if self._machine.kind_of_key(awaited.database, key)[0] or self._holder_of([key]):
+                    return at
+        return 0
 
     def _is_misplaced(self, known: _Waiter) -> bool:
         """Tell whether a waiter has yet to be called for a key that the group does not own."""
@@ -117,21 +180,50 @@ class WaitingList:
             return False
         return not all(machine.owns(key) for key in known.awaited.keys)
 
-    def end(self, waiter: WaiterId, is_served: bool = True) -> None:
+    def end(self, waiter: WaiterId) -> None:
         """Take a waiter out of its lines; then others may be called in its place."""
+        freed = self._remove(waiter)
+        if freed is not None:
+            self._serve(freed)
+
+    def _remove(self, waiter: WaiterId) -> _Line | None:
+        """Forget a waiter whose shard was heard from; return the line where it had reserved."""
+        if waiter[0] in self._late_nodes:
+            self._late_nodes[waiter[0]].add(waiter[1])
         known = self._waiters.pop(waiter, None)
         if known is None:
-            return
-        awaited = known.awaited
-        for key in dict.fromkeys(awaited.keys):
-            place = awaited.database, key
-            line = self._lines[place]
-            line.remove(_Turn(known.began_ms, waiter))
-            if not line:
-                del self._lines[place]
-                self._machine.forget_key(*place)
-            elif known.is_called and is_served:
-                self._look_at(place)
+            return None
+        for line, turn in known.turns:
+            if not known.is_called:
+                del line.turns[bisect_left(line.turns, turn)]
+            line.size -= 1
+            if not line.size:
+                lines = self._lines[line.place]
+                del lines[line.kind if line.consumer_group is None else line.consumer_group]
+                if not lines:
+                    del self._lines[line.place]
+                    self._machine.forget_key(line.place[0], line.place[1])
+        return self._release(waiter, known)
+
+    def _release(self, waiter: WaiterId, known: _Waiter) -> _Line | None:
+        line, known.called_for = known.called_for, None
+        if line is not None:
+            line.reserved -= known.share
+            del self._reserving[waiter]
+        return line
+
+    def expire_calls(self) -> bool:
+        """Pass on what was already reserved the last time; tell if reservations are left."""
+        freed: list[_Line | None] = []
+        for waiter, known in [*self._reserving.items()]:
+            if known.is_old_call:
+                self._late_nodes[waiter[0]] = set()
+                freed.append(self._release(waiter, known))
+            known.is_old_call = True
+        for line in dict.fromkeys(freed):
+            assert line is not None
+            self._serve(line)
+        return bool(self._reserving)
 
     def end_all_of(self, node: int, shard: int) -> None:
         """Take out all waiters of a shard: it is gone, or has to tell again."""
@@ -145,6 +237,8 @@ class WaitingList:
         self._waiters.clear()
         self._lines.clear()
         self._unsure.clear()
+        self._reserving.clear()
+        self._late_nodes.clear()
 
     def look(self) -> None:
         """Call those who may try, after entries were applied."""
@@ -152,37 +246,47 @@ class WaitingList:
             for number in [each for each in self._unsure if each not in self._machine.holds]:
                 for waiter in self._unsure.pop(number):
                     known = self._waiters.get(waiter)
-                    if known is not None:
+                    if known is not None and not known.is_called:
                         self._tell(waiter, known)
         if self._lines:
             if self._epoch != self._machine.epoch:
                 self._epoch = self._machine.epoch
-                self._call_all([it for it in self._waiters.items() if self._is_misplaced(it[1])])
+                for waiter in [*self._waiters]:
+                    if waiter in self._waiters and self._is_misplaced(self._waiters[waiter]):
+                        self._call_one(waiter, None)
             for place in self._machine.take_touched():
-                self._look_at(place)
+                for line in [*self._lines.get(place, {}).values()]:
+                    self._serve(line)
 
-    def _look_at(self, place: Place) -> None:
-        """Call as many waiters for a key as it has members, less those who are called already."""
-        kind, free = self._machine.kind_of_key(*place)
-        called: list[tuple[WaiterId, _Waiter]] = []
-        for turn in self._lines.get(place, ()):
-            if free <= 0:
-                break
-            known = self._waiters[turn.waiter]
-            awaited = known.awaited
-            if awaited.kind != kind:
-                continue
-            if kind == FOR_ALL:
-                seen = awaited.seen[awaited.keys.index(place[1])] if awaited.seen else b""
-                if not self._machine.has_news(*place, seen):
-                    continue
-            else:
-                free -= 1
-            if not known.is_called:
-                called.append((turn.waiter, known))
-        self._call_all(called)
+    def _serve(self, line: _Line) -> None:
+        """Call waiters from the head of a line while the key has something for them."""
+        machine, turns = self._machine, line.turns
+        if not turns:
+            return
+        database, key = line.place
+        if line.is_for_all:
+            while turns and machine.has_news(database, key, turns[0][2]):
+                self._call_one(turns[0][1], None)
+            return
+        if line.consumer_group is None:
+            kind, count = machine.kind_of_key(database, key)
+            count = count if kind == line.kind else 0
+        else:
+            count = machine.count_undelivered(
+                database, key, line.consumer_group, _RESERVED_ENTRIES_MAX
+            )
+        while turns and (count < 0 or line.reserved < count):
+            self._call_one(turns[0][1], line)
 
-    def _call_all(self, called: list[tuple[WaiterId, _Waiter]]) -> None:
-        for waiter, known in called:
-            known.is_called = True
-            self._call(waiter, True)
+    def _call_one(self, waiter: WaiterId, called_for: _Line | None) -> None:
+        """Call a waiter, which may begin again before this returns."""
+        known = self._waiters[waiter]
+        known.is_called = True
+        for line, turn in known.turns:
+            del line.turns[bisect_left(line.turns, turn)]
+        heard = self._late_nodes.get(waiter[0])
+        if called_for is not None and (heard is None or waiter[1] in heard):
+            known.called_for = called_for
+            called_for.reserved += known.share
+            self._reserving[waiter] = known
+        self._call(waiter, True)

@@ -79,9 +79,15 @@ class FakeKeyWaits(KeyWaits):
         self.waiting: list[tuple[KeyWaiter, int]] = []
         self.silent: set[int] = set()
         """Groups that do not answer."""
+        self.level = FEATURE_LEVEL
+
+    @property
+    def feature_level(self) -> int:
+        return self.level
 
     def begin(self, waiter: KeyWaiter, group: int) -> None:
-        self.waiting.append((waiter, group))
+        if (waiter, group) not in self.waiting:
+            self.waiting.append((waiter, group))
         if group not in self.silent and not self._call(waiter, group):
             waiter.queue(group)
 

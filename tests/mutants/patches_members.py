@@ -57,8 +57,8 @@ MUTANTS = (
         (
             Change(
                 "rafterd.routing.waiting_list:WaitingList.begin",
-                "insort(line, _Turn(began_ms, waiter))",
-                "line.insert(0, _Turn(began_ms, waiter))",
+                "else began_ms",
+                "else -began_ms",
             ),
         ),
         ANY,

@@ -467,13 +467,13 @@ class Cluster:
 
     def _count_waiting(self, group: int, key: bytes) -> int:
         """Return how many clients wait for a key, as the leaders of its group know."""
-        lines = [
-            shard.services.host.services[group].waiting._lines.get((0, key), ())
+        counts = [
+            shard.services.host.services[group].waiting.count_at((0, key))
             for node in self.nodes.values()
             for shard in node.shards.values()
             if group in shard.services.host.services
         ]
-        return sum(map(len, lines))
+        return sum(counts)
 
     def _leader(self, group: int) -> list[tuple[int, int]]:
         """Return the leaders of a group, each with its term."""

@@ -5,7 +5,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from rafter_kv.front_end.key_waiter import AwaitedKeys, KeyWaiter
+from rafter_kv.front_end.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.routing.group_service import GroupService
 from rafterd.routing.key_waits import HURRY_SECONDS, REPLANS_MAX, ClientKeyWaits
@@ -22,7 +22,7 @@ class Waiter(KeyWaiter):
         self.told: list[str] = []
         self.places = {1: AwaitedKeys(1, 0, "list", list(keys), [])}
 
-    def call(self, group: int) -> None:
+    def call(self, group: int, index: int = ANY_KEY) -> None:
         self.told.append("called")
 
     def queue(self, group: int) -> None:
@@ -191,6 +191,8 @@ def test_a_broken_link_loses_no_call() -> None:
         [0, 1, 1, 0, 0, "list", [], []],
         [0, 1, 1, 0, 0, "list", [b"k"], [b"1", b"2"]],
         [0, 1, 1, 0, 0, "list", ["k"], []],
+        [0, 1, 1, 0, 0, "stream", [b"k"], [b"no ID"]],
+        [0, 1, 1, 0, 0, "stream", [b"k"], [b"1-1"], b"group"],
         [1, 1, "x"],
         [2, 1, 1],
         [9, 1, 1],
@@ -271,3 +273,25 @@ def test_waiters_follow_a_new_table_some_at_a_time() -> None:
     assert [waiter for waiter in waiters if not waiter.told] == waiters[-1:]
     waits.tick()
     assert all(waiter.told == ["replanned"] for waiter in waiters)
+
+
+def test_level_1_sends_only_what_its_nodes_know() -> None:
+    cluster, waiter = Cluster(), Waiter()
+    waiter.places[1] = AwaitedKeys(1, 0, "stream", [b"s"], [b"1"], b"group", 5)
+    cluster.sides[1].service.machine.set(b"s", 2, "stream")
+    cluster.sides[3].waits.begin(waiter, 1)
+    _, _, item = cluster.items.pop()
+    assert item == [0, 1, 1, 0, 0, "stream", [b"s"], [b"1"]]
+    cluster.sides[1].waits.receive(3, 0, [item])
+    assert cluster.items == [(1, 3, [2, 1, 1, 1])]
+
+
+def test_each_awaited_key_counts_once() -> None:
+    waits, one, other = Cluster().sides[3].waits, Waiter(b"a", b"b", b"a"), Waiter(b"b")
+    for waiter in (one, other, one):
+        waits.begin(waiter, 1)
+    counts = [waits.key_count]
+    for waiter in (one, other):
+        waits.end(waiter)
+        counts.append(waits.key_count)
+    assert counts == [2, 1, 0]

@@ -13,6 +13,7 @@ class Sizes(ServedMachine):
         self.touched: list[tuple[int, bytes]] = []
         self.held: dict[int, Hold] = {}
         self.moved: set[bytes] = set()
+        self.comparisons = 0
 
     @property
     def epoch(self) -> int:
@@ -45,7 +46,11 @@ class Sizes(ServedMachine):
         return (kind, size) if size else ("", 0)
 
     def has_news(self, database: int, key: bytes, seen: bytes) -> bool:
+        self.comparisons += 1
         return b"%d" % self.keys[database, key][1] > seen
+
+    def count_undelivered(self, database: int, key: bytes, group: bytes, count_max: int) -> int:
+        return self.keys[database, key][1] - 1
 
 
 class Line:
@@ -195,3 +200,37 @@ def test_waiters_for_a_key_that_has_moved_are_called_even_if_they_register_later
     line.begin(3, b"moves")
     line.begin(4, b"stays")
     assert line.called == [2, 3]
+
+
+def test_the_work_for_the_readers_of_a_stream_is_linear() -> None:
+    line = Line()
+    line.machine.set(b"s", 1, "stream")
+    for number in range(200):
+        line.begin(number, b"s", kind="stream", seen=b"1")
+        line.push(b"s", 1, "stream")
+    assert len(line.push(b"s", 2, "stream")) == 200
+    for number in range(200):
+        line.end(number)
+    assert line.machine.comparisons <= 4 * 200
+
+
+def test_consumers_are_called_until_their_counts_cover_the_new_entries() -> None:
+    line = Line()
+    line.machine.set(b"s", 1, "stream")
+    for number, wanted in enumerate([2, 2, 0, 1]):
+        line.list.begin((1, 0, number), AwaitedKeys(1, 0, "stream", [b"s"], [], b"g", wanted), 0)
+    assert line.push(b"s", 1 + 3, "stream") == [0, 1]
+    assert line.push(b"s", 1 + 100, "stream") == [2]
+
+
+def test_calls_to_a_late_node_reserve_again_once_it_is_heard_from() -> None:
+    line = Line()
+    for number in (1, 2, 3):
+        line.begin(number, b"k")
+    line.push(b"k", 1)
+    assert (line.list.expire_calls(), line.called) == (True, [1])
+    assert (line.list.expire_calls(), line.called) == (False, [1, 2, 3])
+    line.push(b"k", 0)
+    for number in (1, 2, 3):
+        line.begin(number, b"k")
+    assert line.push(b"k", 1) == [1]

@@ -226,8 +226,8 @@ def test_a_client_is_unblocked_by_another(server: FakeServer) -> None:
         assert other.command(b"CLIENT", b"UNBLOCK", number, b"x").startswith(b"-ERR CLIENT UNBLOCK")
 
 
-@pytest.mark.parametrize("groups", [1, 8])
-def test_streams_in_several_groups_are_read_as_one(groups: int) -> None:
+@pytest.mark.parametrize(("groups", "level"), [(1, 2), (8, 2), (8, 1)])
+def test_streams_in_several_groups_are_read_as_one(groups: int, level: int) -> None:
     names = [b"s%d" % number for number in range(5)]
     with (
         serving(FakeFrontEnd(groups)) as server,
@@ -235,6 +235,7 @@ def test_streams_in_several_groups_are_read_as_one(groups: int) -> None:
         redis.Redis(port=server.port, protocol=2) as other,
         ThreadPoolExecutor() as threads,
     ):
+        server.front_end.key_waits.level = level
         count = len({server.front_end.group_of(name) for name in names})
         other.xadd(names[3], {"a": 1}, id="1-0")
         other.xadd(names[1], {"a": 2}, id="2-0")
@@ -257,17 +258,29 @@ def test_streams_in_several_groups_are_read_as_one(groups: int) -> None:
         wait_for_waiters(server, 0)
 
 
-def test_an_error_of_one_group_does_not_hide_what_another_has_delivered(server: FakeServer) -> None:
+@pytest.mark.parametrize("level", [1, 2])
+def test_an_error_of_one_group_loses_no_entry_of_another(server: FakeServer, level: int) -> None:
     with redis.Redis(port=server.port, protocol=2) as client:
         client.xgroup_create("a", "g", mkstream=True)
         client.xadd("a", {"f": 1}, id="1-0")
         of_a = server.front_end.group_of(b"a")
         other = next(name for name in "bcdef" if server.front_end.group_of(name.encode()) != of_a)
         streams = {"a": ">", other: ">"}
-        read: Any = client.xreadgroup("g", "c", streams, block=0)
-        assert read == [[b"a", [(b"1-0", {b"f": b"1"})]]]
+        server.front_end.key_waits.level = level
+        if level == 1:
+            read: Any = client.xreadgroup("g", "c", streams, block=0)
+            assert read == [[b"a", [(b"1-0", {b"f": b"1"})]]]
         with pytest.raises(redis.ResponseError, match="NOGROUP"):
             client.xreadgroup("g", "c", streams, block=0)
+        assert client.xpending("a", "g")["pending"] == (level == 1)
+
+
+def test_a_reader_waits_for_thousands_of_streams(server: FakeServer) -> None:
+    keys = [b"s%d" % number for number in range(8200)]
+    with RawClient(server.port) as client:
+        assert (
+            client.command(b"XREAD", b"BLOCK", b"1", b"STREAMS", *keys, *[b"$"] * 8200) == NOTHING
+        )
 
 
 @pytest.mark.parametrize("groups", [1, 2], ids=["split", "merge"])

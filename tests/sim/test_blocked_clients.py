@@ -1,0 +1,207 @@
+"""Blocking commands in whole simulated nodes that stall, hang and stop."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterator
+from itertools import count
+from typing import Any
+
+import hiredis
+import pytest
+
+from rafter_kv.slots import slot_of
+from rafterd.routing.key_waits import CALL_SECONDS
+from rafterd.words import Counter
+from tests.kv.raw_client import request
+from tests.sim.idle import leaders, running
+from tests.sim.plans import CLIENT_PORT
+from tests.sim.simulation import Cluster
+
+
+class Client(asyncio.Protocol):
+    """A connection to one node."""
+
+    def __init__(self, cluster: Cluster, node: int, *commands: str) -> None:
+        self.replies: list[Any] = []
+        self.is_closed = False
+        self._world = cluster.world
+        self._reader = hiredis.Reader()
+        self._transport: Any = None
+        loop, host = cluster._make_loop("blocked"), cluster.nodes[node].host
+        self._loop = loop
+        loop.create_task(loop.create_connection(lambda: self, host, CLIENT_PORT))
+        let_pass(cluster, 0.02)
+        if commands:
+            self.send(*commands)
+            let_pass(cluster, 0.05)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self.is_closed = True
+
+    def data_received(self, data: bytes) -> None:
+        self._reader.feed(data)
+        while (reply := self._reader.gets()) is not False:
+            self.replies.append(reply)
+
+    def send(self, *commands: str) -> None:
+        data = b"".join(request(*each.encode().split()) for each in commands)
+        self._loop.call_soon(self._transport.write, data)
+
+    def ask(self, *commands: str) -> Any:
+        """Return the last reply, once other clients have had time to react."""
+        self.replies.clear()
+        self.send(*commands)
+        self._world.run_until(self._world.now + 0.2)
+        assert len(self.replies) == len(commands)
+        return self.replies[-1]
+
+
+@pytest.fixture
+def cluster() -> Iterator[Cluster]:
+    with running(1) as started:
+        yield started
+
+
+def let_pass(cluster: Cluster, seconds: float) -> None:
+    cluster.world.run_until(cluster.world.now + seconds)
+
+
+def pause(cluster: Cluster, node: int, seconds: float) -> None:
+    for loop in cluster.nodes[node].loops:
+        loop.pause(seconds)
+
+
+def keys_led_by(cluster: Cluster, node: int) -> list[str]:
+    """Return one key for each group that a node leads, in the order of the groups."""
+    table = cluster.nodes[node].shards[0].services.front.group_by_slot
+    return [
+        next(f"k{number}" for number in count() if table[slot_of(b"k%d" % number)] == group)
+        for group, leader in leaders(cluster).items()
+        if leader == node
+    ]
+
+
+def test_a_stalled_majority_loses_no_job(cluster: Cluster) -> None:
+    queue, stream, source, target, *_ = keys_led_by(cluster, 1)
+    other = Client(cluster, 1)
+    other.ask(f"RPUSH {queue} a b", f"RPUSH {source} a b", f"XADD {stream} 1-1 f v")
+    other.ask(f"XGROUP CREATE {stream} g 0")
+    popper, reader, mover = (Client(cluster, 1) for _ in range(3))
+    mover.send(f"BLMPOP 0 2 {target} {source} LEFT")
+    routers = [shard.services.host.router for shard in cluster.nodes[1].shards.values()]
+    while not (mover.replies or any(map(is_deciding, routers))):
+        let_pass(cluster, 10e-6)
+    assert not mover.replies
+    for node in (2, 3):
+        pause(cluster, node, 7)
+    popper.send(f"BLPOP {queue} 0")
+    reader.send(f"XREADGROUP GROUP g c BLOCK 0 NOACK STREAMS {stream} >")
+    let_pass(cluster, 12)
+    assert popper.replies == [[queue.encode(), b"a"]]
+    assert reader.replies == [[[stream.encode(), [[b"1-1", [b"f", b"v"]]]]]]
+    assert mover.replies == [[source.encode(), [b"a"]]]
+    assert [other.ask(f"LLEN {key}") for key in (queue, source)] == [1, 1]
+
+
+def is_deciding(router: Any) -> bool:
+    return any(not each.is_read for each in router._tickets.values())
+
+
+def test_the_waiters_of_a_hung_node_delay_others_only_once(cluster: Cluster) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    hung = [Client(cluster, 2, f"BLPOP {key} 0") for _ in range(6)]
+    healthy, producer = Client(cluster, 3, f"BLPOP {key} 0"), Client(cluster, 1)
+    pause(cluster, 2, 2)
+    producer.ask(f"RPUSH {key} a")
+    let_pass(cluster, 2 * CALL_SECONDS)
+    assert healthy.replies == [[key.encode(), b"a"]]
+    let_pass(cluster, 2)
+    producer.ask(f"RPUSH {key} 1 2 3 4 5 6")
+    assert all(each.replies for each in hung)
+
+
+def test_the_earlier_key_is_served_when_a_transaction_fills_both(cluster: Cluster) -> None:
+    one, other = keys_led_by(cluster, 1)[0], keys_led_by(cluster, 2)[0]
+    producer = Client(cluster, 3)
+    for urgent, later in [(one, other), (other, one)]:
+        for first in ("", f"{{{later}}}empty"):
+            worker = Client(cluster, 3, f"BLPOP {first} {urgent} {later} 0")
+            producer.ask("MULTI", f"RPUSH {urgent} a", f"RPUSH {later} b", "EXEC")
+            assert worker.replies == [[urgent.encode(), b"a"]]
+            assert worker.ask(f"BLPOP {first} {urgent} {later} 0") == [later.encode(), b"b"]
+
+
+def test_a_blocked_reader_sees_all_of_a_transaction(cluster: Cluster) -> None:
+    keys = keys_led_by(cluster, 1)[0], keys_led_by(cluster, 2)[0]
+    producer = Client(cluster, 3, *[f"XGROUP CREATE {key} g $ MKSTREAM" for key in keys])
+    streams = f"BLOCK 0 STREAMS {keys[0]} {keys[1]}"
+    for entry in (b"1-1", b"2-1", b"3-1"):
+        readers = [Client(cluster, node, f"XREAD {streams} $ $") for node in cluster.nodes]
+        readers.append(Client(cluster, 3, f"XREADGROUP GROUP g c {streams} > >"))
+        producer.ask("MULTI", *[f"XADD {key} {entry.decode()} f v" for key in keys], "EXEC")
+        for reader in readers:
+            assert reader.replies == [[[key.encode(), [[entry, [b"f", b"v"]]]] for key in keys]]
+
+
+def test_consumers_wake_when_their_stream_or_group_is_gone(cluster: Cluster) -> None:
+    other = Client(cluster, 1)
+    removals = "DEL s", "RENAME s t", "XGROUP DESTROY s g", "PEXPIRE s 1", "FLUSHALL", "SWAPDB 0 1"
+    for removal in (*removals, "SET s text"):
+        other.ask("XGROUP CREATE s g $ MKSTREAM")
+        command = "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"
+        consumers = [Client(cluster, node, command) for node in cluster.nodes]
+        other.ask(removal)
+        errors = [str(reply).split()[0] for each in consumers for reply in each.replies]
+        assert errors == ["NOGROUP" if removal in removals else "WRONGTYPE"] * 3, removal
+
+
+def test_an_entry_wakes_one_consumer_of_each_group(cluster: Cluster) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    producer = Client(cluster, 1, *[f"XGROUP CREATE {key} {name} $ MKSTREAM" for name in "gh"])
+    consumers = [
+        Client(cluster, 2, f"XREADGROUP GROUP {name} c COUNT 1 BLOCK 0 STREAMS {key} >")
+        for name in "ggghhh"
+    ]
+    shared = cluster.nodes[2].shards[0].services._shared
+    before = shared.total(Counter.WRITES_TOTAL)
+    producer.ask(f"XADD {key} * f v")
+    assert [len(each.replies) for each in consumers] == [1, 0, 0, 1, 0, 0]
+    assert shared.total(Counter.WRITES_TOTAL) - before == 2
+
+
+def test_each_job_is_delivered_once_while_slots_move_and_nodes_stall(cluster: Cluster) -> None:
+    draw, operator = cluster.world.draw, Client(cluster, 1)
+    operator.ask(*[f"XGROUP CREATE {{{tag}}}s g $ MKSTREAM" for tag in "ab"])
+    reading = "XREADGROUP GROUP g c COUNT 1 BLOCK 0 NOACK STREAMS {a}s {b}s > >"
+    commands = (
+        "BLPOP a b 0",
+        "BRPOP b a 2",
+        "BLMPOP 0 2 a b LEFT",
+        "BLMOVE a c LEFT LEFT 0",
+        reading,
+    )
+    workers = [Client(cluster, node, *[each] * 200) for each in commands for node in (1, 2)]
+    producers: dict[str, Client] = {}
+    for _ in range(4):
+        adding = {f"job{len(producers) + at}": Client(cluster, 1 + at % 3) for at in range(12)}
+        slot = slot_of(draw.choice([b"a", b"b"]))
+        operator.send(f"RAFTER.RESHARD MOVE {draw.randint(1, 2)} {slot}-{slot}")
+        for job, producer in adding.items():
+            write = draw.choice(["RPUSH a", "RPUSH b", "XADD {a}s * f", "XADD {b}s * f"])
+            producer.send(f"{write} {job}")
+            let_pass(cluster, draw.choice([0.002, 0.004, 0.008, 0.08]))
+        producers |= adding
+        for node in draw.sample([1, 2, 3], 2):
+            pause(cluster, node, 6)
+        let_pass(cluster, 12)
+    taken = re.findall(r"job\d+", str([each.replies for each in workers]))
+    added = {job for job, each in producers.items() if isinstance(each.replies[0], int | bytes)}
+    assert len(taken) == len({*taken})
+    assert added <= {*taken}
+    assert "TIMEOUT" not in str([each.replies for each in workers])
+    assert cluster.nodes[1].shards[0].services.front.table.epoch
