@@ -21,7 +21,7 @@ export PIP_ROOT_USER_ACTION := ignore
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv compile run cluster test test-library test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: help venv compile run cluster test test-library test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 21
@@ -108,6 +108,7 @@ tools:
 	  command -v etcd > /dev/null || missing="$$missing etcd-server"; \
 	  command -v redis-cli > /dev/null || missing="$$missing redis-tools"; \
 	  command -v redis-server > /dev/null || missing="$$missing redis-server"; \
+	  command -v sidekiq > /dev/null || missing="$$missing ruby-sidekiq"; \
 	  command -v strace > /dev/null || missing="$$missing strace"; \
 	  command -v systemd-analyze > /dev/null || missing="$$missing systemd"; \
 	  command -v npm > /dev/null || missing="$$missing nodejs npm"; \
@@ -212,6 +213,9 @@ bench-library: $(STAMP) ## Compare the library with PySyncObj, and measure a tho
 
 bench-job-queues: $(STAMP) programs ## Compare BullMQ and Celery on rafter and on Redis
 	@$(BIN)/python -m bench.job_queues $(ARGS)
+
+bench-failover: $(STAMP) programs ## Measure how soon Sentinel clients write again after their node fails
+	@$(BIN)/python -m bench.failover $(ARGS)
 
 litmus: $(STAMP) ## Race the sleeps and wake-ups of the rings a million times, two processes
 	$(BIN)/python -m tests.transport.litmus $(ARGS)

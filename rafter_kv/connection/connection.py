@@ -129,6 +129,13 @@ class RespConnection(FlowControl):
         """Bytes of a request that has not arrived completely."""
         return self._parser.retained_bytes
 
+    def pin(self) -> bool:
+        """See `ClientConnection`. A connection with a queue of pushes does not move."""
+        if self._is_closing:
+            return False
+        self._push_queue()
+        return True
+
     def _may_leave(self) -> bool:
         return not self._parser.is_mid_request and super()._may_leave()
 
@@ -141,9 +148,9 @@ class RespConnection(FlowControl):
         stream = cast("asyncio.Transport", transport)
         self._transport = stream
         self.connected_seconds = self.last_seconds = monotonic()
-        self.peer_address = _address(stream.get_extra_info("peername"))
         self.file_number = _file_number(stream)
         self.local_address = _address(stream.get_extra_info("sockname"))
+        self.peer_address = _address(stream.get_extra_info("peername")) or self.local_address
         self._limit_backlog(stream)
         if self.restore is not None:
             self._watch = ClientWatch(self, stream, self._loop)
@@ -734,7 +741,7 @@ def _address(name: object) -> str:
     if isinstance(name, tuple) and len(name) >= 2:
         host, port = name[0], name[1]
         return f"[{host}]:{port}" if ":" in str(host) else f"{host}:{port}"
-    return str(name or "")
+    return f"{name}:0" if name else ""  # a Unix socket
 
 
 def _piece_length(data: bytearray) -> int:

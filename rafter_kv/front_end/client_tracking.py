@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from rafter_kv.front_end.redirect import Redirect
 
 OPT_IN: Final = "optin"
 OPT_OUT: Final = "optout"
@@ -16,7 +19,15 @@ class ClientTracking:
     requests at hand read or change keys.
     """
 
-    __slots__ = ("has_chosen", "has_keys", "is_broadcast", "is_noloop", "mode", "prefixes")
+    __slots__ = (
+        "has_chosen",
+        "has_keys",
+        "is_broadcast",
+        "is_noloop",
+        "mode",
+        "prefixes",
+        "redirect",
+    )
 
     def __init__(self, mode: str, *, is_broadcast: bool, is_noloop: bool) -> None:
         self.mode = mode
@@ -25,6 +36,12 @@ class ClientTracking:
         self.has_chosen = False
         self.has_keys = False
         self.prefixes: list[bytes] = []
+        self.redirect: Redirect | None = None
+
+    @property
+    def redirect_id(self) -> int:
+        """The id of the connection that gets the invalidations; 0 without REDIRECT."""
+        return 0 if self.redirect is None else self.redirect.client_id
 
     def takes_next(self) -> bool:
         """Tell whether the client will remember what the next command reads. Once for each."""

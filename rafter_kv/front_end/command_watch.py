@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.client_pause import ClientPause
     from rafter_kv.front_end.client_statistics import ClientStatistics
     from rafter_kv.front_end.message_hub import Subscriber
+    from rafter_kv.front_end.redirect import Redirect
     from rafter_kv.front_end.reply_slot import ReplySlot
     from rafter_kv.results import Result
 
@@ -181,6 +182,10 @@ class CommandWatch:
         elif about in self.answers:
             return self.answers[about](arguments)
         return None
+
+    def find_redirect(self, _client_id: int, finish: Callable[[Redirect | None], None]) -> None:
+        """Call `finish` with the way to a client that is not on this shard, or with None."""
+        finish(None)
 
     def show(self, lines: bytes) -> None:
         """Send lines to all monitors."""

@@ -18,6 +18,7 @@ from rafter_kv.front_end.key_waiter import KeyWaiter
 from rafter_kv.front_end.message_hub import Subscriber
 from rafter_kv.front_end.reply_slot import SilentSlot
 from rafter_kv.front_end.scan_walks import slots_of_groups
+from rafter_kv.front_end.sentinel_view import SentinelView
 from rafter_kv.front_end.topology import own_groups
 from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, User
 from rafter_kv.front_end.user_list import UserList
@@ -69,6 +70,8 @@ class ClientLimits(NamedTuple):
     idle_seconds: float = 0.0
     subscriptions_max: int = 65536
     subscriber_bytes_max: int = 32 * 1024 * 1024
+    orders_across_groups: bool = True
+    announced_mode: str = "cluster"
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -92,6 +95,7 @@ class ClientConnection(Subscriber):
         "front_end",
         "groups",
         "is_held",
+        "is_killed",
         "is_login_delayed",
         "is_reading_paused",
         "last_name",
@@ -139,6 +143,7 @@ class ClientConnection(Subscriber):
         self.must_log_in = False  # it has to log in first: see `require_login`
         self.never_logged_in = False  # it never logged in, and must: little is kept for it
         self.is_login_delayed = False
+        self.is_killed = False
         self.failed_logins = 0
         self.is_held = False  # later commands wait, mostly for the present one
         self.is_reading_paused = False
@@ -228,6 +233,15 @@ class ClientConnection(Subscriber):
         """Answer WATCH."""
         raise NotImplementedError
 
+    def pin(self) -> bool:
+        """Keep the connection on this shard from now on; False if it has left or is closing."""
+        raise NotImplementedError
+
+    def kill(self) -> None:
+        """Close after the pending replies, and leave CLIENT LIST at once."""
+        self.is_killed = True
+        self.close_after_replies()
+
     def quit(self) -> None:
         """Take no further request and close behind the current reply (QUIT)."""
         raise NotImplementedError
@@ -261,6 +275,7 @@ class ClientRegistry:
         "protocol_errors_total",
         "rejected_total",
         "request_bytes_total",
+        "sentinel",
         "statistics",
         "subscribers_cut_total",
         "user_list",
@@ -281,6 +296,7 @@ class ClientRegistry:
         self.users: Mapping[bytes, User] = {}
         """By name, with `default` unless that is EVERYTHING with `FrontEnd.password`."""
         self.user_list = UserList()
+        self.sentinel = SentinelView()
         self.is_shut_out = False
         """Whether the cluster rejects this node, which therefore cannot know its users."""
         self.pause = ClientPause(self.connections)
@@ -319,7 +335,7 @@ class ClientRegistry:
                 connection.user = user
                 connection.is_checked = True
             else:
-                connection.close_after_replies()
+                connection.kill()
 
     def remove(self, client_id: int) -> None:
         """Forget a connection that is lost; it may be unknown."""

@@ -34,7 +34,10 @@ class TrackedKeys:
 
     def begin(self, client_id: int, client: Subscriber, tracking: ClientTracking) -> None:
         """Let a client hear of changes from now on."""
+        _leave_redirect(client)
         client.tracking = tracking
+        if tracking.redirect is not None:
+            tracking.redirect.sources[client] = None
         self._clients[client_id] = client
         if tracking.is_broadcast:
             self._broadcast[client_id] = client
@@ -42,6 +45,7 @@ class TrackedKeys:
 
     def end(self, client_id: int, client: Subscriber) -> None:
         """Let a client hear of no more changes; it may never have."""
+        _leave_redirect(client)
         client.tracking = None
         if self._clients.pop(client_id, None) is not None:
             self._broadcast.pop(client_id, None)
@@ -78,7 +82,7 @@ class TrackedKeys:
             for client_id in ids:
                 client = self._clients.get(client_id)
                 if client is not None:
-                    _send(client, push)
+                    _send(client, [key], push)
         for client in self._broadcast.values():
             _broadcast(client, keys)
 
@@ -86,7 +90,7 @@ class TrackedKeys:
         """Tell all clients to forget everything: all keys are gone, or changes were missed."""
         self._ids = {}
         for client in self._clients.values():
-            _send(client, _FORGET_ALL)
+            _send(client, None, _FORGET_ALL)
 
 
 def _broadcast(client: Subscriber, keys: Sequence[bytes]) -> None:
@@ -94,10 +98,19 @@ def _broadcast(client: Subscriber, keys: Sequence[bytes]) -> None:
     for prefix in client.tracking.prefixes or (b"",):
         found = [key for key in keys if key.startswith(prefix)]
         if found:
-            _send(client, encode_push([b"invalidate", [*found]], 3))
+            _send(client, found, encode_push([b"invalidate", [*found]], 3))
 
 
-def _send(client: Subscriber, push: bytes) -> None:
-    # A client of version 2 cannot be told, as in Redis.
-    if client.tracking is not None and client.protocol > 2:
+def _leave_redirect(client: Subscriber) -> None:
+    if client.tracking is not None and client.tracking.redirect is not None:
+        del client.tracking.redirect.sources[client]
+
+
+def _send(client: Subscriber, keys: list[bytes] | None, push: bytes) -> None:
+    tracking = client.tracking
+    if tracking is None:
+        return
+    if tracking.redirect is not None:
+        tracking.redirect.send(keys)
+    elif client.protocol > 2:  # as in Redis, RESP2 needs REDIRECT
         client.push(push)

@@ -33,7 +33,7 @@ def _client_kill(connection: ClientConnection, command: list[bytes]) -> Result:
         if option == b"SKIPME" and value.lower() in (b"yes", b"no"):
             skips_own = value.lower() == b"yes"
             continue
-        if option not in (b"ID", b"TYPE", b"ADDR", b"LADDR", b"USER"):
+        if option not in (b"ID", b"TYPE", b"ADDR", b"LADDR", b"USER", b"MAXAGE"):
             return SYNTAX_ERROR
         error = _refuse(connection, option, value)
         if error is not None:
@@ -47,6 +47,11 @@ def _refuse(connection: ClientConnection, option: bytes, value: bytes) -> str | 
     if option == b"ID":
         number = parse_integer(value)
         return "-ERR client-id should be greater than 0" if number is None or number < 1 else None
+    if option == b"MAXAGE":
+        seconds = parse_integer(value)
+        if seconds is None:
+            return "-ERR maxage is not an integer or out of range"
+        return "-ERR maxage should be greater than 0" if seconds < 1 else None
     if option == b"TYPE":
         return refuse_type(value)
     users = connection.front_end.clients.users
@@ -86,6 +91,8 @@ HELP: Final = (
     "      Kill connections by type.",
     "    * USER <username>",
     "      Kill connections authenticated by <username>.",
+    "    * MAXAGE <maxage>",
+    "      Kill connections older than the specified age.",
     "    * SKIPME (YES|NO)",
     "      Skip killing current connection (default: yes).",
 )

@@ -43,7 +43,7 @@ def client_line(client: ClientConnection, now: float, command: bytes | None) -> 
         (b"events", b"r"),
         (b"cmd", printable),
         (b"user", client.user.name),
-        (b"redir", -1 if client.tracking is None else 0),
+        (b"redir", -1 if client.tracking is None else client.tracking.redirect_id),
         (b"resp", client.protocol),
         (b"lib-name", client.library_name),
         (b"lib-ver", client.library_version),
@@ -67,6 +67,10 @@ def _flags(client: ClientConnection) -> bytes:
         flags += b"b"
     if client.tracking is not None:
         flags += b"tB" if client.tracking.is_broadcast else b"t"
+        if client.tracking.redirect is not None and client.tracking.redirect.is_broken:
+            flags += b"R"
+    if client.local_address.endswith(":0"):
+        flags += b"U"
     if client.readonly:
         flags += b"r"
     return flags or b"N"

@@ -55,7 +55,7 @@ def client_answers(front_end: FrontEnd) -> dict[str, Callable[[list[Any]], Any]]
             if client.client_id == asking:
                 client.quit()  # behind its reply
             else:
-                client.close_after_replies()
+                client.kill()
         return len(found)
 
     def unblock_client(arguments: list[Any]) -> int:
@@ -72,7 +72,7 @@ def client_answers(front_end: FrontEnd) -> dict[str, Callable[[list[Any]], Any]]
 
 
 def _choose(front_end: FrontEnd, filters: list[Any]) -> list[ClientConnection]:
-    clients = [*front_end.clients.connections.values()]
+    clients = [each for each in front_end.clients.connections.values() if not each.is_killed]
     return [client for client in clients if all(_fits(client, *each) for each in filters)]
 
 
@@ -81,6 +81,8 @@ def _fits(client: ClientConnection, option: bytes, value: bytes) -> bool:
         return b" %d " % client.client_id in b" %b " % value
     if option == b"TYPE":
         return client.is_subscribed is CLIENT_TYPES[value.lower()]
+    if option == b"MAXAGE":
+        return monotonic() - client.connected_seconds >= int(value)
     if option == b"USER":
         return client.user.name == value
     address = client.local_address if option == b"LADDR" else client.peer_address

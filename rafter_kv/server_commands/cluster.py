@@ -19,7 +19,7 @@ from rafter_kv.server_commands.slot_keys import count_keys, list_keys
 from rafter_kv.slots import SLOT_COUNT, slot_of
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
+    from rafter_kv.command_spec import CommandSpec, Handler
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.front_end.topology import GroupView, ShardAddress
 from rafter_kv.results import Result
@@ -59,7 +59,25 @@ def _slots(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 def _nodes(connection: ClientConnection, _command: list[bytes]) -> Result:
     topology = Topology(connection.front_end.cluster_view())
-    return Verbatim(b"".join(line + b"\n" for _, line in _lines(connection, topology)))
+    text = b"".join(line + b"\n" for _, line in _lines(connection, topology))
+    own_line = None if connection.answers_for_shard else _shared_port_line(topology)
+    return Verbatim(text if own_line is None else text.replace(b" myself,", b" ") + own_line)
+
+
+def _shared_port_line(topology: Topology) -> bytes | None:
+    """Return a line that lists the shared port as a replica of the answering shard, if needed.
+
+    Tools add up DBSIZE over the masters, and use their first connection for `myself`. The shared
+    port counts all keys, so it must not pass for a master that has only some of them.
+    """
+    view = topology.view
+    own = topology.shards.get((view.node, view.shard))
+    if own is None or own in topology.replicas() or len(topology.served[own]) == len(view.groups):
+        return None
+    port = next(node.port for node in view.nodes if node.node == view.node)
+    identity = shard_identity(view.cluster_id, view.node, -1)
+    address = f"{own.host}:{port}@{own.peer_port}".encode()
+    return b"%b %b myself,slave %b 0 0 0 connected\n" % (identity, address, own.identity)
 
 
 def _replicas(connection: ClientConnection, command: list[bytes]) -> Result:
@@ -215,11 +233,16 @@ _OF_ADMINS: Final = ("COUNT-FAILURE-REPORTS", "REPLICAS", "SLAVES")
 _OF_KEYS: Final = ("COUNTKEYSINSLOT", "GETKEYSINSLOT")
 
 
-def _part(name: str, arity: int, handler: object, summary: str, since: str) -> CommandSpec:
+def _part(name: str, arity: int, handler: Handler, summary: str, since: str) -> CommandSpec:
+    def answer(connection: ClientConnection, command: list[bytes]) -> Result:
+        if connection.front_end.limits.announced_mode != "cluster":
+            return "-ERR This instance has cluster support disabled"
+        return handler(connection, command)
+
     return local(
         f"CLUSTER|{name}",
         arity,
-        handler,  # type: ignore[arg-type]  # the callers pass handlers
+        answer,
         summary,
         since=since,
         group="cluster",

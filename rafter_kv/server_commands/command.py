@@ -143,11 +143,11 @@ class _Answers:
 
     def list_names(self, _connection: ClientConnection, command: list[bytes]) -> Result:
         specs = [*self._commands.values()]
+        specs += [part for spec in specs for part in spec.subcommands]
         if len(command) == 2:
             return [_name(spec) for spec in specs]
         if len(command) != 5 or command[2].upper() != b"FILTERBY":
             return SYNTAX_ERROR
-        specs += [part for spec in specs for part in spec.subcommands]
         kind, value = command[3].upper(), command[4]
         if kind == b"MODULE":
             return []

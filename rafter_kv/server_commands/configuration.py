@@ -4,17 +4,24 @@ from __future__ import annotations
 
 import re
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, get_args
 
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.patterns import compile_pattern
 from rafter_kv.data_commands.rows import ALL_SUCCEEDED
-from rafter_kv.front_end.cluster_settings import replicated_settings, reply_later
+from rafter_kv.front_end.cluster_settings import (
+    LFU_SETTING_MAX,
+    EvictionPolicy,
+    PipelineOrder,
+    replicated_settings,
+    reply_later,
+)
 from rafter_kv.front_end.front_end import SLOW_PART, SLOW_SECONDS_MAX
 from rafter_kv.front_end.slow_log import ENTRIES_MAX, TIME_MAX
 from rafter_kv.front_end.user import DEFAULT_USER, digest_of
 from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_kv.results import OK, SYNTAX_ERROR
+from rafter_kv.server_commands.ignored_parameters import IGNORED_DEFAULTS, OLD_NAMES, parse_ignored
 from rafter_kv.server_commands.local_command import container, local, quoted
 from rafter_kv.state.databases import DATABASES
 
@@ -38,8 +45,16 @@ _RANGES: Final = {
     "timeout": (0, 31_536_000),
     "busy-reply-threshold": (10, 86_400_000),
     "maxmemory": (0, 1 << 62),
+    "maxmemory-samples": (1, 64),
+    "lfu-log-factor": (0, LFU_SETTING_MAX),
+    "lfu-decay-time": (0, LFU_SETTING_MAX),
 }
-_CHANGEABLE: Final = frozenset((*_RANGES, "notify-keyspace-events", "requirepass"))
+_CHOICES: Final[dict[str, tuple[str, ...]]] = {
+    "maxmemory-policy": get_args(EvictionPolicy),
+    "pipeline-order": get_args(PipelineOrder),
+}
+_ALIASES: Final = {**OLD_NAMES, "lua-time-limit": "busy-reply-threshold"}
+_CHANGEABLE: Final = frozenset((*_RANGES, *_CHOICES, "notify-keyspace-events", "requirepass"))
 _SIZE: Final = re.compile(rb"([0-9]{1,19})([kmg]?)(b?)")
 _EVENTS: Final = re.compile(rb"[KEAg$lshzxetd]*")
 
@@ -48,11 +63,11 @@ def _config_get(connection: ClientConnection, command: list[bytes]) -> Result:
     front_end = connection.front_end
     limits = front_end.limits
     parameters: dict[str, str] = {
-        "appendonly": "no",
+        **IGNORED_DEFAULTS,
         "bind": "",
         "client-output-buffer-limit": _output_buffer_limit(limits.subscriber_bytes_max),
         "client-query-buffer-limit": str(limits.query_buffer_bytes_max),
-        "cluster-enabled": "yes",
+        "cluster-enabled": "yes" if limits.announced_mode == "cluster" else "no",
         "databases": str(DATABASES),
         "maxclients": str(limits.connections_max),
         "maxmemory": "0",
@@ -60,7 +75,6 @@ def _config_get(connection: ClientConnection, command: list[bytes]) -> Result:
         "notify-keyspace-events": "",
         "port": "0",
         "proto-max-bulk-len": str(limits.bulk_bytes_max),
-        "save": "",
         "tcp-keepalive": str(limits.keepalive_seconds),
         "timeout": f"{limits.idle_seconds:.0f}",
         "rafter-key-bytes-max": str(limits.key_bytes_max),
@@ -70,6 +84,7 @@ def _config_get(connection: ClientConnection, command: list[bytes]) -> Result:
     for name, field in WATCH_FIELDS.items():
         parameters[name] = str(getattr(watched, field))
     parameters.update(front_end.configuration())
+    parameters |= {old: parameters[new] for old, new in _ALIASES.items() if new in parameters}
     matchers = [compile_pattern(pattern.lower()) for pattern in command[2:]]
     return {
         name.encode(): value.encode()
@@ -96,8 +111,9 @@ def _config_set(connection: ClientConnection, command: list[bytes]) -> Result:
     cluster = replicated_settings(connection)
     values: dict[str, str | None] = {}
     for word, text in zip(command[2::2], command[3::2], strict=True):
-        name = word.lower().decode("latin-1").replace("lua-time-limit", "busy-reply-threshold")
-        if name not in (_CHANGEABLE if cluster else WATCH_FIELDS):
+        name = word.lower().decode("latin-1")
+        name = _ALIASES.get(name, name)
+        if name not in (_CHANGEABLE if cluster else WATCH_FIELDS) and name not in IGNORED_DEFAULTS:
             return _refusal(word, "settings are changed in the configuration file of rafterd")
         if name in values:
             return _refusal(word, "duplicate parameter")
@@ -110,12 +126,21 @@ def _config_set(connection: ClientConnection, command: list[bytes]) -> Result:
         edit = partial(_set_password, values.pop("requirepass", None))
         return reply_later(connection, partial(cluster.change, edit, values))
     watch, slot = connection.front_end.clients.watch, connection.own_slot()
-    changes = {WATCH_FIELDS[name]: int(value or 0) for name, value in values.items()}
+    changes = {
+        field: int(values[name] or 0) for name, field in WATCH_FIELDS.items() if name in values
+    }
     return watch.change(watch.settings._replace(**changes), slot, connection.current_position)
 
 
 def _parse(name: str, text: bytes) -> str:
     """Return the value to store, or a password as an ACL rule. Raises ValueError."""
+    if name in IGNORED_DEFAULTS:
+        return parse_ignored(name, text)
+    if name in _CHOICES:
+        choice, choices = text.lower().decode("latin-1"), _CHOICES[name]
+        if choice not in choices:
+            raise ValueError(f"argument(s) must be one of the following: {', '.join(choices)}")
+        return choice
     if name == "requirepass":
         if len(text) > PASSWORD_BYTES_MAX:
             raise ValueError(f"a password has at most {PASSWORD_BYTES_MAX} bytes")
@@ -124,6 +149,10 @@ def _parse(name: str, text: bytes) -> str:
         if not _EVENTS.fullmatch(text):
             raise ValueError("Invalid event class character. Use 'Ag$lshzxeKEtd'.")
         return "".join(dict.fromkeys(text.decode()))
+    return _parse_number(name, text)
+
+
+def _parse_number(name: str, text: bytes) -> str:
     value = parse_integer(text)
     if name == "maxmemory":
         size = _SIZE.fullmatch(text.lower())

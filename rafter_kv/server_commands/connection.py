@@ -111,7 +111,7 @@ def _hello(connection: ClientConnection, command: list[bytes]) -> Result:
         b"version": REDIS_VERSION.encode(),
         b"proto": protocol,
         b"id": connection.client_id,
-        b"mode": b"cluster",
+        b"mode": connection.front_end.limits.announced_mode.encode(),
         b"role": b"master",
         b"modules": [],
     }

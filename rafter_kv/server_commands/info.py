@@ -30,6 +30,15 @@ _INCARNATION: Final = re.compile(rb"[0-9a-fA-F]{16}")
 _EVERYTHING: Final = frozenset((b"all", b"everything"))
 _ON_REQUEST: Final = frozenset((b"commandstats", b"latencystats"))
 """Sections that INFO leaves out unless they are asked for."""
+_PERSISTENCE: Final = {
+    "loading": 0,
+    "async_loading": 0,
+    "rdb_changes_since_last_save": 0,  # every acknowledged write is on disk
+    "rdb_bgsave_in_progress": 0,
+    "rdb_last_bgsave_status": "ok",
+    "aof_enabled": 0,
+    "aof_rewrite_in_progress": 0,
+}
 
 
 def _info(connection: ClientConnection, command: list[bytes]) -> Result:
@@ -69,7 +78,7 @@ def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:
             "server_name": "rafterd",
             "rafter_version": RAFTER_VERSION,
             "rafter_compiled": int(is_compiled()),
-            "redis_mode": "cluster",
+            "redis_mode": front_end.limits.announced_mode,
             "os": f"{platform.system()} {platform.release()} {platform.machine()}",
             "arch_bits": struct.calcsize("P") * 8,
             "multiplexing_api": "asyncio",
@@ -89,16 +98,9 @@ def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:
             "used_memory": 0,
             "total_system_memory": _system_memory_bytes(),
             "maxmemory": 0,
-            "maxmemory_policy": "noeviction",
+            "maxmemory_policy": front_end.configuration().get("maxmemory-policy", "noeviction"),
         },
-        "Persistence": {
-            "loading": 0,
-            "async_loading": 0,
-            "rdb_bgsave_in_progress": 0,
-            "rdb_last_bgsave_status": "ok",
-            "aof_enabled": 0,
-            "aof_rewrite_in_progress": 0,
-        },
+        "Persistence": {**_PERSISTENCE},
         "Stats": {
             "total_connections_received": clients.connections_total,
             "total_commands_processed": clients.commands_total,
@@ -122,7 +124,7 @@ def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:
         "Commandstats": {},
         "Errorstats": {},
         "Latencystats": {},
-        "Cluster": {"cluster_enabled": 1},
+        "Cluster": {"cluster_enabled": int(front_end.limits.announced_mode == "cluster")},
         "Keyspace": {},
         "Raft": {},
     }

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import CommandSpec
 from rafter_kv.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
+from rafter_kv.front_end.reply_slot import SilentSlot
 from rafter_kv.resp.marked_values import encoded
 from rafter_kv.resp.push_encoding import encode_push
 from rafter_kv.results import unfit_subcommand
@@ -41,7 +42,7 @@ def _subscribe(kind: int) -> Handler:
             reply += _confirm(connection, kind, confirmation, name)
         connection.hold_pushes()
         connection.choose_commands()
-        return hub.confirm(encoded(bytes(reply)), slot, connection.current_position)
+        return hub.confirm(_as_reply(connection, bytes(reply)), slot, connection.current_position)
 
     return answer
 
@@ -62,9 +63,19 @@ def _unsubscribe(kind: int) -> Handler:
         if own is not None:
             connection.hold_pushes()
             connection.choose_commands()
-        return encoded(bytes(reply))
+        return _as_reply(connection, bytes(reply))
 
     return answer
+
+
+def _as_reply(connection: ClientConnection, confirmations: bytes) -> Result:
+    """Return confirmations as a reply. If CLIENT REPLY drops that, push them, as Redis does."""
+    slot = connection.own_slot()
+    if isinstance(slot, SilentSlot) and connection.current_position < slot.silent_count:
+        connection.hold_pushes()
+        connection.push(confirmations)
+        connection.pause_commands()  # later replies must not overtake the push
+    return encoded(confirmations)
 
 
 def _confirm(

@@ -19,6 +19,7 @@ from rafter_kv.server_commands import (
     pubsub,
     replication,
     scripts,
+    sentinel,
     slow_log,
     transactions,
 )
@@ -49,6 +50,7 @@ SERVER_COMMANDS: Final[dict[bytes, CommandSpec]] = {
         *latency.SPECS,
         *monitor.SPECS,
         *nodes.SPECS,
+        sentinel.SENTINEL,
     )
 }
 COMMANDS.update(SERVER_COMMANDS)

@@ -4,22 +4,24 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.front_end.client_tracking import OPT_IN, OPT_OUT, ClientTracking
+from rafter_kv.front_end.cluster_settings import reply_later
+from rafter_kv.front_end.redirect import LocalRedirect, Redirect
 from rafter_kv.resp.marked_values import SetReply
-from rafter_kv.results import OK, SYNTAX_ERROR
+from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR
 from rafter_kv.server_commands.local_command import local, quoted
 
 if TYPE_CHECKING:
     from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
+    from rafter_kv.front_end.user_list import Finish
     from rafter_kv.results import Result
 
 _OTHER_MODE: Final = (
     "before disabling tracking for this client, and then re-enabling it with a different mode."
 )
-_NO_REDIRECT: Final = (
-    "-ERR REDIRECT is not supported: a connection of RESP3 gets its invalidations itself"
-)
+_NO_TARGET: Final = "-ERR The client ID you want redirect to does not exist"
 _NO_REPLICAS: Final = (
     "-ERR tracking needs a node that has a replica of every group, and this one has not"
 )
@@ -29,9 +31,10 @@ def _tracking(connection: ClientConnection, command: list[bytes]) -> Result:
     switch = command[2].lower()
     if switch not in (b"on", b"off"):
         return SYNTAX_ERROR
-    options = _options(command[3:])
-    if isinstance(options, str):
-        return options
+    parsed = _options(command[3:])
+    if isinstance(parsed, str):
+        return parsed
+    options, target_id = parsed
     tracked_keys = connection.front_end.tracked_keys
     if switch == b"off":
         tracked_keys.end(connection.client_id, connection)
@@ -43,21 +46,51 @@ def _tracking(connection: ClientConnection, command: list[bytes]) -> Result:
         return error
     if connection.tracking is not None:
         options.prefixes = [*connection.tracking.prefixes, *options.prefixes]
+    if target_id is not None:
+        connections = connection.front_end.clients.connections
+        if not (target_id in connections and connections[target_id].pin()):
+            return _track_remotely(connection, options, target_id)
+        options.redirect = LocalRedirect(target_id, connections)
     tracked_keys.begin(connection.client_id, connection, options)
     connection.pause_commands()
     return OK
 
 
-def _options(words: list[bytes]) -> ClientTracking | str:
-    """Return what CLIENT TRACKING asks for, or the error that it is."""
+def _track_remotely(
+    connection: ClientConnection, options: ClientTracking, target_id: int
+) -> Result:
+    """Begin tracking once another shard has found the target."""
+    front_end = connection.front_end
+
+    def search(finish: Finish) -> None:
+        def found(redirect: Redirect | None) -> None:
+            if redirect is not None and connection.client_id in front_end.clients.connections:
+                options.redirect = redirect
+                front_end.tracked_keys.begin(connection.client_id, connection, options)
+            finish(_NO_TARGET if redirect is None else OK)
+
+        # The connection must not be released before this command's handler has returned.
+        connection.call_later(0.0, lambda: front_end.clients.watch.find_redirect(target_id, found))
+
+    return reply_later(connection, search)
+
+
+def _options(words: list[bytes]) -> tuple[ClientTracking, int | None] | str:
+    """Return the options of CLIENT TRACKING and the id after REDIRECT, or an error."""
+    target_id: int | None = None
     prefixes: list[bytes] = []
     flags = set()
     rest = words
     while rest:
         option = rest[0].upper()
         if option == b"REDIRECT" and len(rest) > 1:
-            return _NO_REDIRECT
-        if option == b"PREFIX" and len(rest) > 1:
+            if target_id is not None:
+                return "-ERR A client can only redirect to a single other client"
+            target_id = parse_integer(rest[1])
+            if target_id is None:
+                return NOT_AN_INTEGER
+            rest = rest[2:]
+        elif option == b"PREFIX" and len(rest) > 1:
             prefixes.append(rest[1])
             rest = rest[2:]
         elif option in (b"BCAST", b"OPTIN", b"OPTOUT", b"NOLOOP"):
@@ -74,7 +107,7 @@ def _options(words: list[bytes]) -> ClientTracking | str:
         return "-ERR OPTIN and OPTOUT are not compatible with BCAST"
     tracking = ClientTracking(mode, is_broadcast=b"BCAST" in flags, is_noloop=b"NOLOOP" in flags)
     tracking.prefixes = prefixes
-    return tracking
+    return tracking, target_id
 
 
 def _refuse(present: ClientTracking | None, wanted: ClientTracking) -> str | None:
@@ -118,7 +151,7 @@ def _caching(connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 def _getredir(connection: ClientConnection, _command: list[bytes]) -> Result:
-    return -1 if connection.tracking is None else 0
+    return -1 if connection.tracking is None else connection.tracking.redirect_id
 
 
 def _trackinginfo(connection: ClientConnection, command: list[bytes]) -> Result:
@@ -134,6 +167,8 @@ def _trackinginfo(connection: ClientConnection, command: list[bytes]) -> Result:
             flags.append(tracking.mode.encode())
         if tracking.is_noloop:
             flags.append(b"noloop")
+        if tracking.redirect is not None and tracking.redirect.is_broken:
+            flags.append(b"broken_redirect")
     return {
         b"flags": SetReply(flags),
         b"redirect": _getredir(connection, command),
@@ -145,8 +180,8 @@ HELP: Final = (
     "CACHING (YES|NO)",
     "    Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.",
     "GETREDIR",
-    "    Return 0 if the client tracks keys, and -1 if not.",
-    "TRACKING (ON|OFF) [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]",
+    "    Return the client ID we are redirecting to when tracking is enabled.",
+    "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]",
     "    Control server assisted client side caching.",
     "TRACKINGINFO",
     "    Report tracking status for the current connection.",
@@ -157,11 +192,11 @@ _FLAGS: Final = ("noscript", "loading", "stale")
 SPECS: Final[tuple[CommandSpec, ...]] = (
     local("CLIENT|CACHING", 3, _caching, "Tells whether the next command's keys are tracked.",
           since="6.0.0", group=_GROUP, flags=_FLAGS),
-    local("CLIENT|GETREDIR", 2, _getredir, "Tells whether keys are tracked.",
+    local("CLIENT|GETREDIR", 2, _getredir, "Returns the target of invalidations.",
           since="6.0.0", group=_GROUP, flags=_FLAGS),
     local("CLIENT|TRACKING", -3, _tracking, "Has the client told when keys change.",
           since="6.0.0", group=_GROUP, flags=_FLAGS,
-        differs="Has no `REDIRECT`."),
+        differs="The target of `REDIRECT` must be connected to the same node."),
     local("CLIENT|TRACKINGINFO", 2, _trackinginfo, "Returns how keys are tracked.",
           since="6.2.0", group=_GROUP, flags=_FLAGS),
 )  # fmt: skip

@@ -77,6 +77,8 @@ def client_limits(config: Config) -> ClientLimits:
         idle_seconds=client.idle_seconds,
         subscriptions_max=client.subscriptions_max,
         subscriber_bytes_max=client.subscriber_bytes_max,
+        orders_across_groups=client.pipeline_order == "connection",
+        announced_mode=client.announce_mode,
     )
 
 
@@ -158,7 +160,8 @@ class ClientFront:
         self._scheduler = router.scheduler
         self._schedule = router.scheduler.schedule
         self.node_users = NodeUsers(config, shared.user_text)
-        self._values: dict[str, str] = {}
+        self.settings: dict[str, str] = {}
+        """The run-time settings by their names in CONFIG SET. Replaced when one changes."""
         self.watch = self._make_watch(links, call_later)
         self.client_number = 0
         self._places = places
@@ -169,9 +172,12 @@ class ClientFront:
 
     def use_settings(self, values: Mapping[str, str], replicated: Collection[str]) -> None:
         """Apply values of CONFIG SET. Those not `replicated` are from the node's configuration."""
-        self._values = {name: text for name, text in values.items() if name not in WATCH_FIELDS}
-        self._values["notify-keyspace-events"] = canonical_classes(values["notify-keyspace-events"])
-        self._values["lua-time-limit"] = values["busy-reply-threshold"]
+        self.settings = {name: text for name, text in values.items() if name not in WATCH_FIELDS}
+        self.settings["notify-keyspace-events"] = canonical_classes(
+            values["notify-keyspace-events"]
+        )
+        is_ordered = values["pipeline-order"] == "connection"
+        self.limits = self.limits._replace(orders_across_groups=is_ordered)
         self.coordinator.environment.cpu_seconds_max = int(values["busy-reply-threshold"]) / 1000
         self.watch.configure(
             WatchSettings(*[int(values[name]) for name in WATCH_FIELDS]),
@@ -344,11 +350,12 @@ class ClientFront:
             "notify-keyspace-events": canonical_classes(config.client.notify_keyspace_events),
             "maxclients": str(config.client.connections_max * config.node.shards),
             "maxmemory": str(config.node.maxmemory_bytes),
-            "cluster-enabled": "yes",
+            "unixsocket": config.client.unixsocket,
+            "unixsocketperm": config.client.unixsocketperm,
             "rafter-groups": str(config.cluster.groups),
             "rafter-replication": str(config.cluster.replication),
             "rafter-shards": str(config.node.shards),
-            **self._values,
+            **self.settings,
         }
 
     def reset_statistics(self) -> None:

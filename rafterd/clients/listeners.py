@@ -1,11 +1,13 @@
 """The client ports of one shard, with or without TLS."""
 
 import asyncio
+import contextlib
 import functools
 import logging
 import socket
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import cast
 
 from rafter_core.log_event import LogEvent
@@ -25,16 +27,24 @@ CLIENT_BACKLOG = 1024
 CLIENT_HANDSHAKE_SECONDS = 10.0
 KEEPALIVE_PROBES = 3
 
+Connect = Callable[[], asyncio.Protocol]
+
 
 class ClientListeners:
     """Accepts client connections for one shard. Call it on the shard's event loop."""
 
     def __init__(
-        self, boot: ShardBoot, front: ClientFront, loop: asyncio.AbstractEventLoop
+        self,
+        boot: ShardBoot,
+        front: ClientFront,
+        loop: asyncio.AbstractEventLoop,
+        connect_sentinel: Connect,
     ) -> None:
         self._boot = boot
         self._front = front
         self._loop = loop
+        self._connect_sentinel = connect_sentinel
+        self._socket_path: Path | None = None
         self._counters = boot.shared.counter_words(boot.shard)
         self._servers: list[asyncio.Server] = []
         self._log = PeerLog(logger)
@@ -44,6 +54,7 @@ class ClientListeners:
     async def open(self, is_delivering: Callable[[], bool] = lambda: False) -> None:
         """Listen on the base port, which all shards share, and on the port of this shard.
 
+        Shard 0 also listens on the Sentinel port and the Unix socket, if they are configured.
         `is_delivering` is for `ConnectionMover`. Raises OSError if a port is not available.
         """
         boot, front = self._boot, self._front
@@ -52,26 +63,45 @@ class ClientListeners:
             # Clients from before a restart of this shard may live on at another.
             front.client_number = mailboxes.highest_id[boot.shard] // boot.shared.shards
             self._mover = ConnectionMover(boot.shard, boot.shared, mailboxes, front, is_delivering)
-        for port, is_shared in ((client.port, True), (client.shard_port(self._boot.shard), False)):
-            server = await self._loop.create_server(
-                functools.partial(self._connect, not is_shared),
-                client.host,
-                port,
-                reuse_address=True,
-                reuse_port=is_shared,
-                backlog=CLIENT_BACKLOG,
-                start_serving=False,
+        await self._listen(functools.partial(self._connect, False), client.port, is_shared=True)
+        await self._listen(functools.partial(self._connect, True), client.shard_port(boot.shard))
+        if boot.shard == 0 and client.sentinel_port:
+            await self._listen(self._connect_sentinel, client.sentinel_port)
+        if boot.shard == 0 and client.unixsocket:
+            connect = functools.partial(self._connect, False)
+            self._servers.append(
+                await self._loop.create_unix_server(
+                    connect, client.unixsocket, backlog=CLIENT_BACKLOG
+                )
             )
-            self._servers.append(server)
-            if client.keepalive_seconds:
-                for listener in server.sockets:
-                    _keep_alive(listener, client.keepalive_seconds)
-            await server.start_serving()
+            self._socket_path = Path(client.unixsocket)
+            self._socket_path.chmod(int(client.unixsocketperm, 8))
+
+    async def _listen(self, connect: Connect, port: int, *, is_shared: bool = False) -> None:
+        client = self._boot.config.client
+        server = await self._loop.create_server(
+            lambda: self._secure(connect()),
+            client.host,
+            port,
+            reuse_address=True,
+            reuse_port=is_shared,
+            backlog=CLIENT_BACKLOG,
+            start_serving=False,
+        )
+        self._servers.append(server)
+        if client.keepalive_seconds:
+            for listener in server.sockets:
+                _keep_alive(listener, client.keepalive_seconds)
+        await server.start_serving()
 
     def close(self) -> None:
         """Stop accepting connections; open connections stay. Calling it again does nothing."""
         for server in self._servers:
             server.close()
+        if self._socket_path is not None:
+            with contextlib.suppress(OSError):
+                self._socket_path.unlink()
+            self._socket_path = None
         if self._mover is not None:
             self._mover.close()
 
@@ -81,7 +111,9 @@ class ClientListeners:
             self._mover.poll(time.monotonic())
 
     def _connect(self, answers_for_shard: bool) -> asyncio.Protocol:
-        connection = cast("asyncio.Protocol", RespConnection(self._front, answers_for_shard))
+        return cast("asyncio.Protocol", RespConnection(self._front, answers_for_shard))
+
+    def _secure(self, connection: asyncio.Protocol) -> asyncio.Protocol:
         session = self._boot.tls.client_session()
         if session is None:
             return connection

@@ -10,10 +10,12 @@ from typing import Any
 
 from rafter_kv.front_end.command_watch import CommandWatch, Join, WatchSettings
 from rafter_kv.front_end.front_end import ClientRegistry
+from rafter_kv.front_end.redirect import Redirect
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot, deliver
 from rafter_kv.results import OK, Result
 from rafter_transport.payload import Channel
 from rafterd.clients.node_questions import NodeQuestions, ShardLinks
+from rafterd.clients.node_redirects import PIN, NodeRedirects
 from rafterd.shared import SharedState
 from rafterd.words import Counter
 
@@ -52,6 +54,7 @@ class NodeWatch(CommandWatch):
         super().__init__(clients.statistics, clients.pause, settings, shard, shared.shards)
         others = [other for other in range(shared.shards) if other != shard]
         self._questions = NodeQuestions(node, others, links, self.answer, call_later, schedule)
+        self._redirects = NodeRedirects(shard, clients, self._questions, self._post, call_later)
         self.look()
 
     @property
@@ -95,20 +98,30 @@ class NodeWatch(CommandWatch):
         if question[0] == _LOOK:
             self.look()
             return None
+        if question[0] == PIN:
+            return self._redirects.pin(question[1])
         return super().answer(question)
+
+    def find_redirect(self, client_id: int, finish: Callable[[Redirect | None], None]) -> None:
+        """Search all shards of the node for the target of CLIENT TRACKING REDIRECT."""
+        self._redirects.find(client_id, finish)
 
     def show(self, lines: bytes) -> None:
         """Send lines to all monitors of the node."""
         super().show(lines)
         for shard in self._listening:
             if self._links.pending_bytes(self._node, shard) < MONITOR_BYTES_MAX:
-                self._links.post(self._node, shard, Channel.ADMIN, [_LINES, 0, lines])
-                self._schedule()
+                self._post(shard, [_LINES, 0, lines])
+
+    def _post(self, shard: int, item: list[Any]) -> bool:
+        self._schedule()
+        return self._links.post(self._node, shard, Channel.ADMIN, item)
 
     # Of the other shards ----------------------------------------------------------------------
 
     def look(self) -> None:
         """Go by the settings and the monitors of the node. Called some times a second."""
+        self._redirects.poll()
         words = self._words[: len(self._configured)].tolist()
         settings = WatchSettings(
             *(
@@ -137,8 +150,10 @@ class NodeWatch(CommandWatch):
                     super().show(lines)
                 case _:
                     self._questions.receive(shard, item)
+                    self._redirects.receive(shard, item)
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Handle a link that has come up or gone down."""
         if node == self._node and not is_up:
             self._questions.link_lost(shard)
+            self._redirects.link_lost(shard)

@@ -13,7 +13,7 @@ from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_transport.addresses import PORT_MAX, format_address
 from rafter_transport.tls import check_name_pattern
 from rafterd.config.address import ADDRESS_FORM, Address, parse_member
-from rafterd.config.schema import NOT_SHOWN, Config
+from rafterd.config.schema import NOT_SHOWN, PASSWORD_KEYS, Config
 from rafterd.engine.leases import lease_timeout_ticks_min
 
 MEMBER_FORM = "id@host:port, for example 1@127.0.0.1:17379"
@@ -68,6 +68,9 @@ def listening_ports(config: Config) -> list[Port]:
     for shard in range(config.node.shards):
         address = Address(peer.host, config.peer.shard_port(shard))
         ports.append(Port("peer.listen", address, f"peers of shard {shard}"))
+    if config.client.sentinel_port:
+        address = Address(client.host, config.client.sentinel_port)
+        ports.append(Port("client.sentinel_port", address, "Sentinel clients"))
     ports.append(Port("http.listen", http, "health and metrics"))
     return ports
 
@@ -273,18 +276,21 @@ def _check_exposure(config: Config) -> Iterator[Problem]:
 
 
 def _check_password(config: Config) -> Iterator[Problem]:
-    password, file = config.client.requirepass, config.client.requirepass_file
-    if password == NOT_SHOWN:
-        yield Problem("client.requirepass", password, "the password, which `config show` left out")
-    elif len(password.encode("utf-8", "surrogateescape")) > PASSWORD_BYTES_MAX:
-        yield Problem("client.requirepass", password, f"at most {PASSWORD_BYTES_MAX} bytes")
-    if password and file:
-        yield Problem("client.requirepass_file", file, "nothing, as client.requirepass is set")
-    elif "\0" in file:
-        yield Problem("client.requirepass_file", file, "a path, without a NUL character")
-    users = config.client.acl_file
-    if "\0" in users:
-        yield Problem("client.acl_file", users, "a path, without a NUL character")
+    for name in PASSWORD_KEYS:
+        key = f"client.{name}"
+        password, file = getattr(config.client, name), getattr(config.client, f"{name}_file")
+        if password == NOT_SHOWN:
+            yield Problem(key, password, "the password, which `config show` left out")
+        elif len(password.encode("utf-8", "surrogateescape")) > PASSWORD_BYTES_MAX:
+            yield Problem(key, password, f"at most {PASSWORD_BYTES_MAX} bytes")
+        if password and file:
+            yield Problem(f"{key}_file", file, f"nothing, as {key} is set")
+        elif "\0" in file:
+            yield Problem(f"{key}_file", file, "a path, without a NUL character")
+    for name in ("acl_file", "unixsocket"):
+        path = getattr(config.client, name)
+        if "\0" in path:
+            yield Problem(f"client.{name}", path, "a path, without a NUL character")
 
 
 def _check_maxmemory(config: Config) -> Iterator[Problem]:
@@ -363,6 +369,7 @@ def _listen(config: Config, key: str) -> str:
     """Return the value of a key that sets a listener."""
     return {
         "client.listen": config.client.listen,
+        "client.sentinel_port": str(config.client.sentinel_port),
         "peer.listen": config.peer.listen,
         "http.listen": config.http.listen,
     }[key]

@@ -1,11 +1,11 @@
-"""The password of clients, from the file in `client.requirepass_file`."""
+"""The passwords of clients, from `client.requirepass_file` and its Sentinel counterpart."""
 
 from __future__ import annotations
 
 import msgspec
 
 from rafter_kv.command_line.password_file import PASSWORD_FILE_BYTES_MAX, password_in
-from rafterd.config.schema import Config
+from rafterd.config.schema import PASSWORD_KEYS, Config
 from rafterd.config.secret_file import SecretFileError, read_secret_file
 
 
@@ -14,20 +14,24 @@ class PasswordError(Exception):
 
 
 def with_password(config: Config, *, reader: int | None = None) -> Config:
-    """Return the configuration with the password from `client.requirepass_file`, if that is set.
+    """Return the configuration with the passwords from the password files that it names.
 
     `reader` is the uid of the user that needs the file; None: the user of this process. Raises
     PasswordError.
     """
-    path = config.client.requirepass_file
-    if not path:
+    passwords = {
+        key: _read(key, path, reader)
+        for key in PASSWORD_KEYS
+        if (path := getattr(config.client, f"{key}_file"))
+    }
+    if not passwords:
         return config
-    client = msgspec.structs.replace(config.client, requirepass=_read(path, reader))
+    client = msgspec.structs.replace(config.client, **passwords)
     return msgspec.structs.replace(config, client=client)
 
 
-def _read(path: str, reader: int | None) -> str:
-    what = f"client.requirepass_file {path}"
+def _read(key: str, path: str, reader: int | None) -> str:
+    what = f"client.{key}_file {path}"
     try:
         data = read_secret_file(path, what, PASSWORD_FILE_BYTES_MAX, reader)
     except SecretFileError as error:

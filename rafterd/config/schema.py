@@ -16,6 +16,7 @@ import xxhash
 from msgspec import Meta
 
 from rafter_core.membership import MEMBERS_MAX
+from rafter_kv.front_end.cluster_settings import LFU_SETTING_MAX, EvictionPolicy, PipelineOrder
 from rafter_kv.front_end.slow_log import ENTRIES_MAX, TIME_MAX
 from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_storage.segment import SEGMENT_BYTES_MAX
@@ -51,9 +52,21 @@ _UNITS = {
 _PERCENTAGE = re.compile(r"([1-9][0-9]?|100)%")
 
 FILE_KEYS = frozenset(
-    {"data_dir", "tls_certificate", "tls_key", "tls_ca", "requirepass_file", "acl_file"}
+    {
+        "data_dir",
+        "tls_certificate",
+        "tls_key",
+        "tls_ca",
+        "requirepass_file",
+        "acl_file",
+        "sentinel_requirepass_file",
+        "unixsocket",
+    }
 )
 """The keys, in any section, whose value is the path of a file or a directory."""
+
+PASSWORD_KEYS = ("requirepass", "sentinel_requirepass")
+"""The passwords in [client]. Each has a second key with the suffix `_file`."""
 
 NOT_SHOWN = "(not shown)"
 """Replaces a password in the output of `config show`. No node starts with it as its password."""
@@ -76,6 +89,10 @@ class NodeSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     drain_seconds: Annotated[float, Meta(ge=0, le=3600)] = 10.0
     watchdog_seconds: Annotated[float, Meta(ge=1, le=3600)] = 10.0
     start_seconds_max: Annotated[float, Meta(ge=1, le=86400)] = 300.0
+    maxmemory_policy: EvictionPolicy = "noeviction"
+    maxmemory_samples: Annotated[int, Meta(ge=1, le=64)] = 5
+    lfu_log_factor: Annotated[int, Meta(ge=0, le=LFU_SETTING_MAX)] = 10
+    lfu_decay_time: Annotated[int, Meta(ge=0, le=LFU_SETTING_MAX)] = 1
 
     @property
     def maxmemory_bytes(self) -> int:
@@ -124,6 +141,14 @@ class ClientSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     slowlog_entries_max: Annotated[int, Meta(ge=0, le=ENTRIES_MAX)] = 128
     latency_monitor_milliseconds: Annotated[int, Meta(ge=0, le=TIME_MAX)] = 0
     notify_keyspace_events: Annotated[str, Meta(pattern=r"^[KEAg$lshzxetd]{0,32}$")] = ""
+    pipeline_order: PipelineOrder = "connection"
+    announce_mode: Literal["cluster", "standalone"] = "cluster"
+    unixsocket: File = ""
+    unixsocketperm: Annotated[str, Meta(pattern=r"^0?[0-7]{3}$")] = "600"
+    sentinel_name: Annotated[str, Meta(pattern=r"^[A-Za-z0-9._:-]{1,128}$")] = "mymaster"
+    sentinel_port: Annotated[int, Meta(ge=0, le=65535)] = 0
+    sentinel_requirepass: Annotated[str, Meta(max_length=PASSWORD_BYTES_MAX)] = ""
+    sentinel_requirepass_file: File = ""
 
     @property
     def address(self) -> Address:

@@ -20,7 +20,8 @@ logger = logging.getLogger(f"rafter.{__name__}")
 RELOADED_KEYS: Final = frozenset((
     "node.maxmemory", "client.requirepass", "client.requirepass_file", "client.idle_seconds",
     "client.notify_keyspace_events", "client.script_cpu_seconds", "client.slowlog_microseconds",
-    "client.slowlog_entries_max", "client.latency_monitor_milliseconds",
+    "client.slowlog_entries_max", "client.latency_monitor_milliseconds", "client.pipeline_order",
+    "node.maxmemory_policy", "node.maxmemory_samples", "node.lfu_log_factor", "node.lfu_decay_time",
 ))  # fmt: skip
 _OPEN_DEFAULT: Final = b"user default on nopass ~* &* +@all"
 
@@ -68,6 +69,11 @@ def read_files(config: Config) -> NodeFiles:
     password = client.requirepass.encode("utf-8", "surrogateescape")
     values = {
         "maxmemory": str(config.node.maxmemory_bytes),
+        "maxmemory-policy": config.node.maxmemory_policy,
+        "maxmemory-samples": str(config.node.maxmemory_samples),
+        "lfu-log-factor": str(config.node.lfu_log_factor),
+        "lfu-decay-time": str(config.node.lfu_decay_time),
+        "pipeline-order": client.pipeline_order,
         "notify-keyspace-events": client.notify_keyspace_events,
         "timeout": str(client.idle_seconds),
         "busy-reply-threshold": str(round(client.script_cpu_seconds * 1000)),

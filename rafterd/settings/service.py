@@ -184,6 +184,7 @@ class ShardSettings:
         warnings = [
             f"CONFIG SET overrides {name}; undo it with CONFIG SET {name} default"
             for name in document.values
+            if name in self._files.values
         ]
         if document.initial and lines != document.users(-1, {}):
             kind = "needs no password" if is_open(lines) else "has its own users"

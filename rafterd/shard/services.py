@@ -37,6 +37,7 @@ from rafterd.leaders.moves import LeaderMoves
 from rafterd.migration.service import MigrationService
 from rafterd.placement import SYSTEM_GROUP, groups_of_shard
 from rafterd.pubsub.exchange import MessageExchange
+from rafterd.sentinel.service import SentinelService
 from rafterd.settings.service import ShardSettings
 from rafterd.shard.data_groups import DataGroups
 from rafterd.shard.expiry_deadlines import GroupDeadlines
@@ -121,7 +122,8 @@ class ShardServices:
         self._part_requests = self._make_part_requests()
         self.front = self._make_front(slices)
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
-        self._listeners = ClientListeners(boot, self.front, loop)
+        self._sentinel = SentinelService(boot, self.host, self.front, loop.time)
+        self._listeners = ClientListeners(boot, self.front, loop, self._sentinel.port.connect)
         self._data_groups = self._make_data_groups()
         self._settings = self._make_settings(environment)
         self._map.node_requests.record_backup = self._settings.record_backup
@@ -421,6 +423,7 @@ class ShardServices:
             self._load_exchange.receive(node, items)
         self._memory.receive(node, items)
         self._settings.receive(node, shard, items)
+        self._sentinel.receive(node, items)
         self.checker.receive(node, items)
         self._sharding.survey.receive(node, shard, items)
         self.front.watch.receive(node, shard, items)
@@ -559,6 +562,7 @@ class ShardServices:
         self.front.counts.sample(self._loop.time())
         self.front.watch.look()
         self._listeners.poll()
+        self._sentinel.poll()
         self._group_metrics.publish(self._loop.time())
         self._memory.publish()
         self.host.publish()
@@ -628,6 +632,7 @@ class ShardServices:
     async def close(self) -> None:
         """Close connections, links and the log. All acknowledged writes are already durable."""
         self._listeners.close()
+        self._sentinel.port.close()
         self.front.slices.close()
         self._migrations.close()
         self._settings.close()

@@ -47,7 +47,12 @@ from rafterd.supervisor.founding import (
 from rafterd.supervisor.http_handler import make_http_handler
 from rafterd.supervisor.node_identity import describe_mismatch, identity_from_config
 from rafterd.supervisor.notify import Notifier, watchdog_seconds
-from rafterd.supervisor.ports import PortError, check_ports_are_free, open_listener
+from rafterd.supervisor.ports import (
+    PortError,
+    check_ports_are_free,
+    clear_unix_socket,
+    open_listener,
+)
 from rafterd.supervisor.probation import Probation
 from rafterd.supervisor.resharding import reshard
 from rafterd.supervisor.shard_process import RunShard
@@ -123,6 +128,7 @@ def _serve(
         identity = _load_identity(config, directory)
         ports = listening_ports(config)
         check_ports_are_free(ports)
+        clear_unix_socket(config.client.unixsocket)
         identity = reshard(config, directory, identity, notifier)
         tls = NodeTls(config)
         complete_config = _complete(config)

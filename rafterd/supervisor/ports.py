@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import socket
+import stat
 from collections.abc import Iterable
 
 from rafterd.config.address import Address
@@ -35,6 +36,29 @@ def check_ports_are_free(ports: Iterable[Port]) -> None:
             problems.append(_describe(port, error))
     if problems:
         raise PortError("\n".join(problems))
+
+
+def clear_unix_socket(path: str) -> None:
+    """Make sure that a Unix socket can be bound at `path`, if that is set. Raises PortError.
+
+    Removes a socket on which nobody listens, but never a live socket or another kind of file.
+    """
+    if not path:
+        return
+    try:
+        if os.path.lexists(path) and stat.S_ISSOCK(os.lstat(path).st_mode):
+            with socket.socket(socket.AF_UNIX) as probe:
+                probe.setblocking(False)
+                if probe.connect_ex(path) == errno.ECONNREFUSED:
+                    os.unlink(path)
+        with socket.socket(socket.AF_UNIX) as listener:
+            listener.bind(path)
+        os.unlink(path)
+    except OSError as error:
+        reason = error.strerror or str(error)
+        if error.errno == errno.EADDRINUSE:
+            reason = "another process listens there, or the file is not a socket"
+        raise PortError(f"client.unixsocket: cannot listen on {path}: {reason}") from error
 
 
 def open_listener(port: Port) -> socket.socket:

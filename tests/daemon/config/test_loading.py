@@ -131,7 +131,8 @@ def test_all_wrong_keys_are_reported_at_once_with_their_lines(write: Write) -> N
         f"{path}:3: node.shards: found 65; allowed: an integer from 0 to 64",
         (
             f"{path}:4: node.foo: unknown key; known: id, data_dir, zone, shards, maxmemory, "
-            "shard_links, drain_seconds, watchdog_seconds, start_seconds_max"
+            "shard_links, drain_seconds, watchdog_seconds, start_seconds_max, "
+            "maxmemory_policy, maxmemory_samples, lfu_log_factor, lfu_decay_time"
         ),
         f'{path}:8: log.level: found "loud"; allowed: "debug" or "error" or "info" or "warning"',
         (

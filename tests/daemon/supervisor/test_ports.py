@@ -1,10 +1,16 @@
 import socket
+from pathlib import Path
 
 import pytest
 
 from rafterd.config.address import Address
 from rafterd.config.check import Port
-from rafterd.supervisor.ports import PortError, check_ports_are_free, open_listener
+from rafterd.supervisor.ports import (
+    PortError,
+    check_ports_are_free,
+    clear_unix_socket,
+    open_listener,
+)
 from tests.ports import free_ports
 
 
@@ -54,3 +60,18 @@ def test_an_address_of_another_machine_is_named() -> None:
 def test_a_name_that_does_not_resolve_is_named() -> None:
     with pytest.raises(PortError, match="cannot be resolved"):
         check_ports_are_free([port(7379, "no-such-host.invalid")])
+
+
+def test_only_an_abandoned_unix_socket_is_removed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("file").touch()
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind("socket")
+        listener.listen()
+        for path in ("socket", "file", "missing/socket", "long" * 50):
+            with pytest.raises(PortError, match=f"client.unixsocket: cannot listen on {path}"):
+                clear_unix_socket(path)
+    clear_unix_socket("socket")
+    assert [each.name for each in tmp_path.iterdir()] == ["file"]

@@ -72,3 +72,14 @@ def test_errors_are_those_of_redis(server: FakeServer, tmp_path: Path) -> None:
         ):  # fmt: skip
             command = (b"CLIENT", b"KILL", *words.split())
             assert ours.command(*command) == theirs.command(*command), words
+
+
+def test_maxage_kills_old_clients_and_they_leave_the_list_at_once() -> None:
+    with serving() as server, RawClient(server.port) as old, RawClient(server.port) as client:
+        number = int(old.command(b"CLIENT", b"ID")[1:])
+        server.front_end.clients.connections[number].connected_seconds -= 1000
+        client.send(b"CLIENT KILL MAXAGE 900 SKIPME no\r\n" * 2 + b"CLIENT LIST\r\n")
+        assert client.reply() + client.reply() == b":1\r\n:0\r\n"
+        assert client.reply().count(b" addr=") == 1
+        for wrong in (b"0", b"x"):
+            assert client.command(b"CLIENT", b"KILL", b"MAXAGE", wrong).startswith(b"-ERR maxage")

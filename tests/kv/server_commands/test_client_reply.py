@@ -34,3 +34,14 @@ def test_replies_are_left_out_as_in_redis(tmp_path: Path) -> None:
         assert ours == answers(port)
         assert b"heard" in ours
         assert b"unheard" not in ours
+
+
+def test_confirmations_and_messages_arrive_while_replies_are_off() -> None:
+    with serving() as server, RawClient(server.port) as client, RawClient(server.port) as other:
+        client.command(b"HELLO", b"3")
+        client.send(b"CLIENT REPLY OFF\r\nSUBSCRIBE a\r\nPING\r\n")
+        assert client.reply() == b">3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n"
+        other.command(b"PUBLISH", b"a", b"news")
+        assert client.reply().endswith(b"news\r\n")
+        client.send(b"UNSUBSCRIBE\r\nCLIENT REPLY ON\r\nQUIT\r\n")
+        assert client.rest() == b">3\r\n$11\r\nunsubscribe\r\n$1\r\na\r\n:0\r\n+OK\r\n+OK\r\n"

@@ -31,12 +31,12 @@ class FrontEnd(FakeFrontEnd):
         return self.view
 
 
-def ask(*arguments: bytes, view: ClusterView = VIEW) -> Result:
+def ask(*arguments: bytes, view: ClusterView = VIEW, is_shared: bool = False) -> Result:
     front_end = FrontEnd()
     front_end.view = view
     handler = SERVER_COMMANDS[b"CLUSTER"].handler
     assert handler is not None
-    return handler(RespConnection(front_end), [b"CLUSTER", *arguments])
+    return handler(RespConnection(front_end, not is_shared), [b"CLUSTER", *arguments])
 
 
 def address(node: int, shard: int) -> list[Result]:
@@ -75,6 +75,15 @@ def test_nodes_are_shards_with_the_slots_they_stand_for() -> None:
         ["4096-8191", "12288-16383"],
         [],
     ]
+
+
+def test_the_shared_port_does_not_pass_for_a_master_with_some_of_the_keys() -> None:
+    text = ask(b"NODES", is_shared=True)
+    assert isinstance(text, bytes)
+    (own,) = (line.split() for line in text.splitlines() if b"myself" in line)
+    assert own[1:4] == [b"one:7379@17380", b"myself,slave", shard_identity(5, 1, 1)]
+    for view in (VIEW._replace(shard=0), VIEW._replace(groups=VIEW.groups[:1])):
+        assert ask(b"NODES", view=view, is_shared=True) == ask(b"NODES", view=view)
 
 
 def test_shards_name_every_shard_once_with_all_its_slots() -> None:

@@ -25,10 +25,11 @@ def test_command_describes_the_whole_table() -> None:
     assert ask(b"INFO") == entries
     names = ask(b"LIST")
     assert isinstance(names, list)
-    assert [entry[0] for entry in entries if isinstance(entry, list)] == names
+    assert [entry[0] for entry in entries if isinstance(entry, list)] == names[: len(entries)]
+    assert b"client|list" in names[len(entries) :]
     docs = ask(b"DOCS")
     assert isinstance(docs, dict)
-    assert list(docs) == names
+    assert list(docs) == names[: len(entries)]
 
 
 def test_an_entry_has_the_form_that_clients_expect() -> None:
@@ -79,7 +80,9 @@ def test_arity_flags_keys_categories_and_tips_are_those_of_redis(tmp_path: Path)
     differences = []
     for spec, theirs in zip(COMMANDS.values(), _list(replies), strict=True):
         if theirs is None:
-            assert spec.name.startswith(b"RAFTER.") or spec.name in SINCE_7_2, spec.name
+            assert spec.name.startswith((b"RAFTER.", b"SENTINEL")) or spec.name in SINCE_7_2, (
+                spec.name
+            )
             continue
         for (name, *ours), (_, *expected) in _with_subcommands(describe(spec), theirs):
             if ours[:7] != expected[:7] and name.upper() not in SINCE_7_2:

@@ -61,8 +61,6 @@ def test_a_client_that_leaves_tracks_nothing(server: FakeServer) -> None:
 
 def test_what_cannot_be_promised_is_refused(server: FakeServer) -> None:
     with RawClient(server.port) as client:
-        redirect = client.command(b"CLIENT", b"TRACKING", b"ON", b"REDIRECT", b"1")
-        assert redirect.startswith(b"-ERR REDIRECT is not supported")
         server.front_end.has_all_groups = False
         refusal = client.command(b"CLIENT", b"TRACKING", b"ON")
         assert refusal.startswith(b"-ERR tracking needs a node that has a replica of every group")

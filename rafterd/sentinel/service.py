@@ -1,0 +1,203 @@
+"""Keeps the Sentinel view of a node current, and publishes `+switch-master`.
+
+Shard 0 exchanges reports with shard 0 of the other nodes, and passes the resulting view to the
+other shards of its node. Both are ADMIN items, sent on change and repeated every second. Below
+feature level 2 no reports are sent, so each node names itself.
+
+Silence is counted in polls: a process that was stopped does not blame the other nodes.
+"""
+
+import logging
+import math
+from collections import Counter as Counts
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from rafter_core.log_event import LogEvent
+from rafter_kv.front_end.message_hub import CHANNEL
+from rafter_kv.front_end.sentinel_view import (
+    SWITCH_CHANNEL,
+    SentinelNode,
+    SentinelView,
+    switch_message,
+)
+from rafter_kv.front_end.topology import shard_identity
+from rafter_transport.payload import Channel, PayloadError
+from rafterd.boot import ShardBoot
+from rafterd.clients.front import ClientFront
+from rafterd.host.group_host import GroupHost
+from rafterd.sentinel.choice import MasterChoice, Vote
+from rafterd.sentinel.port import SentinelPort
+from rafterd.words import Counter, ShardState
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+_LEVEL: Final = 2
+_REPORT: Final = "sentinel-report"
+_VIEW: Final = "sentinel-view"
+_POLL_MS: Final = 100
+_REPEAT_POLLS: Final = 10
+ANNOUNCE_POLLS: Final = 10
+"""`+switch-master` waits so long, until the clients of a crashed master have reconnected: ioredis
+closes for good if the message arrives while it looks up the master."""
+_SILENT_POLLS_MIN: Final = 5
+_GROUPS_MAX: Final = 256
+"""Only so many groups are weighed, to bound the work of a poll."""
+_IDLE_LOAD: Final = 10
+"""What leading a group counts for besides its commands per second."""
+
+
+class _Report(NamedTuple):
+    address: SentinelNode
+    is_ready: bool
+    vote: Vote
+
+
+@dataclass(slots=True)
+class _Peer:
+    heard_seconds: float = 0.0
+    silent_polls: int = 0
+    report: _Report | None = None
+
+
+class SentinelService:
+    """The Sentinel state of one shard. Call it on the shard's event loop."""
+
+    def __init__(
+        self, boot: ShardBoot, host: GroupHost, front: ClientFront, now_seconds: Callable[[], float]
+    ) -> None:
+        config, client = boot.config, boot.config.client
+        self._shard, self._shared, self._node = boot.shard, boot.shared, config.node.id
+        self._host = host
+        self._front = front
+        self._now_seconds = now_seconds
+        run_id = shard_identity(config.cluster_id, self._node, 0).decode()
+        self._address = SentinelNode(
+            run_id, config.announce_host, client.port, client.sentinel_port
+        )
+        timeout_ms = config.raft.election_timeout_ticks * config.raft.tick_milliseconds
+        poll_ms = max(_POLL_MS, config.raft.tick_milliseconds)
+        self._silent_polls_max = max(_SILENT_POLLS_MIN, math.ceil(timeout_ms / poll_ms) + 2)
+        front.clients.sentinel = SentinelView(
+            client.sentinel_name, run_id, down_after_ms=self._silent_polls_max * poll_ms
+        )
+        self.port = SentinelPort(front.clients, client.sentinel_requirepass)
+        self._choice = MasterChoice(self._node, self._loads)
+        self._peers: dict[int, _Peer] = {}
+        self._sent: dict[str, object] = {}
+        self._polls = 0
+        self._down_polls = 0
+        self._announced = front.clients.sentinel
+        self._stable_polls = 0
+
+    def poll(self) -> None:
+        """Update the view. Call it ten times a second."""
+        if self._shard == 0:
+            self._choose()
+        view = self._front.clients.sentinel
+        self._stable_polls += 1
+        if self._stable_polls >= ANNOUNCE_POLLS:
+            self._announce(view)
+        self._down_polls = self._down_polls + 1 if view.is_down and view.master else 0
+        if self._address.sentinel_port and self._down_polls == self._silent_polls_max:
+            # Most clients ask for the master again only after they lose their connection.
+            for connection in [*self._front.clients.connections.values()]:
+                connection.close_after_replies()
+
+    def receive(self, node: int, items: list[Any]) -> None:
+        """Handle ADMIN items, whose form `StatusGatherer` has checked. Raises PayloadError."""
+        for item in items:
+            try:
+                if item[0] == _REPORT:
+                    report = msgspec.msgpack.decode(item[-1], type=_Report)
+                    self._peers.setdefault(node, _Peer()).report = report
+                elif item[0] == _VIEW and node == self._node:
+                    self._use(msgspec.msgpack.decode(item[-1], type=SentinelView))
+            except (msgspec.DecodeError, TypeError, UnicodeError) as error:
+                raise PayloadError(f"invalid {item[0]}: {error}") from None
+
+    def _choose(self) -> None:
+        self._polls += 1
+        if self._polls % _REPEAT_POLLS == 0:
+            self._sent.clear()
+        nodes = self._host.registry.nodes()
+        quorum = len(nodes) // 2 + 1
+        heard = [node for node in nodes if node != self._node and self._hears(node)]
+        is_cut_off = len(heard) + 1 < quorum and self._loads().keys().isdisjoint(
+            (self._node, *heard)
+        )
+        own = _Report(self._address, self._serves() and not is_cut_off, self._choice.vote)
+        reports = {self._node: own, **{node: self._peers[node].report for node in heard}}
+        ready = {node: report for node, report in reports.items() if report and report.is_ready}
+        votes = {node: report.vote for node, report in ready.items()}
+        self._choice.update(votes, quorum, self._now_seconds())
+        vote, before = self._choice.vote, self._front.clients.sentinel
+        view = msgspec.structs.replace(
+            before,
+            master=ready[vote.master].address if vote.master else before.master,
+            is_down=not vote.master,
+            epoch=vote.epoch,
+            others=tuple(report.address for node, report in ready.items() if node != self._node),
+            quorum=quorum,
+        )
+        self._use(view)
+        self._send(_VIEW, view, [(self._node, shard) for shard in range(1, self._shared.shards)])
+        if self._shared.feature_level >= _LEVEL:
+            self._send(_REPORT, own._replace(vote=vote), [(node, 0) for node in heard])
+
+    def _hears(self, node: int) -> bool:
+        """Return whether a node is connected and not silent. Call it once per poll."""
+        links, peer = self._host.exchanger, self._peers.setdefault(node, _Peer())
+        heard_seconds = links.heard_seconds(node, 0)
+        peer.silent_polls = 0 if heard_seconds > peer.heard_seconds else peer.silent_polls + 1
+        peer.heard_seconds = heard_seconds
+        if not heard_seconds:
+            peer.report = None  # the node may come back as a new process
+            return False
+        return links.is_up(node, 0) and peer.silent_polls < self._silent_polls_max
+
+    def _serves(self) -> bool:
+        shared = self._shared
+        return not (shared.is_removed or self._front.clients.is_shut_out) and any(
+            shared.get(shard, Counter.STATE) == ShardState.SERVING for shard in range(shared.shards)
+        )
+
+    def _loads(self) -> Counts[int]:
+        loads = Counts[int]()
+        for group in self._front.groups[:_GROUPS_MAX]:
+            leader, _term = self._shared.newest_route(group)
+            _bytes, _writes, commands = self._shared.load(group)
+            loads[leader] += _IDLE_LOAD + commands
+        return loads
+
+    def _send(self, name: str, content: object, receivers: list[tuple[int, int]]) -> None:
+        if not receivers or self._sent.get(name) == (content, receivers):
+            return
+        self._sent[name] = content, receivers
+        item = [name, 0, msgspec.msgpack.encode(content)]
+        for node, shard in receivers:
+            self._host.exchanger.post(node, shard, Channel.ADMIN, item)
+        self._host.engine.schedule()
+
+    def _use(self, view: SentinelView) -> None:
+        clients = self._front.clients
+        if view.master is None:  # shard 0 has restarted; the next switch needs the old address
+            view = msgspec.structs.replace(view, master=clients.sentinel.master)
+        if view.master != clients.sentinel.master:
+            self._stable_polls = 0
+        if view.epoch and self._announced.master is None:
+            self._announced = view
+        clients.sentinel = view
+
+    def _announce(self, view: SentinelView) -> None:
+        message, self._announced = switch_message(self._announced, view), view
+        if message is None:
+            return
+        # Not published to the cluster: every shard tells its own subscribers.
+        self._front.messages.subscriptions.deliver(CHANNEL, SWITCH_CHANNEL, message)
+        self.port.publish(message)
+        if self._shard == 0:
+            logger.info(LogEvent("sentinel master changed", switch=message.decode()))

@@ -1,0 +1,57 @@
+"""One node's Sentinel view. Several nodes are in tests/cluster/test_redis_habits.py."""
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from rafter_kv.front_end.message_hub import CHANNEL
+from rafter_kv.front_end.sentinel_view import SWITCH_CHANNEL, SentinelNode, SentinelView
+from rafter_transport.payload import PayloadError
+from rafterd.sentinel.service import ANNOUNCE_POLLS
+from rafterd.words import Counter, ShardState
+from tests.daemon.clients.test_node_watch import Monitor
+from tests.daemon.engine_bench import run
+from tests.daemon.shard_kit import RunningServices, make_config
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_node_names_itself_only_while_it_serves_with_a_quorum(tmp_path: Path, nodes: int) -> None:
+    async def main() -> None:
+        async with RunningServices(make_config(tmp_path, nodes=nodes)) as running:
+            for state in ShardState:
+                running.shared.set_counter(0, Counter.STATE, state)
+                running.services.publish()
+                is_usable = state == ShardState.SERVING and nodes == 1
+                assert running.services.front.clients.sentinel.is_down != is_usable
+
+    run(main())
+
+
+def test_a_malformed_report_is_refused(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with RunningServices(make_config(tmp_path)) as running:
+            for content in (0, b"", b"\x90", "text"):
+                with pytest.raises(PayloadError, match="invalid sentinel-report"):
+                    running.services.receive_admin(2, 0, [["sentinel-report", 0, content]])
+
+    run(main())
+
+
+def test_a_switch_is_announced_once_after_the_new_master_has_lasted(tmp_path: Path) -> None:
+    async def main() -> None:
+        running = RunningServices(make_config(tmp_path, shards=2), shard=1)
+        services, subscriber = running.services, Monitor()
+        services.front.messages.subscriptions.add(CHANNEL, SWITCH_CHANNEL, subscriber)
+        for port in (1, 2, 3, 3):
+            assert subscriber.seen == b""
+            view = SentinelView(master=SentinelNode("id", "host", port), is_down=False, epoch=port)
+            services.receive_admin(1, 0, [["sentinel-view", 0, msgspec.msgpack.encode(view)]])
+            assert services.front.clients.sentinel == view
+            for _ in range(ANNOUNCE_POLLS - 1):
+                services.publish()
+        await running.__aexit__()
+        assert subscriber.seen.count(b"mymaster") == 1
+        assert b"mymaster host 1 host 3" in subscriber.seen
+
+    run(main())
