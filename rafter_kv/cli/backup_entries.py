@@ -8,7 +8,7 @@ from typing import Any, Final, TypeAlias
 
 from rafter_kv.cli.blocks import BackupError
 from rafter_kv.data_commands.plain_streams import plain_stream
-from rafter_kv.data_commands.plain_values import plain_value
+from rafter_kv.data_commands.plain_values import plain_value, with_moved_deadlines
 from rafter_kv.rdb.file_reader import Entry
 from rafter_kv.rdb.values import StreamData, StreamEntry, Value
 from rafter_kv.state.image_frames import SnapshotError
@@ -68,7 +68,7 @@ def image_content(chunks: Iterable[bytes], ahead_ms: int) -> Iterator[Entry | Co
                 yield Entry(database, key, _moved(deadline_ms, ahead_ms), value, iter(()))
         elif kind == FrameKind.COLLECTION:
             number, key, deadline_ms, part, is_last = fields
-            parts = _values(number, part, is_last, frames)
+            parts = _values(number, part, is_last, frames, ahead_ms)
             value = next(parts)
             yield Entry(database, key, _moved(deadline_ms, ahead_ms), value, parts)
             for _ in parts:
@@ -93,7 +93,7 @@ def _sound_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
 
 
 def _values(
-    number: int, part: list[Any], is_last: bool, frames: Iterator[list[Any]]
+    number: int, part: list[Any], is_last: bool, frames: Iterator[list[Any]], ahead_ms: int
 ) -> Iterator[Value]:
     """Yield a value by its parts, whose further ones are in the next frames."""
     stream = Stream()
@@ -103,7 +103,7 @@ def _values(
             yield _part_of_stream(part, is_last, stream)
         else:
             value.take_part(part)
-            yield plain_value(value)
+            yield with_moved_deadlines(plain_value(value), -ahead_ms)
         if is_last:
             return
         _, part, is_last = next(frames)

@@ -6,10 +6,18 @@ from collections.abc import Generator
 from typing import Final
 
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
+from rafter_kv.data_commands.dumped_deadlines import AHEAD, has_field_deadlines
+from rafter_kv.data_commands.hash_access import of_live_fields
 from rafter_kv.data_commands.long_commands import begin
 from rafter_kv.data_commands.long_replies import is_long
 from rafter_kv.data_commands.plain_streams import plain_parts_of_stream
-from rafter_kv.data_commands.plain_values import keep_parts, kept_value, plain_parts, plain_value
+from rafter_kv.data_commands.plain_values import (
+    keep_parts,
+    kept_value,
+    plain_parts,
+    plain_value,
+    with_moved_deadlines,
+)
 from rafter_kv.data_commands.rows import DANGEROUS_TO_KEYS, GROW, READ, VARIES, Row
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.payload import (
@@ -32,6 +40,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
 from rafter_kv.values.collection import Value
+from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.long_string import LONG_BYTES, LongString
 from rafter_kv.values.sorted_set import SortedSet
 from rafter_kv.values.stream import Stream
@@ -61,11 +70,18 @@ def dump_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return begin(dump_stream_in_slices(plain_parts_of_stream(value)))
     if arguments[0] == EXACT_DUMP and isinstance(value, SortedSet) and value.is_converted:
         return _CONVERTED + dump(plain_value(value))
+    return (
+        of_live_fields(value, now_ms, _dumped) if isinstance(value, HashValue) else _dumped(value)
+    )
+
+
+def _dumped(value: Value) -> Result:
     count = len(value)
     if count > LONG_BYTES if isinstance(value, (bytes, LongString)) else is_long(value, count):
         parts = plain_parts(value)
         if parts is not None:
-            return LongCommand(dump_in_slices(count, parts))
+            earliest_ms = 0 if isinstance(value, bytes) else value.first_deadline_ms()
+            return LongCommand(dump_in_slices(count, parts, earliest_ms))
     return dump(plain_value(value))
 
 
@@ -87,9 +103,9 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if ttl_ms:
         deadline_ms = ttl_ms if b"ABSTTL" in options else min(ttl_ms + now_ms, INTEGER_MAX)
     if len(payload) > _PAYLOAD_AT_ONCE_BYTES:
-        return LongCommand(_restore_in_slices(keyspace, key, payload, deadline_ms, now_ms))
+        return LongCommand(_restore_in_slices(keyspace, key, payload, options, deadline_ms, now_ms))
     try:
-        data = load(payload.removeprefix(_CONVERTED))
+        data = with_moved_deadlines(load(payload.removeprefix(_CONVERTED)), options.get(AHEAD, 0))
         value = kept_value(data, is_converted=payload.startswith(_CONVERTED))
     except RdbError as error:
         return _refusal(error)
@@ -97,11 +113,17 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _restore_in_slices(
-    keyspace: KeySpace, key: bytes, payload: bytes, deadline_ms: int, now_ms: int
+    keyspace: KeySpace,
+    key: bytes,
+    payload: bytes,
+    options: dict[bytes, int],
+    deadline_ms: int,
+    now_ms: int,
 ) -> Generator[int, None, Result]:
     try:
         parts = yield from load_in_slices(payload, _PART_BYTES)
-        value = yield from keep_parts(parts)
+        ahead_ms = options.get(AHEAD, 0)
+        value = yield from keep_parts(with_moved_deadlines(part, ahead_ms) for part in parts)
     except RdbError as error:
         return _refusal(error)
     return _keep(keyspace, key, value, deadline_ms, now_ms)
@@ -124,9 +146,9 @@ def _keep(keyspace: KeySpace, key: bytes, value: Value, deadline_ms: int, now_ms
     return OK
 
 
-def _options(arguments: Arguments) -> set[bytes]:
-    """Return the names of the options. Raises CommandError as Redis refuses them."""
-    found: set[bytes] = set()
+def _options(arguments: Arguments) -> dict[bytes, int]:
+    """Return the options with their numbers. Raises CommandError as Redis refuses them."""
+    found: dict[bytes, int] = {}
     remaining = iter(arguments[4:])
     for argument in remaining:
         option = argument.upper()
@@ -140,9 +162,13 @@ def _options(arguments: Arguments) -> set[bytes]:
                 raise CommandError(NOT_AN_INTEGER)
             if number < 0 or (option == b"FREQ" and number > _FREQUENCY_MAX):
                 raise CommandError(_INVALID_IDLE_TIME if other == b"FREQ" else _INVALID_FREQUENCY)
-        elif option not in (b"REPLACE", b"ABSTTL"):
+            found[option] = number
+        elif option == AHEAD and has_field_deadlines(arguments[3]):
+            found[option] = parse_integer(next(remaining, b"")) or 0
+        elif option in (b"REPLACE", b"ABSTTL"):
+            found[option] = 0
+        else:
             raise CommandError(SYNTAX_ERROR)
-        found.add(option)
     return found
 
 

@@ -1,11 +1,13 @@
 """The commands of hashes."""
 
+from functools import partial
 from itertools import chain
 from typing import Final
 
 from rafter_kv.command_spec import Division, Joining
 from rafter_kv.data_commands import long_double
 from rafter_kv.data_commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
+from rafter_kv.data_commands.hash_access import of_live_fields, read_hash, take_hash
 from rafter_kv.data_commands.long_commands import pairs_in_parts, sample_in_parts, samples_long
 from rafter_kv.data_commands.long_replies import reply_in_parts, reply_of
 from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
@@ -30,14 +32,12 @@ from rafter_kv.results import (
     OUT_OF_RANGE,
     PAIRS,
     SYNTAX_ERROR,
-    WRONG_TYPE,
     Arguments,
-    CommandError,
     Result,
     wrong_arity,
 )
+from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.values.collection import Value
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.table import Table
 
@@ -45,31 +45,21 @@ _REPEATED_MAX: Final = 1 << 20
 """Fields that one HRANDFIELD with a negative count returns."""
 
 
-def _as_hash(value: Value | None) -> HashValue | None:
-    if value is None or isinstance(value, HashValue):
-        return value
-    raise CommandError(WRONG_TYPE)
-
-
-def _read(keyspace: KeySpace, key: bytes, now_ms: int) -> HashValue | None:
-    return _as_hash(keyspace.read(key, now_ms))
-
-
-def _take(keyspace: KeySpace, key: bytes, now_ms: int) -> HashValue | None:
-    return _as_hash(keyspace.take(key, now_ms))
-
-
 def hset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSET key field value [field value ...], and HMSET."""
     if len(arguments) % 2:
         return wrong_arity(arguments[0])
     key = arguments[1]
-    fields = _take(keyspace, key, now_ms)
+    fields = take_hash(keyspace, key, arguments, now_ms)
     if fields is None:
         fields = HashValue()
     added = 0
     for at in range(2, len(arguments), 2):
-        added += fields.put(arguments[at], arguments[at + 1])
+        field = arguments[at]
+        if fields.put(field, arguments[at + 1]):
+            added += 1
+        else:
+            fields.persist(field)
     keyspace.changed(key, fields, b"hset")
     return OK if arguments[0] == b"HMSET" else added
 
@@ -77,7 +67,7 @@ def hset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def hsetnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSETNX key field value."""
     key, field, value = arguments[1:]
-    fields = _take(keyspace, key, now_ms) or HashValue()
+    fields = take_hash(keyspace, key, arguments, now_ms) or HashValue()
     if fields.get(field) is not None:
         return 0
     fields.put(field, value)
@@ -87,61 +77,71 @@ def hsetnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 def hget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HGET key field."""
-    fields = _read(keyspace, arguments[1], now_ms)
-    return None if fields is None else fields.get(arguments[2])
+    fields = read_hash(keyspace, arguments[1], now_ms)
+    return None if fields is None else fields.get_at(arguments[2], now_ms)
 
 
 def hmget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HMGET key field [field ...]."""
-    fields = _read(keyspace, arguments[1], now_ms)
+    fields = read_hash(keyspace, arguments[1], now_ms)
     if fields is None:
         return [None] * (len(arguments) - 2)
-    return [fields.get(field) for field in arguments[2:]]
+    return [fields.get_at(field, now_ms) for field in arguments[2:]]
 
 
 def hgetall(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HGETALL key."""
-    fields = _read(keyspace, arguments[1], now_ms)
-    if fields is None:
-        return [MAP]
-    return reply_of(fields, MAP, 2 * len(fields), chain.from_iterable(fields.table.items()))
+    fields = read_hash(keyspace, arguments[1], now_ms)
+    return [MAP] if fields is None else of_live_fields(fields, now_ms, _pairs)
 
 
 def hkeys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HKEYS key."""
-    fields = _read(keyspace, arguments[1], now_ms)
-    return [] if fields is None else reply_of(fields, "", len(fields), fields.table.members())
+    fields = read_hash(keyspace, arguments[1], now_ms)
+    return [] if fields is None else of_live_fields(fields, now_ms, _names)
 
 
 def hvals(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HVALS key."""
-    fields = _read(keyspace, arguments[1], now_ms)
-    return [] if fields is None else reply_of(fields, "", len(fields), fields.table.values())
+    fields = read_hash(keyspace, arguments[1], now_ms)
+    return [] if fields is None else of_live_fields(fields, now_ms, _values)
+
+
+def _pairs(fields: HashValue) -> Result:
+    return reply_of(fields, MAP, 2 * len(fields), chain.from_iterable(fields.table.items()))
+
+
+def _names(fields: HashValue) -> Result:
+    return reply_of(fields, "", len(fields), fields.table.members())
+
+
+def _values(fields: HashValue) -> Result:
+    return reply_of(fields, "", len(fields), fields.table.values())
 
 
 def hlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HLEN key."""
-    fields = _read(keyspace, arguments[1], now_ms)
-    return 0 if fields is None else len(fields)
+    fields = read_hash(keyspace, arguments[1], now_ms)
+    return 0 if fields is None else len(fields) - fields.expired_count(now_ms)
 
 
 def hexists(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HEXISTS key field."""
-    fields = _read(keyspace, arguments[1], now_ms)
-    return int(fields is not None and fields.get(arguments[2]) is not None)
+    fields = read_hash(keyspace, arguments[1], now_ms)
+    return int(fields is not None and fields.get_at(arguments[2], now_ms) is not None)
 
 
 def hstrlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSTRLEN key field."""
-    fields = _read(keyspace, arguments[1], now_ms)
-    value = None if fields is None else fields.get(arguments[2])
+    fields = read_hash(keyspace, arguments[1], now_ms)
+    value = None if fields is None else fields.get_at(arguments[2], now_ms)
     return 0 if value is None else len(value)
 
 
 def hdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HDEL key field [field ...]."""
     key = arguments[1]
-    fields = _take(keyspace, key, now_ms)
+    fields = take_hash(keyspace, key, arguments, now_ms)
     if fields is None:
         return 0
     removed = sum(fields.remove(field) for field in arguments[2:])
@@ -156,7 +156,7 @@ def hincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     amount = parse_integer(text)
     if amount is None:
         return NOT_AN_INTEGER
-    fields = _take(keyspace, key, now_ms) or HashValue()
+    fields = take_hash(keyspace, key, arguments, now_ms) or HashValue()
     old = fields.get(field)
     value = 0 if old is None else parse_integer(old)
     if value is None:
@@ -178,7 +178,7 @@ def hincrbyfloat(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
         return "-ERR value is NaN or Infinity"
     if amount is None:
         return NOT_A_FLOAT
-    fields = _take(keyspace, key, now_ms) or HashValue()
+    fields = take_hash(keyspace, key, arguments, now_ms) or HashValue()
     old = fields.get(field)
     try:
         value = long_double.parse(b"0" if old is None else old)
@@ -196,8 +196,8 @@ def hrandfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HRANDFIELD key [count [WITHVALUES]]. A negative count may return a field several times."""
     chance = keyspace.chance_of_read()
     if len(arguments) == 2:
-        fields = _read(keyspace, arguments[1], now_ms)
-        return None if fields is None else fields.table.pick(chance.below)
+        fields = read_hash(keyspace, arguments[1], now_ms)
+        return None if fields is None else of_live_fields(fields, now_ms, partial(_pick, chance))
     count = parse_integer(arguments[2])
     if count is None:
         return NOT_AN_INTEGER
@@ -206,14 +206,24 @@ def hrandfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return SYNTAX_ERROR
     if count < -_REPEATED_MAX:
         return OUT_OF_RANGE
-    fields = _read(keyspace, arguments[1], now_ms)
-    if fields is not None and samples_long(fields, count):
+    fields = read_hash(keyspace, arguments[1], now_ms)
+    if fields is None:
+        return []
+    return of_live_fields(fields, now_ms, partial(_sample, chance, count, has_values))
+
+
+def _pick(chance: Chance, fields: HashValue) -> Result:
+    return fields.table.pick(chance.below)
+
+
+def _sample(chance: Chance, count: int, has_values: bool, fields: HashValue) -> Result:
+    if samples_long(fields, count):
         parts = sample_in_parts(fields.table, count, chance.below)
         if has_values:
             parts = pairs_in_parts(fields.table, parts)
         return reply_in_parts(PAIRS if has_values else "", parts, [fields])
-    chosen = [] if fields is None else fields.table.sample(count, chance.below)
-    if fields is None or not has_values:
+    chosen = fields.table.sample(count, chance.below)
+    if not has_values:
         return [*chosen]
     result: list[Result] = [PAIRS]
     for field in chosen:
@@ -222,16 +232,35 @@ def hrandfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def hscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """HSCAN key cursor [MATCH pattern] [COUNT count]."""
+    """HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]."""
     position = parse_cursor(arguments[2])
-    fields = _read(keyspace, arguments[1], now_ms)
-    return scan_members(None if fields is None else fields.table, position, arguments[3:], _scanned)
+    fields = read_hash(keyspace, arguments[1], now_ms)
+    if fields is None:
+        return [b"0", []]
+    options = paired_options(arguments)
+    show = partial(_scanned, fields, now_ms, len(options) == len(arguments) - 3)
+    return scan_members(fields.table, position, options, show)
 
 
-def _scanned(table: Table, fields: list[bytes]) -> list[Result]:
+def paired_options(arguments: Arguments) -> list[bytes]:
+    """Return the options of HSCAN without NOVALUES."""
+    options: list[bytes] = []
+    for word in arguments[3:]:
+        if len(options) % 2 or word.upper() != b"NOVALUES":
+            options.append(word)
+    return options
+
+
+def _scanned(
+    fields: HashValue, now_ms: int, has_values: bool, _table: Table, names: list[bytes]
+) -> list[Result]:
     result: list[Result] = []
-    for field in fields:
-        result += (field, table.get(field))
+    for name in names:
+        value = fields.get_at(name, now_ms)
+        if value is not None:
+            result.append(name)
+            if has_values:
+                result.append(value)
     return result
 
 

@@ -9,6 +9,7 @@ from rafter_kv.data_commands.rows import READ, VARIES, Row
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, Result
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
+from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
 from rafter_kv.values.set_value import SetValue
@@ -81,7 +82,8 @@ def _encoding(value: Value) -> bytes:
             is_packed = len(value) <= _PACKED_FIELDS_MAX and all(
                 _are_short(pair) for pair in value.table.items()
             )
-            return b"listpack" if is_packed else b"hashtable"
+            packed = b"listpackex" if isinstance(value, ExpiringHash) else b"listpack"
+            return packed if is_packed else b"hashtable"
         case SetValue():
             members = value.table.members()
             if len(value) <= _INTEGERS_MAX and all(parse_integer(m) is not None for m in members):

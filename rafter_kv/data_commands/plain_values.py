@@ -13,6 +13,7 @@ from rafter_kv.rdb.errors import RdbError
 from rafter_kv.results import CommandError
 from rafter_kv.state.keyspace import type_name
 from rafter_kv.values.collection import Collection, Value
+from rafter_kv.values.expiring_hash import DEADLINE_MAX, ExpiringHash, as_expiring
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
 from rafter_kv.values.long_string import BLOCK_BYTES, LongString
@@ -30,7 +31,7 @@ def plain_value(value: Value) -> plain.Value:
         case LongString():
             return value.whole()
         case HashValue():
-            return plain.HashData(dict(value.table.items()))
+            return _plain_hash(value, dict(value.table.items()))
         case SortedSet():
             return plain.SortedSetData(dict(value.table.items()))
         case ListValue():
@@ -41,6 +42,35 @@ def plain_value(value: Value) -> plain.Value:
             return plain_stream(value)
         case _:
             raise CommandError(f"-ERR values of type {type_name(value)} cannot be dumped")
+
+
+def _plain_hash(value: HashValue, fields: dict[bytes, bytes]) -> plain.HashData:
+    if not isinstance(value, ExpiringHash):
+        return plain.HashData(fields)
+    deadlines = {field: value.deadline_ms(field) for field in fields}
+    return plain.HashData(fields, {field: ms for field, ms in deadlines.items() if ms})
+
+
+def with_moved_deadlines(data: plain.Value, by_ms: int) -> plain.Value:
+    """Return a value or a part in which the deadlines of hash fields are so much later."""
+    if not by_ms or not isinstance(data, plain.HashData):
+        return data
+    return plain.HashData(
+        data.fields, {field: _in_range(ms + by_ms) for field, ms in data.deadlines.items()}
+    )
+
+
+def _with_deadlines(fields: HashValue, deadlines: dict[bytes, int]) -> HashValue:
+    if not deadlines:
+        return fields
+    expiring = as_expiring(fields)
+    for field, deadline_ms in deadlines.items():
+        expiring.set_deadline(field, _in_range(deadline_ms))
+    return expiring
+
+
+def _in_range(deadline_ms: int) -> int:
+    return min(max(1, deadline_ms), DEADLINE_MAX)
 
 
 def plain_parts(value: Value) -> Iterator[plain.Value] | None:
@@ -54,7 +84,7 @@ def plain_parts(value: Value) -> Iterator[plain.Value] | None:
         case LongString():
             return iter(value.blocks())
         case HashValue():
-            return (plain.HashData(dict(items)) for items in slices_of(value.table.items()))
+            return (_plain_hash(value, dict(items)) for items in slices_of(value.table.items()))
         case SortedSet():
             return (plain.SortedSetData(dict(items)) for items in slices_of(value.table.items()))
         case ListValue():
@@ -80,6 +110,7 @@ def keep_parts(parts: Iterator[plain.Value]) -> Generator[int, None, Value]:
             case plain.HashData(texts):
                 for field, text in texts.items():
                     is_sound &= fields.put(field, text)
+                fields = _with_deadlines(fields, part.deadlines)
             case plain.SortedSetData(numbers):
                 for member, score in numbers.items():
                     is_sound &= scores.put(member, score)
@@ -123,7 +154,7 @@ def kept_value(data: plain.Value, *, is_converted: bool = False) -> Value:
             fresh = HashValue()
             for field, text in fields.items():
                 fresh.put(field, text)
-            return fresh
+            return _with_deadlines(fresh, data.deadlines)
         case plain.SortedSetData(scores):
             ordered = SortedSet()
             ordered.is_compact = not is_converted

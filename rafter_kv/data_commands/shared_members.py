@@ -67,5 +67,5 @@ def make_copies(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Iterat
                 yield STEPS_PER_SLICE
     elif table.copies(1):
         for member in arguments[positions]:
-            if table.unshare(member):
+            if value.unshare(member) if isinstance(value, HashValue) else table.unshare(member):
                 yield STEPS_PER_SLICE

@@ -75,7 +75,7 @@ class _Pattern:
                     self._joined[key] = value.whole()
                 return self._joined[key]
             return value if isinstance(value, bytes) else None
-        return value.get(self._field) if isinstance(value, HashValue) else None
+        return value.get_at(self._field, now_ms) if isinstance(value, HashValue) else None
 
 
 class _Options:

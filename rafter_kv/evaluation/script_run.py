@@ -256,6 +256,8 @@ class ScriptRun(ScriptCalls):
             refusal = self._refuse(self._user, command)
             if refusal is not None:
                 return refusal
+        if spec.level > 1 and spec.level > self._environment.front_end.feature_level:
+            return _UNKNOWN
         name = command[0] = spec.name
         try:
             if name not in _CALLABLE:

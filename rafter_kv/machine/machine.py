@@ -55,6 +55,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.script_requests import RUN
 from rafter_kv.state.databases import without_mark
+from rafter_kv.state.expired_fields import remove_expired_fields
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.sessions import BatchStatus, Session
 
@@ -165,6 +166,7 @@ class KeyValueMachine(MachineState):
             self._watch.begin_entry(self._databases, now_ms, is_proposed_here=batches is not None)
         for keyspace in self._databases.used():
             keyspace.remove_due(min(now_ms, expiry_ms), DUE_KEYS_PER_UPDATE_MAX)
+            remove_expired_fields(keyspace, min(now_ms, expiry_ms))
         self._sessions.evict(now_ms)
         return items
 

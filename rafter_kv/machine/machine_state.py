@@ -144,15 +144,15 @@ class MachineState(ServedMachine):
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """The earliest deadline of a key that is not removed yet; None without deadlines.
+        """The earliest deadline of a key or hash field that is not removed yet, or None.
 
         When it has passed and nothing is being written, the leader proposes an entry without
         batches: its stamp is what removes the keys, on all replicas alike.
         """
         used = self._databases.used()
         if len(used) == 1:
-            return used[0].deadlines.next_ms()
-        times = [keyspace.deadlines.next_ms() for keyspace in used]
+            return used[0].next_deadline_ms()
+        times = [keyspace.next_deadline_ms() for keyspace in used]
         return min([time for time in times if time is not None], default=None)
 
     def forgets(self, session: int, now_ms: int) -> bool:

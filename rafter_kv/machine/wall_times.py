@@ -8,9 +8,11 @@ that results tell. So all replicas apply the same commands, whatever their versi
 from collections.abc import Sequence
 
 from rafter_kv.data_commands.arguments import INTEGER_MAX, VALUE_CONDITIONS, parse_integer
+from rafter_kv.data_commands.dumped_deadlines import AHEAD, has_field_deadlines, moved_payload
+from rafter_kv.data_commands.field_arguments import parse_fields
 from rafter_kv.machine.batch import Batch
 from rafter_kv.machine.steps import OTHER, RESULT
-from rafter_kv.results import Result
+from rafter_kv.results import CommandError, Result
 from rafter_kv.state.databases import MARKS, without_mark
 
 _FIRST_OPTION = {b"SET": 3, b"GETEX": 2, b"XCLAIM": 6}
@@ -19,10 +21,17 @@ _UNIT_MILLISECONDS = {
     b"PXAT": 1,
     b"EXPIREAT": 1000,
     b"PEXPIREAT": 1,
-    b"EXPIRETIME": 1000,
-    b"PEXPIRETIME": 1,
     b"TIME": 1,
 }
+_RESULT_UNITS = {
+    b"EXPIRETIME": 1000,
+    b"PEXPIRETIME": 1,
+    b"HEXPIRETIME": 1000,
+    b"HPEXPIRETIME": 1,
+    b"DUMP": 1,
+    b"RAFTER.DUMP": 1,
+}
+_OF_FIELDS = (b"HEXPIREAT", b"HPEXPIREAT", b"HGETEX", b"HSETEX")
 _RESTORE = (b"RESTORE", b"RESTORE-ASKING")
 _WITH_VALUE = (b"EX", b"PX", b"EXAT", b"PXAT", *VALUE_CONDITIONS)
 
@@ -44,15 +53,21 @@ def with_group_times(batch: Batch, ahead_ms: int) -> Batch:
 def with_times_of_day(
     commands: Sequence[Sequence[bytes]], results: Sequence[Result], ahead_ms: int
 ) -> list[Result]:
-    """Return results in which EXPIRETIME and PEXPIRETIME tell times of day."""
+    """Return results in which the deadlines of keys and of hash fields are times of day."""
     moved = list(results)
     for position, command in enumerate(commands):
-        result = moved[position]
-        if type(result) is int and result >= 0:
-            unit_ms = unit_of_result(command)
-            if unit_ms:
-                moved[position] = result - _rounded_up(ahead_ms, unit_ms)
+        unit_ms = unit_of_result(command)
+        if unit_ms:
+            moved[position] = _earlier_result(moved[position], _rounded_up(ahead_ms, unit_ms))
     return moved
+
+
+def _earlier_result(result: Result, amount: int) -> Result:
+    if isinstance(result, bytes):
+        return moved_payload(result, -amount)
+    if isinstance(result, list) and result and type(result[0]) is int:
+        return [_earlier_result(each, amount) for each in result]
+    return result - amount if type(result) is int and result >= 0 else result
 
 
 def unit_of_result(command: Sequence[bytes]) -> int:
@@ -63,7 +78,7 @@ def unit_of_result(command: Sequence[bytes]) -> int:
     _, plain = without_mark(command)
     if plain[0] == RESULT:
         return int(plain[1]) if len(plain) > 1 else 0
-    return _UNIT_MILLISECONDS[plain[0]] if plain[0] in (b"EXPIRETIME", b"PEXPIRETIME") else 0
+    return _RESULT_UNITS.get(plain[0], 0)
 
 
 def in_group_time(command: Sequence[bytes], ahead_ms: int) -> Sequence[bytes]:
@@ -75,6 +90,10 @@ def in_group_time(command: Sequence[bytes], ahead_ms: int) -> Sequence[bytes]:
     name = command[0]
     if name in (b"EXPIREAT", b"PEXPIREAT"):
         return [*command[:2], _moved_time(name, command[2], ahead_ms), *command[3:]]
+    if name in _OF_FIELDS:
+        return _with_moved_field_time(command, ahead_ms)
+    if name in _RESTORE and has_field_deadlines(command[3]):
+        command = [*command[:4], AHEAD, b"%d" % ahead_ms, *command[4:]]
     if name in _RESTORE and b"ABSTTL" in map(bytes.upper, command[4:]):
         return [*command[:2], _moved_time(b"PXAT", command[2], ahead_ms), *command[3:]]
     position = _FIRST_OPTION.get(name, len(command))
@@ -87,6 +106,17 @@ def in_group_time(command: Sequence[bytes], ahead_ms: int) -> Sequence[bytes]:
             moved[position + 1] = _moved_time(option, command[position + 1], ahead_ms)
         position += 2 if option in _WITH_VALUE else 1
     return moved or command
+
+
+def _with_moved_field_time(command: Sequence[bytes], ahead_ms: int) -> Sequence[bytes]:
+    try:
+        options = parse_fields(command, 0)
+    except CommandError:
+        return command  # for the state machine to refuse
+    if not options.expiry.endswith(b"AT"):
+        return command
+    at = options.time_at
+    return [*command[:at], _moved_time(options.expiry, command[at], ahead_ms), *command[at + 1 :]]
 
 
 def _moved_time(unit: bytes, text: bytes, ahead_ms: int) -> bytes:

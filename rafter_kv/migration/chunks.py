@@ -24,6 +24,7 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.table import OPERATIONS
 from rafter_kv.results import CommandError, Portions, discard_result
 from rafter_kv.state.scripts import script_name
+from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.packed_collection import PackedCollection
 
 if TYPE_CHECKING:
@@ -42,6 +43,9 @@ DEADLINE: Final = 5
 SCRIPT: Final = 6
 LIBRARIES: Final = 7
 
+SET_FIELDS: Final = b"RAFTER.SETFIELDS"
+"""key [field value deadline]…, in a REPLAY. The deadline is 0 for none, and empty to remove."""
+
 
 def import_chunk(databases: Databases, chunk: bytes) -> Work:
     """Apply the records of a chunk incrementally."""
@@ -54,6 +58,8 @@ def import_chunk(databases: Databases, chunk: bytes) -> Work:
         if kind == PART:
             databases.migration.add_part(record[1], record[2])
             cost += 4 * STEPS_PER_SLICE
+        elif kind == REPLAY and record[5][0] == SET_FIELDS:
+            yield from _set_fields(databases.open(record[1]), record[5])
         elif kind == REPLAY:
             yield from _replay(databases.open(record[1]), *record[2:])
         elif kind == SCRIPT:
@@ -81,6 +87,8 @@ def _import_key(databases: Databases, kind: int, record: list[Any]) -> None:
         keyspace.remove(key)
     elif kind == PUT:
         keyspace.put(key, record[4])
+    elif keyspace.look_at(key, 0) is None:
+        return  # a hash whose fields have all expired here
     if deadline_ms is not None:
         keyspace.set_deadline(key, deadline_ms)
 
@@ -96,3 +104,20 @@ def _replay(keyspace: KeySpace, key: bytes, now_ms: int, seed: int, command: Arg
     keyspace.seed = None
     keyspace.clear_deadline(key)
     yield len(command)
+
+
+def _set_fields(keyspace: KeySpace, command: Arguments) -> Work:
+    fields = keyspace.take(command[1], 0) or ExpiringHash()
+    assert isinstance(fields, ExpiringHash), "a value that changes its type is sent whole"
+    for at in range(2, len(command), 3):
+        name, text, deadline = command[at : at + 3]
+        yield STEPS_PER_SLICE if fields.unshare(name) else 4
+        if not deadline:
+            fields.remove(name)
+            continue
+        fields.put(name, text)
+        if deadline == b"0":
+            fields.persist(name)
+        else:
+            fields.set_deadline(name, int(deadline))
+    keyspace.changed(command[1], fields, b"")

@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.waiting import POPS
+from rafter_kv.migration.chunks import SET_FIELDS
+from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.list_value import ListValue
 
 if TYPE_CHECKING:
@@ -14,6 +16,8 @@ if TYPE_CHECKING:
     from rafter_kv.values.collection import Collection
 
 _LIST_MOVES: Final = frozenset((b"LMOVE", b"BLMOVE", b"RPOPLPUSH", b"BRPOPLPUSH"))
+_FIELD_BYTES: Final = 128
+_FIELDS_BYTES_MAX: Final = 1 << 20
 _DIVISIBLE: Final = POPS | _LIST_MOVES | {b"SMOVE", b"XREADGROUP"}
 
 
@@ -27,6 +31,8 @@ def narrowed(
     name, keys = spec.name, spec.keys(command)
     if not spec.is_write or key not in keys:
         return None
+    if spec.group == "hash" and isinstance(value, ExpiringHash):
+        return _present_fields(key, value, command[2:])
     if spec.routing is Routing.KEY:
         return () if spec.group == "generic" else command
     if name not in _DIVISIBLE:
@@ -45,6 +51,21 @@ def narrowed(
         return [*command[: -2 * len(keys)], *[key] * len(ids), *ids]
     assert isinstance(value, ListValue), "it was changed by one of the _LIST_MOVES"
     return _half_of_move(command, key, value)
+
+
+def _present_fields(key: bytes, value: ExpiringHash, names: Arguments) -> Arguments | None:
+    """Return the outcome of a write, since its fields may have expired at the target by now.
+
+    An argument that is mistaken for a field is harmless.
+    """
+    command, size_bytes = [SET_FIELDS, key], 0
+    for name in names:
+        text = value.get(name)
+        command += (name, text or b"", b"" if text is None else b"%d" % value.deadline_ms(name))
+        size_bytes += len(text or b"") + _FIELD_BYTES
+        if size_bytes > _FIELDS_BYTES_MAX:
+            return None
+    return command
 
 
 def _half_of_move(command: Arguments, key: bytes, value: ListValue) -> Arguments:

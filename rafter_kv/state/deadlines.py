@@ -24,6 +24,11 @@ To make a thousand empty dicts takes a millisecond where memory is cold.
 _NO_HEAP: Final[list[tuple[int, bytes]]] = []
 
 
+def earlier(one_ms: int | None, other_ms: int | None) -> int | None:
+    """Return the earlier of two deadlines; None stands for never."""
+    return other_ms if one_ms is None or (other_ms is not None and other_ms < one_ms) else one_ms
+
+
 class Deadlines:
     """Deadlines in milliseconds of log time. The caller says which bucket a key belongs to."""
 

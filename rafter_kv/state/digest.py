@@ -15,6 +15,7 @@ from rafter_kv.state.databases import Databases
 from rafter_kv.state.frozen_keys import FrozenKeys
 from rafter_kv.state.removed import dropped
 from rafter_kv.values.collection import Collection, Value
+from rafter_kv.values.kinds import EXPIRING_HASH, NUMBERS
 from rafter_kv.values.long_string import LongString
 from rafter_kv.values.packed_collection import PackedCollection
 from rafter_kv.values.stream import Stream
@@ -121,9 +122,14 @@ def _members(value: Collection) -> Iterator[Any]:
     if kind == "set":
         yield from items
         return
+    number = value.number if isinstance(value, PackedCollection) else NUMBERS[type(value)]
     for name in items:
         content = next(items)
-        yield name, content + 0.0 if kind == "zset" else content  # -0 depends on the encoding
+        deadline_ms = next(items) if number == EXPIRING_HASH else 0
+        if deadline_ms:
+            yield name, content, deadline_ms
+        else:
+            yield name, content + 0.0 if kind == "zset" else content  # -0 depends on the encoding
 
 
 def _stream_members(stream: Stream) -> Iterator[Any]:

@@ -19,7 +19,7 @@ from xxhash import xxh3_64_digest
 from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.change_journal import ChangeJournal
-from rafter_kv.state.deadlines import NO_KEYS
+from rafter_kv.state.deadlines import NO_KEYS, Deadlines, earlier
 from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.frozen_keys import FrozenKeys, KeyBuckets
 from rafter_kv.state.key_changes import CHANGED, EXPIRED, FLUSHED, REMOVED, KeyChange
@@ -161,6 +161,7 @@ class KeySpace(KeyBuckets):
         "entry",
         "events",
         "expired",
+        "field_deadlines",
         "hits",
         "journal",
         "let_go",
@@ -183,6 +184,8 @@ class KeySpace(KeyBuckets):
         """The memory that keys, values and deadlines take, nearly."""
         self.divided_count = 0
         """The number of keys whose value is a `LongString`, which may differ between replicas."""
+        self.field_deadlines: Deadlines | None = None
+        """For each hash, the earliest deadline of its fields; None until a field has one."""
         self.hits = self.misses = self.expired = 0
         # Takes the parts of what was removed at once: to free a million keys takes long.
         self.let_go: Callable[[list[Sized]], None] = _free
@@ -302,7 +305,8 @@ class KeySpace(KeyBuckets):
         May be called from any thread. Frozen keys are given up; look-ups go on to work.
         """
         self.frozen = self.checked = None
-        return [RemovedBuckets([*self.buckets]), *self.deadlines.parts()]
+        of_fields = [] if self.field_deadlines is None else self.field_deadlines.parts()
+        return [RemovedBuckets([*self.buckets]), *self.deadlines.parts(), *of_fields]
 
     def get(self, key: bytes, now_ms: int) -> bytes | None:
         """Return the string of a key that is there at `now_ms`. Changes no key.
@@ -342,8 +346,11 @@ class KeySpace(KeyBuckets):
             if isinstance(value, bytes):
                 return value
             if isinstance(value, PackedCollection):
-                return self._unpack(number, key, value)
-            value.is_used = True
+                value = self._unpack(number, key, value)
+            else:
+                value.is_used = True
+            if self.field_deadlines is not None and value.is_expired(now_ms):
+                return None
         elif self.on_miss is not None and self.on_miss(self, key):
             return self.look_at(key, now_ms)
         return value
@@ -439,9 +446,12 @@ class KeySpace(KeyBuckets):
         if self.moving is not None and value is not None:
             self._moving_touched(key, False)
         if value is None:
+            is_by_fields = self.field_deadlines is not None and not self._is_due(key, now_ms)
             if self._remove(key):
-                self.expired += 1
-                self.note(EXPIRED, key, b"expired")
+                self.expired += not is_by_fields
+                self.note(EXPIRED, key, b"hexpired" if is_by_fields else b"expired")
+                if is_by_fields:
+                    self.notify(b"del", key)
         elif isinstance(value, Collection) and (value.epoch != self._epoch or value.readers):
             return self._fork(key, value)
         return value
@@ -519,8 +529,29 @@ class KeySpace(KeyBuckets):
         size_bytes = value.size_bytes
         self.used_bytes += size_bytes - value.counted_bytes
         value.counted_bytes = size_bytes
+        self._index_fields(key, value.first_deadline_ms())
         if self.awaited and key in self.awaited:
             self.touched[key] = None
+
+    def _index_fields(self, key: bytes, first_ms: int) -> None:
+        index = self.field_deadlines
+        if first_ms:
+            if index is None:
+                index = self.field_deadlines = Deadlines(BUCKET_COUNT)
+            if index.get(self._number_of(key), key) != first_ms:
+                index.set(self._number_of(key), key, first_ms)
+        elif index is not None:
+            index.discard(self._number_of(key), key)
+
+    def next_change_ms(self, key: bytes) -> int | None:
+        """Return when a key or one of its fields expires, None for never."""
+        index, deadline_ms = self.field_deadlines, self.deadline_ms(key)
+        return earlier(deadline_ms, None if index is None else index.get(bucket_of(key), key))
+
+    def next_deadline_ms(self) -> int | None:
+        """Return the earliest deadline of all keys and fields, None without any."""
+        index = self.field_deadlines
+        return earlier(self.deadlines.next_ms(), None if index is None else index.next_ms())
 
     def is_of(self, key: bytes, name: str) -> bool:
         """Tell whether a key that is there has a value of a type, as TYPE names it."""
@@ -656,6 +687,8 @@ class KeySpace(KeyBuckets):
             if key not in self.buckets[bucket_of(key)]
         }
         parts = self.deadlines.clear()
+        if self.field_deadlines is not None:
+            parts += self.field_deadlines.clear()
         parts += (RemovedBuckets(self.buckets), RemovedKeys(self._live))
         self.buckets, self._live = [NO_KEYS] * BUCKET_COUNT, {}
         self.used_bytes = self.collection_count = self.divided_count = 0
@@ -683,6 +716,7 @@ class KeySpace(KeyBuckets):
             value.is_dropped = False
             self.used_bytes += value.counted_bytes
             self._count(value, 1)
+            self._index_fields(key, value.first_deadline_ms())
             if not isinstance(value, PackedCollection):
                 self._use(key)
             if self.awaited and key in self.awaited:
@@ -696,6 +730,7 @@ class KeySpace(KeyBuckets):
             return
         self.used_bytes -= value.counted_bytes
         self._count(value, -1)
+        self._index_fields(key, 0)
         if self.awaited and key in self.awaited:
             self.touched[key] = None
         self._live.pop(key, None)

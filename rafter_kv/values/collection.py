@@ -59,6 +59,14 @@ class Collection:
         """
         raise NotImplementedError
 
+    def first_deadline_ms(self) -> int:
+        """Return the earliest deadline of a member, 0 if none has one."""
+        return 0
+
+    def is_expired(self, now_ms: int) -> bool:  # noqa: ARG002 - overridden
+        """Tell whether all members are past their deadlines. Not for packed collections."""
+        return False
+
     def has_news(self, seen: bytes) -> bool:
         """Return whether it has a later entry than the id `seen`: for streams alone."""
         raise NotImplementedError

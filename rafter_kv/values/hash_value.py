@@ -41,8 +41,29 @@ class HashValue(Collection):
         value: bytes | None = self.table.get(field)
         return value
 
+    def get_at(self, field: bytes, now_ms: int) -> bytes | None:  # noqa: ARG002 - overridden
+        """Do as `get`, but return None for an expired field."""
+        value: bytes | None = self.table.get(field)
+        return value
+
+    def deadline_ms(self, field: bytes) -> int:  # noqa: ARG002 - overridden
+        """Return the deadline of a field, 0 if it has none."""
+        return 0
+
+    def expired_count(self, now_ms: int) -> int:  # noqa: ARG002 - overridden
+        """Count the fields that have expired and are not removed yet."""
+        return 0
+
+    def persist(self, field: bytes) -> bool:  # noqa: ARG002 - overridden
+        """Remove the deadline of a field; tell whether it had one."""
+        return False
+
+    def unshare(self, field: bytes) -> bool:
+        """Copy what forks share and a change of a field needs; tell whether there was any."""
+        return self.table.unshare(field)
+
     def put(self, field: bytes, value: bytes) -> bool:
-        """Set a field; tell whether it is new."""
+        """Set a field and keep its deadline; tell whether it is new."""
         old: bytes | None = self.table.exchange(field, value)
         self._bytes += len(value) + (len(field) if old is None else -len(old))
         return old is None

@@ -4,11 +4,15 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_kv.values.collection import Collection
+from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 from rafter_kv.values.stream import Stream
+
+EXPIRING_HASH: Final = 6
+"""From feature level 2 on."""
 
 KINDS: Final[dict[int, Callable[[], Collection]]] = {
     1: HashValue,
@@ -16,10 +20,11 @@ KINDS: Final[dict[int, Callable[[], Collection]]] = {
     3: SetValue,
     4: SortedSet,
     5: Stream,
+    EXPIRING_HASH: ExpiringHash,
 }
 """Number -> type."""
 
-NAMES: Final = {1: "hash", 2: "list", 3: "set", 4: "zset", 5: "stream"}
+NAMES: Final = {1: "hash", 2: "list", 3: "set", 4: "zset", 5: "stream", EXPIRING_HASH: "hash"}
 """Number -> what TYPE answers."""
 
 NUMBERS: Final[dict[object, int]] = {kind: number for number, kind in KINDS.items()}

@@ -13,7 +13,7 @@ import msgpack
 import msgspec
 
 from rafter_kv.values.collection import Collection
-from rafter_kv.values.kinds import KINDS, NAMES, NUMBERS
+from rafter_kv.values.kinds import EXPIRING_HASH, KINDS, NAMES, NUMBERS
 
 MEMBERS_MAX: Final = 512
 BYTES_MAX: Final = 64 << 10
@@ -47,6 +47,13 @@ class PackedCollection(Collection):
     def size_bytes(self) -> int:
         """See `Collection`."""
         return _OBJECT_BYTES + len(self.data)
+
+    def first_deadline_ms(self) -> int:
+        """See `Collection`."""
+        if self.number != EXPIRING_HASH:
+            return 0
+        deadlines: list[int] = msgpack.unpackb(self.data)[3::3]
+        return min([each for each in deadlines if each], default=0)
 
     def unpack(self) -> Collection:
         """Return the collection that was packed."""

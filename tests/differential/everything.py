@@ -68,7 +68,7 @@ LONGER_SINCE_7_2 = frozenset((b"ZRANK", b"ZREVRANK"))
 """Commands of which Redis 7.0 takes fewer words."""
 
 
-REDIS_VERSION = 7
+REDIS_VERSION = "7.2.0"
 """Commands of later versions have tests of their own."""
 OF_THE_SERVER = frozenset((b"MEMORY|USAGE", *(name for name in DATA_COMMANDS if b"RAFTER" in name)))
 """Commands that tell how a server keeps its keys, or that Redis does not have."""
@@ -78,7 +78,7 @@ def _takes_any_words(spec: CommandSpec) -> bool:
     """Tell whether the reply comes at once, and follows from the commands before it."""
     varies = "nondeterministic_output" in spec.tips
     waits = spec.routing in {Routing.WAIT, Routing.CURSOR}
-    is_newer = int(spec.since.split(".")[0]) > REDIS_VERSION
+    is_newer = spec.since > REDIS_VERSION
     return not (varies or waits or is_newer or spec.name in LONGER_SINCE_7_2 | OF_THE_SERVER)
 
 

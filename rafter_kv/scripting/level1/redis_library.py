@@ -14,6 +14,7 @@ from lupa import lua51
 
 from rafter_kv.command_spec import CommandSpec, Operation
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.hashes import hscan, paired_options
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
 from rafter_kv.data_commands.shared_members import MEMBER_POSITIONS, make_copies
 from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS
@@ -484,13 +485,15 @@ class RedisLibrary:
         if name in _CONTAINERS and len(command) > 1:
             name += b"|" + command[1].upper()
         spec = DATA_COMMANDS.get(name)
-        if spec is None:
+        if spec is None or spec.level > 1:
             return self._answer(name, command)
         if "noscript" in spec.flags or name == b"MEMORY|USAGE":  # that differs between replicas
             return NOT_ALLOWED
         assert spec.operation is not None
         # A script with pauses has them also for the copies that a command makes first.
         operation = spec.operation if self._keeps_results else OPERATIONS[name]
+        if name == b"HSCAN":
+            operation = _hscan
         found = Call(spec, _randomkey if name == b"RANDOMKEY" else operation)
         if b"|" not in name and len(self._calls) < 4 * len(DATA_COMMANDS):
             self._calls[command[0]] = found
@@ -533,6 +536,13 @@ class RedisLibrary:
         is_logged = self._context.is_logged
         self._keyspace = databases.open(number) if is_logged else databases.find(number)
         return OK
+
+
+def _hscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """HSCAN without NOVALUES, which is a syntax error at feature level 1."""
+    options = paired_options(arguments)
+    is_known = len(options) == len(arguments) - 3
+    return hscan(keyspace, arguments if is_known else [*arguments[:3], b"?"], now_ms)
 
 
 def _randomkey(keyspace: KeySpace, _command: Arguments, now_ms: int) -> Result:

@@ -99,4 +99,5 @@ def test_clients_are_told_times_of_day() -> None:
 
 def test_every_command_that_names_a_time_of_day_is_known_here() -> None:
     named = {name for name in DATA_COMMANDS if name.endswith((b"EXPIREAT", b"EXPIRETIME"))}
-    assert named == {b"EXPIREAT", b"PEXPIREAT", b"EXPIRETIME", b"PEXPIRETIME"}
+    of_keys = {b"EXPIREAT", b"PEXPIREAT", b"EXPIRETIME", b"PEXPIRETIME"}
+    assert named == of_keys | {b"H" + name for name in of_keys}

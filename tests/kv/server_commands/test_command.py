@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from rafter_kv.connection.connection import RespConnection
+from rafter_kv.data_commands import field_expiry
 from rafter_kv.results import Result
 from rafter_kv.server_commands.command import describe, find
 from rafter_kv.server_commands.table import COMMANDS, SERVER_COMMANDS
@@ -58,6 +59,7 @@ def test_an_entry_has_the_form_that_clients_expect() -> None:
 
 
 SINCE_7_2 = {
+    *(row.name.encode() for row in field_expiry.ROWS),
     b"DELEX",
     b"DELIFEQ",
     b"DIGEST",

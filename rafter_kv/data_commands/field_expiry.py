@@ -1,0 +1,189 @@
+"""The commands on deadlines of hash fields: the HEXPIRE and HTTL families, HGETEX and the like."""
+
+from collections.abc import Generator
+from typing import Final
+
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.data_commands.field_arguments import EXPIRE_UNITS, FieldOptions, parse_fields
+from rafter_kv.data_commands.hash_access import read_hash, take_hash
+from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, Gathering
+from rafter_kv.data_commands.rows import GROW_FAST, READ_FAST, VARIES, WRITE_FAST, Row
+from rafter_kv.results import Arguments, LongCommand, Result, finish
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.values.expiring_hash import ExpiringHash, as_expiring
+from rafter_kv.values.hash_value import HashValue
+
+FIELD_EXPIRY_LEVEL: Final = 2
+
+_NO_FIELD: Final = -2
+_NO_DEADLINE: Final = -1
+_DELETED: Final = 2
+_FIELD_STEPS: Final = 4
+_ARGUMENTS_AT_ONCE_MAX: Final = 32
+
+
+class _Write:
+    """One write to the named fields of a hash, which may not exist."""
+
+    def __init__(
+        self, keyspace: KeySpace, key: bytes, fields: HashValue, options: FieldOptions, now_ms: int
+    ) -> None:
+        self._keyspace = keyspace
+        self._key = key
+        self._fields = fields
+        self._options = options
+        self._now_ms = now_ms
+        self._exists = len(fields) > 0
+        self._event = b""
+
+    def each_field(self, arguments: Arguments) -> Generator[int, None, Result]:
+        """Execute a command that has a result for each field."""
+        options, results, name = self._options, Gathering(), arguments[0]
+        for at in range(options.first, options.end):
+            field = arguments[at]
+            yield STEPS_PER_SLICE if self._fields.unshare(field) else _FIELD_STEPS
+            value = self._fields.get_at(field, self._now_ms)
+            if name in EXPIRE_UNITS:
+                results.add(_NO_FIELD if value is None else self._expire_if_allowed(field))
+            elif name == b"HPERSIST":
+                results.add(_NO_FIELD if value is None else self._persist(field))
+            else:
+                results.add(value)
+                if value is not None and (options.time_at or name == b"HGETDEL"):
+                    self._expire(field)
+                elif value is not None and options.expiry:
+                    self._persist(field)
+        if self._event:
+            self._keyspace.changed(self._key, self._fields, self._event)
+        return results.result(options.end - options.first > MEMBERS_AT_ONCE_MAX)
+
+    def set_fields(self, arguments: Arguments) -> Generator[int, None, Result]:
+        """Execute HSETEX."""
+        options, now_ms = self._options, self._now_ms
+        for at in range(options.first, options.end if options.condition else 0, 2):
+            if (self._fields.get_at(arguments[at], now_ms) is None) != (
+                options.condition == b"FNX"
+            ):
+                return 0
+            yield 1
+        for at in range(options.first, options.end, 2):
+            fields, field = self._fields, arguments[at]
+            yield STEPS_PER_SLICE if fields.unshare(field) else _FIELD_STEPS
+            if 0 < fields.deadline_ms(field) <= now_ms:
+                fields.remove(field)
+            fields.put(field, arguments[at + 1])
+            if options.time_at:
+                self._expire(field)
+            elif not options.expiry:
+                fields.persist(field)
+        self._keyspace.notify(b"hset", self._key)
+        self._keyspace.changed(self._key, self._fields, self._event)
+        if not (self._exists or len(self._fields)):
+            self._keyspace.notify(b"del", self._key)
+        return 1
+
+    def _persist(self, field: bytes) -> int:
+        if not self._fields.persist(field):
+            return _NO_DEADLINE
+        self._event = b"hpersist"
+        return 1
+
+    def _expire_if_allowed(self, field: bytes) -> int:
+        condition, deadline_ms = self._options.condition, self._options.deadline_ms
+        old_ms = self._fields.deadline_ms(field)
+        if not old_ms:
+            is_allowed = condition not in (b"XX", b"GT")
+        elif condition in (b"GT", b"LT"):
+            is_allowed = deadline_ms > old_ms if condition == b"GT" else deadline_ms < old_ms
+        else:
+            is_allowed = condition != b"NX"
+        return self._expire(field) if is_allowed else 0
+
+    def _expire(self, field: bytes) -> int:
+        """Set the deadline of the command; delete the field if that has passed, or without one."""
+        fields, deadline_ms = self._fields, self._options.deadline_ms
+        if deadline_ms <= self._now_ms:
+            fields.remove(field)
+            self._event = b"hdel"
+            return _DELETED
+        expiring: ExpiringHash = as_expiring(fields)
+        if self._exists and expiring is not fields:
+            self._keyspace.renew(self._key, expiring)
+        expiring.set_deadline(field, deadline_ms)
+        self._fields, self._event = expiring, b"hexpire"
+        return 1
+
+
+def _run(work: Generator[int, None, Result], arguments: Arguments) -> Result:
+    return LongCommand(work) if len(arguments) > _ARGUMENTS_AT_ONCE_MAX else finish(work)
+
+
+def change(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """HEXPIRE and its like, HPERSIST, HGETEX and HGETDEL: key [options] FIELDS count field…."""
+    fields = take_hash(keyspace, arguments[1], (), now_ms) or HashValue()
+    write = _Write(keyspace, arguments[1], fields, parse_fields(arguments, now_ms), now_ms)
+    return _run(write.each_field(arguments), arguments)
+
+
+def hsetex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """HSETEX key [FNX | FXX] [EX | PX | EXAT | PXAT time | KEEPTTL] FIELDS count field value…."""
+    options = parse_fields(arguments, now_ms)
+    fields = take_hash(keyspace, arguments[1], (), now_ms) or HashValue()
+    write = _Write(keyspace, arguments[1], fields, options, now_ms)
+    return _run(write.set_fields(arguments), arguments)
+
+
+def httl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME key FIELDS count field…. Seconds are rounded up."""
+    fields = read_hash(keyspace, arguments[1], now_ms) or HashValue()
+    first = parse_fields(arguments, now_ms).first
+    work = _times(fields, arguments, first, now_ms)
+    return LongCommand(work) if len(arguments) > MEMBERS_AT_ONCE_MAX else finish(work)
+
+
+def _times(
+    fields: HashValue, arguments: Arguments, first: int, now_ms: int
+) -> Generator[int, None, Result]:
+    unit_ms = 1 if arguments[0].startswith(b"HP") else 1000
+    since_ms = now_ms if arguments[0].endswith(b"TTL") else 0
+    results: list[Result] = []
+    for at in range(first, len(arguments)):
+        deadline_ms = fields.deadline_ms(arguments[at])
+        if deadline_ms > now_ms:
+            results.append((deadline_ms - since_ms + unit_ms - 1) // unit_ms)
+        else:
+            is_missing = fields.get_at(arguments[at], now_ms) is None
+            results.append(_NO_FIELD if is_missing else _NO_DEADLINE)
+        yield 1
+    return results
+
+
+_ROWS: Final = (
+    Row("HEXPIRE", -6, WRITE_FAST, change, "7.4.0",
+        "Sets the expiration of hash fields in seconds from now."),
+    Row("HEXPIREAT", -6, WRITE_FAST, change, "7.4.0",
+        "Sets the expiration of hash fields to a Unix time in seconds."),
+    Row("HEXPIRETIME", -5, READ_FAST, httl, "7.4.0",
+        "Returns the expiration of hash fields as a Unix time in seconds."),
+    Row("HGETDEL", -5, WRITE_FAST, change, "8.0.0",
+        "Returns the values of hash fields and deletes the fields."),
+    Row("HGETEX", -5, WRITE_FAST, change, "8.0.0",
+        "Returns the values of hash fields and sets or removes their expiration."),
+    Row("HPERSIST", -5, WRITE_FAST, change, "7.4.0", "Removes the expiration of hash fields."),
+    Row("HPEXPIRE", -6, WRITE_FAST, change, "7.4.0",
+        "Sets the expiration of hash fields in milliseconds from now."),
+    Row("HPEXPIREAT", -6, WRITE_FAST, change, "7.4.0",
+        "Sets the expiration of hash fields to a Unix time in milliseconds."),
+    Row("HPEXPIRETIME", -5, READ_FAST, httl, "7.4.0",
+        "Returns the expiration of hash fields as a Unix time in milliseconds."),
+    Row("HPTTL", -5, READ_FAST, httl, "7.4.0",
+        "Returns the time that hash fields have left in milliseconds.", tips=VARIES),
+    Row("HSETEX", -6, GROW_FAST, hsetex, "8.0.0",
+        "Sets hash fields, with a condition or an expiration if wanted."),
+    Row("HTTL", -5, READ_FAST, httl, "7.4.0",
+        "Returns the time that hash fields have left in seconds.", tips=VARIES),
+)  # fmt: skip
+ROWS: Final = tuple(
+    row._replace(complexity="O(N) where N is the number of fields given.", level=FIELD_EXPIRY_LEVEL)
+    for row in _ROWS
+)

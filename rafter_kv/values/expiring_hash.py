@@ -1,0 +1,153 @@
+"""A hash whose fields may have deadlines. Other hashes pay nothing for them."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator, Sized
+from typing import Any, Final
+
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.values.collection import PART_BYTES, PART_ITEMS
+from rafter_kv.values.entry_order import EntryOrder
+from rafter_kv.values.hash_value import EMPTY_BYTES, FIELD_BYTES, HashValue
+from rafter_kv.values.table import Table
+
+DEADLINE_MAX: Final = (1 << 46) - 1
+"""The latest deadline of a field, as in Redis."""
+_INDEX_BYTES: Final = 1100
+_DEADLINE_BYTES: Final = 150
+_REMOVED_AT_ONCE: Final = 16
+
+
+class ExpiringHash(HashValue):
+    """A hash becomes one with its first deadline, and stays one.
+
+    Deadlines are in group time; 0 stands for none. Expired fields stay in `table` until they are
+    removed: only the methods that take the time hide them.
+    """
+
+    __slots__ = ("_deadlines", "_order")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._deadlines = Table()
+        self._order = EntryOrder()  # of (deadline, field)
+
+    def adopt(self, source: HashValue) -> None:
+        """Take over the fields of a plain hash, which must not be used afterwards."""
+        self.table, self._bytes = source.table, source._bytes
+
+    @property
+    def size_bytes(self) -> int:
+        """See `Collection`."""
+        plain_bytes = EMPTY_BYTES + FIELD_BYTES * len(self.table) + self._bytes
+        return plain_bytes + _INDEX_BYTES + _DEADLINE_BYTES * len(self._deadlines)
+
+    def first_deadline_ms(self) -> int:
+        """See `Collection`."""
+        deadline_ms: int = self._order.at(0)[0] if len(self._deadlines) else 0
+        return deadline_ms
+
+    def is_expired(self, now_ms: int) -> bool:
+        """See `Collection`."""
+        return 0 < len(self._deadlines) == len(self.table) and self._order.at(-1)[0] <= now_ms
+
+    def expired_count(self, now_ms: int) -> int:
+        """See `HashValue`."""
+        return self._order.position((now_ms + 1,)) if 0 < self.first_deadline_ms() <= now_ms else 0
+
+    def deadline_ms(self, field: bytes) -> int:
+        """See `HashValue`."""
+        deadline_ms: int = self._deadlines.get(field) or 0
+        return deadline_ms
+
+    def get_at(self, field: bytes, now_ms: int) -> bytes | None:
+        """See `HashValue`."""
+        return None if 0 < self.deadline_ms(field) <= now_ms else self.get(field)
+
+    def set_deadline(self, field: bytes, deadline_ms: int) -> None:
+        """Set the deadline of an existing field."""
+        old_ms = self._deadlines.exchange(field, deadline_ms)
+        if old_ms is not None:
+            self._order.remove((old_ms, field))
+        self._order.add((deadline_ms, field))
+
+    def persist(self, field: bytes) -> bool:
+        """See `HashValue`."""
+        old_ms = self._deadlines.pop(field)
+        if old_ms is not None:
+            self._order.remove((old_ms, field))
+        return old_ms is not None
+
+    def remove(self, field: bytes) -> bool:
+        """See `HashValue`."""
+        self.persist(field)
+        return super().remove(field)
+
+    def unshare(self, field: bytes) -> bool:
+        """See `HashValue`."""
+        is_copied = self._deadlines.unshare(field)
+        return self.table.unshare(field) or is_copied
+
+    def remove_expired(self, now_ms: int, count_max: int) -> int:
+        """Remove up to `count_max` expired fields, earliest first, and return how many."""
+        count = min(count_max, self.expired_count(now_ms))
+        for _, field in self._order.cut(0, count) if count else []:
+            self._deadlines.pop(field)
+            super().remove(field)
+        return count
+
+    def without_expired(self, now_ms: int) -> Generator[int, None, HashValue]:
+        """Return a copy without the expired fields."""
+        other = self.fork()
+        while other.remove_expired(now_ms, _REMOVED_AT_ONCE):
+            yield STEPS_PER_SLICE
+        return other
+
+    def fork(self) -> ExpiringHash:
+        """See `Collection`. Both may be changed: fields expire while a script has a clone."""
+        other = ExpiringHash()
+        other._bytes = self._bytes
+        table, deadlines, order = self.table, self._deadlines, self._order
+        for each in (other, self):
+            each.table, each._deadlines, each._order = table.fork(), deadlines.fork(), order.fork()
+        return other
+
+    def image_parts(self) -> Iterator[list[Any]]:
+        """Yield `[buckets, field, value, deadline, …]`, and then `[field, value, deadline, …]`."""
+        part: list[Any] = [self.table.bucket_count]
+        size_bytes = 0
+        for field, value in self.table.items():
+            part += (field, value, self.deadline_ms(field))
+            size_bytes += len(field) + len(value)
+            if size_bytes > PART_BYTES or len(part) > PART_ITEMS:
+                yield part
+                part, size_bytes = [], 0
+        if part:
+            yield part
+
+    def take_part(self, part: list[Any]) -> None:
+        """See `Collection`."""
+        first = len(part) % 3
+        if first == 2:
+            raise ValueError("each field has a value and a deadline")
+        plain = part.copy()
+        del plain[first + 2 :: 3]
+        super().take_part(plain)
+        for field, deadline_ms in zip(part[first::3], part[first + 2 :: 3], strict=True):
+            if type(deadline_ms) is not int or deadline_ms < 0:
+                raise TypeError("the deadline of a field is a number of milliseconds")
+            if deadline_ms:
+                self.set_deadline(field, deadline_ms)
+
+    def pieces(self) -> list[Sized]:
+        """See `Collection`."""
+        return self.table.pieces() + self._deadlines.pieces() + self._order.pieces()
+
+
+def as_expiring(fields: HashValue) -> ExpiringHash:
+    """Return the hash itself, or one that takes its place."""
+    if isinstance(fields, ExpiringHash):
+        return fields
+    converted = ExpiringHash()
+    converted.adopt(fields)
+    return converted
