@@ -38,7 +38,8 @@ from rafter_kv.results import (
     LongCommand,
     Result,
 )
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from rafter_kv.state.key_usage import FREQUENCY_MAX, FREQUENCY_OF_NEW
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, bucket_of
 from rafter_kv.values.collection import Value
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.long_string import LONG_BYTES, LongString
@@ -56,7 +57,7 @@ _INVALID_FREQUENCY: Final = "-ERR Invalid FREQ value, must be >= 0 and <= 255"
 _BAD_FOOTER: Final = "-ERR DUMP payload version or checksum are wrong"
 _BAD_DATA: Final = "-ERR Bad data format"
 
-_FREQUENCY_MAX: Final = 255
+_IDLE_SECONDS_MAX: Final = 1 << 31
 _PAYLOAD_AT_ONCE_BYTES: Final = 32 << 10
 _PART_BYTES: Final = 16 << 10
 
@@ -88,7 +89,7 @@ def _dumped(value: Value) -> Result:
 def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency].
 
-    The last two are accepted and have no effect: nothing here is evicted.
+    The last two have an effect only under an eviction policy.
     """
     key, payload = arguments[1], arguments[3]
     options = _options(arguments)
@@ -109,7 +110,7 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         value = kept_value(data, is_converted=payload.startswith(_CONVERTED))
     except RdbError as error:
         return _refusal(error)
-    return _keep(keyspace, key, value, deadline_ms, now_ms)
+    return _keep(keyspace, key, value, options, deadline_ms, now_ms)
 
 
 def _restore_in_slices(
@@ -126,14 +127,21 @@ def _restore_in_slices(
         value = yield from keep_parts(with_moved_deadlines(part, ahead_ms) for part in parts)
     except RdbError as error:
         return _refusal(error)
-    return _keep(keyspace, key, value, deadline_ms, now_ms)
+    return _keep(keyspace, key, value, options, deadline_ms, now_ms)
 
 
 def _refusal(error: RdbError) -> Result:
     return _BAD_FOOTER if isinstance(error, FooterError) else _BAD_DATA
 
 
-def _keep(keyspace: KeySpace, key: bytes, value: Value, deadline_ms: int, now_ms: int) -> Result:
+def _keep(
+    keyspace: KeySpace,
+    key: bytes,
+    value: Value,
+    options: dict[bytes, int],
+    deadline_ms: int,
+    now_ms: int,
+) -> Result:
     """Put a value into its place. The deadline is 0 for none."""
     if isinstance(value, bytes) and len(value) > VALUE_BYTES_MAX:
         return STRING_TOO_LONG
@@ -141,6 +149,9 @@ def _keep(keyspace: KeySpace, key: bytes, value: Value, deadline_ms: int, now_ms
         keyspace.remove(key)
         return OK
     keyspace.put(key, value, b"restore")
+    if keyspace.usage is not None:
+        idle_ms = 1000 * min(options.get(b"IDLETIME", 0), _IDLE_SECONDS_MAX)
+        keyspace.usage.restore(bucket_of(key), key, idle_ms, options.get(b"FREQ", FREQUENCY_OF_NEW))
     if deadline_ms:
         keyspace.set_deadline(key, deadline_ms, b"")
     return OK
@@ -160,7 +171,7 @@ def _options(arguments: Arguments) -> dict[bytes, int]:
             number = parse_integer(text)
             if number is None:
                 raise CommandError(NOT_AN_INTEGER)
-            if number < 0 or (option == b"FREQ" and number > _FREQUENCY_MAX):
+            if number < 0 or (option == b"FREQ" and number > FREQUENCY_MAX):
                 raise CommandError(_INVALID_IDLE_TIME if other == b"FREQ" else _INVALID_FREQUENCY)
             found[option] = number
         elif option == AHEAD and has_field_deadlines(arguments[3]):

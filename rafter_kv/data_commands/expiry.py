@@ -54,7 +54,7 @@ def expire(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def ttl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """TTL, PTTL, EXPIRETIME, PEXPIRETIME key: -2 without the key, -1 without a deadline."""
     name, key = arguments[0], arguments[1]
-    if keyspace.read(key, now_ms) is None:
+    if keyspace.peek(key, now_ms) is None:
         return -2
     time_ms = keyspace.deadline_ms(key)
     if time_ms is None:

@@ -7,7 +7,8 @@ from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import begin, slices_of
 from rafter_kv.data_commands.rows import READ, VARIES, Row
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, Result
-from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.key_usage import KeyUsage
+from rafter_kv.state.keyspace import KeySpace, bucket_of
 from rafter_kv.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
 from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.hash_value import HashValue
@@ -43,13 +44,28 @@ def encoding(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def frequency(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """OBJECT FREQ key: an error, as in Redis unless it evicts by frequency."""
-    return None if keyspace.look_at(arguments[2], now_ms) is None else _NO_FREQUENCY
+    """OBJECT FREQ key: the logarithmic counter of an LFU policy."""
+    key, usage = arguments[2], _usage(keyspace)
+    if keyspace.look_at(key, now_ms) is None:
+        return None
+    if usage is None or not usage.rules.is_by_frequency:
+        return _NO_FREQUENCY
+    return usage.rules.frequency(usage.record_of(bucket_of(key), key))
 
 
 def idle_time(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """OBJECT IDLETIME key: an error, since nothing is evicted for not being used."""
-    return None if keyspace.look_at(arguments[2], now_ms) is None else _NO_IDLE_TIME
+    """OBJECT IDLETIME key: seconds, under any eviction policy."""
+    key, usage = arguments[2], _usage(keyspace)
+    if keyspace.look_at(key, now_ms) is None:
+        return None
+    if usage is None:
+        return _NO_IDLE_TIME
+    return (usage.rules.now_ms - (usage.record_of(bucket_of(key), key) >> 8)) // 1000
+
+
+def _usage(keyspace: KeySpace) -> KeyUsage | None:
+    """Return the records of use, unless all replicas have to give the same result."""
+    return None if keyspace.repeats_reads else keyspace.usage
 
 
 def reference_count(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -136,10 +152,10 @@ ROWS: Final = (
         tips=VARIES, differs="Tells how Redis would keep the value with its default settings."),
     Row("OBJECT|FREQ", 3, READ, frequency, "4.0.0",
         "Returns the logarithmic access frequency of a key.", positions=_SUBCOMMAND, tips=VARIES,
-        differs="Refused: the use of keys is not tracked."),
+        differs="Refused in a transaction that writes."),
     Row("OBJECT|IDLETIME", 3, READ, idle_time, "2.2.3",
         "Returns the time since the last access to a key.", positions=_SUBCOMMAND, tips=VARIES,
-        differs="Refused: the use of keys is not tracked."),
+        differs="Refused under `noeviction`, and in a transaction that writes."),
     Row("OBJECT|REFCOUNT", 3, READ, reference_count, "2.2.3",
         "Returns the number of references to the value of a key.", positions=_SUBCOMMAND,
         tips=VARIES),
@@ -157,9 +173,9 @@ OBJECT_HELP: Final = (
     "    Return the kind of internal representation that Redis would use for the value",
     "    associated with a <key>.",
     "FREQ <key>",
-    "    Refused: access frequencies are not tracked.",
+    "    Return the logarithmic access frequency of the <key>. Needs an LFU policy.",
     "IDLETIME <key>",
-    "    Refused: access times are not tracked.",
+    "    Return the seconds since the last access to the <key>. Needs an eviction policy.",
     "REFCOUNT <key>",
     "    Return the number of references of the value associated with the specified",
     "    <key>.",

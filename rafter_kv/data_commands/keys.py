@@ -34,12 +34,14 @@ def delete(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 def exists(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """EXISTS key [key ...], and TOUCH. A key named twice counts twice."""
-    return sum(keyspace.read(key, now_ms) is not None for key in arguments[1:])
+    if arguments[0] == b"TOUCH":
+        return sum(keyspace.read(key, now_ms) is not None for key in arguments[1:])
+    return sum(keyspace.peek(key, now_ms) is not None for key in arguments[1:])
 
 
 def type_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """TYPE key."""
-    value = keyspace.read(arguments[1], now_ms)
+    value = keyspace.peek(arguments[1], now_ms)
     return TYPE_NONE if value is None else f"+{type_name(value)}"
 
 

@@ -30,6 +30,7 @@ from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import Databases, without_mark
 from rafter_kv.state.image_frames import body_of, checksum
+from rafter_kv.state.key_usage import RECORD_BYTES
 from rafter_kv.state.keyspace import KeySpace, type_name
 from rafter_kv.state.removed import free
 from rafter_kv.state.sessions import Sessions
@@ -134,8 +135,10 @@ class MachineState(ServedMachine):
 
     @property
     def used_bytes(self) -> int:
-        """The memory that keys, values and deadlines take, nearly."""
-        return sum([keyspace.used_bytes for keyspace in self._databases.used()])
+        """The memory that keys, values, deadlines and records of use take, nearly."""
+        used = self._databases.used()
+        records = sum([keyspace.usage.count for keyspace in used if keyspace.usage is not None])
+        return sum([keyspace.used_bytes for keyspace in used]) + RECORD_BYTES * records
 
     @property
     def session_count(self) -> int:

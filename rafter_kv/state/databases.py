@@ -11,7 +11,8 @@ from typing import Final
 
 from rafter_kv.results import Arguments
 from rafter_kv.state.key_changes import FLUSHED
-from rafter_kv.state.keyspace import KeySpace, Siblings, bucket_of
+from rafter_kv.state.key_usage import KeyUsage, UsageRules
+from rafter_kv.state.keyspace import BUCKET_COUNT, KeySpace, Siblings, bucket_of
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.state.slot_state import MovingSlots, SlotState
 
@@ -76,6 +77,15 @@ class Databases(Siblings):
         for keyspace in self.used():
             keyspace.set_moving(moving)
 
+    def track_usage(self, rules: UsageRules | None) -> None:
+        """Track the use of keys for eviction, or with None stop that. Idempotent."""
+        for keyspace in self.used():
+            if rules is not None and keyspace.usage is None:
+                keyspace.usage = KeyUsage(rules, BUCKET_COUNT)
+            elif rules is None and keyspace.usage is not None:
+                self.let_go([keyspace.usage.clear()])
+                keyspace.usage = None
+
     def free_with(self, let_go: Callable[[list[Sized]], None]) -> None:
         """Hand the parts of what is large to `let_go`, which drops one after the other."""
         self.let_go = let_go
@@ -110,6 +120,8 @@ class Databases(Siblings):
             keyspace.on_miss = self.first.on_miss
             keyspace.number = number
             keyspace.set_moving(self.first.moving)
+            if self.first.usage is not None:
+                self.track_usage(self.first.usage.rules)
         return keyspace
 
     def find(self, number: int) -> KeySpace:

@@ -40,7 +40,9 @@ def _remove_some(keyspace: KeySpace, key: bytes, now_ms: int, count_max: int) ->
     moving, observer = keyspace.moving, None
     if moving is not None:
         observer, moving.observer = moving.observer, None
+    usage, keyspace.usage = keyspace.usage, None  # this is no use of the key
     fields = keyspace.take(key, now_ms)
+    keyspace.usage = usage
     assert isinstance(fields, ExpiringHash), "no other value has a deadline in the index"
     count = fields.remove_expired(now_ms, count_max)
     keyspace.changed(key, fields, b"hexpired")

@@ -23,6 +23,7 @@ from rafter_kv.state.deadlines import NO_KEYS, Deadlines, earlier
 from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.frozen_keys import FrozenKeys, KeyBuckets
 from rafter_kv.state.key_changes import CHANGED, EXPIRED, FLUSHED, REMOVED, KeyChange
+from rafter_kv.state.key_usage import KeyUsage
 from rafter_kv.state.removed import RemovedBuckets, RemovedKeys
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.state.slot_state import MovingSlots, SlotState
@@ -174,6 +175,7 @@ class KeySpace(KeyBuckets):
         "repeats_reads",
         "seed",
         "touched",
+        "usage",
         "used_bytes",
         "watched",
     )
@@ -186,6 +188,8 @@ class KeySpace(KeyBuckets):
         """The number of keys whose value is a `LongString`, which may differ between replicas."""
         self.field_deadlines: Deadlines | None = None
         """For each hash, the earliest deadline of its fields; None until a field has one."""
+        self.usage: KeyUsage | None = None
+        """None unless there is an eviction policy. Not replicated."""
         self.hits = self.misses = self.expired = 0
         # Takes the parts of what was removed at once: to free a million keys takes long.
         self.let_go: Callable[[list[Sized]], None] = _free
@@ -305,8 +309,10 @@ class KeySpace(KeyBuckets):
         May be called from any thread. Frozen keys are given up; look-ups go on to work.
         """
         self.frozen = self.checked = None
-        of_fields = [] if self.field_deadlines is None else self.field_deadlines.parts()
-        return [RemovedBuckets([*self.buckets]), *self.deadlines.parts(), *of_fields]
+        others = [] if self.field_deadlines is None else self.field_deadlines.parts()
+        if self.usage is not None:
+            others.append(self.usage.clear())
+        return [RemovedBuckets([*self.buckets]), *self.deadlines.parts(), *others]
 
     def get(self, key: bytes, now_ms: int) -> bytes | None:
         """Return the string of a key that is there at `now_ms`. Changes no key.
@@ -317,6 +323,14 @@ class KeySpace(KeyBuckets):
 
     def read(self, key: bytes, now_ms: int) -> Value | None:
         """Return the value of a key, whatever its type, that is there at `now_ms`. For reading."""
+        value = self.look_at(key, now_ms)
+        self.count_read(value)
+        if self.usage is not None and value is not None:
+            self.usage.touch(self._number_of(key), key)
+        return value
+
+    def peek(self, key: bytes, now_ms: int) -> Value | None:
+        """Do as `read` for commands such as TYPE, which do not protect a key from eviction."""
         value = self.look_at(key, now_ms)
         self.count_read(value)
         return value
@@ -445,6 +459,9 @@ class KeySpace(KeyBuckets):
         value = self.look_at(key, now_ms)
         if self.moving is not None and value is not None:
             self._moving_touched(key, False)
+        if self.usage is not None and value is not None:
+            self.usage.touch(self._number_of(key), key)
+            self.usage.taken = key
         if value is None:
             is_by_fields = self.field_deadlines is not None and not self._is_due(key, now_ms)
             if self._remove(key):
@@ -629,6 +646,8 @@ class KeySpace(KeyBuckets):
             return False
         self._keep(number, key)
         del self.buckets[number][key]
+        if self.usage is not None:
+            self.usage.forget(number, key)
         self._moving_replaced(number, key, -1)
         self.used_bytes -= len(key) + KEY_BYTES
         self._drop(key, value)
@@ -669,6 +688,8 @@ class KeySpace(KeyBuckets):
             self.expired += 1
             self._keep(number, self.deadlines.first_key(number))
             key = self.deadlines.take_first(number)
+            if self.usage is not None:
+                self.usage.forget(number, key)
             self.used_bytes -= len(key) + KEY_BYTES + DEADLINE_BYTES
             self._drop(key, self.buckets[number].pop(key))
             self._moving_replaced(number, key, -1)
@@ -689,6 +710,8 @@ class KeySpace(KeyBuckets):
         parts = self.deadlines.clear()
         if self.field_deadlines is not None:
             parts += self.field_deadlines.clear()
+        if self.usage is not None:
+            parts.append(self.usage.clear())
         parts += (RemovedBuckets(self.buckets), RemovedKeys(self._live))
         self.buckets, self._live = [NO_KEYS] * BUCKET_COUNT, {}
         self.used_bytes = self.collection_count = self.divided_count = 0
@@ -701,6 +724,8 @@ class KeySpace(KeyBuckets):
     def _store(self, number: int, key: bytes, value: Value) -> None:
         bucket = self.buckets[number]
         old = bucket.get(key)
+        if self.usage is not None:
+            self.usage.stored(number, key, old is None)
         if self.moving is not None:
             self._moving_replaced(number, key, 1 if old is None else 0)
         if old is None:
