@@ -109,6 +109,10 @@ class Counter(IntEnum):
     NODES_DOWN = 116
     GROUPS_UNDERREPLICATED = 117
     LAST_BACKUP_MS = 118
+    SAVING = 124
+    SAVE_FAILED = 125
+    SAVED_SECONDS = 126
+    """Unix time of the shard's last successful SAVE or BGSAVE, or of the node's start."""
 
 
 class GroupWord(IntEnum):

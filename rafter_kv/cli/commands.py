@@ -20,6 +20,7 @@ from rafter_kv.cli.arguments import TextCommand
 from rafter_kv.cli.backup import backup
 from rafter_kv.cli.balance import balance
 from rafter_kv.cli.check import check
+from rafter_kv.cli.export import export
 from rafter_kv.cli.health import health
 from rafter_kv.cli.import_file import import_file
 from rafter_kv.cli.leaders import leader
@@ -293,6 +294,7 @@ cli.add_command(backup)
 cli.add_command(check)
 cli.add_command(restore)
 cli.add_command(import_file)
+cli.add_command(export)
 cli.add_command(health)
 cli.add_command(leader)
 cli.add_command(node)

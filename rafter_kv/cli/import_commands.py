@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from itertools import count
+from collections.abc import Iterable, Iterator, Sequence
+from heapq import merge
+from itertools import chain, count, groupby
 from typing import Final, TypeAlias
 
 from rafter_kv.rdb.payload import dump
+from rafter_kv.rdb.spool import spooled
 from rafter_kv.rdb.values import (
     ID_ZERO,
     ConsumerGroup,
@@ -23,6 +25,8 @@ from rafter_kv.slots import slot_of
 _Arguments: TypeAlias = list[bytes | str | int]
 Command: TypeAlias = Sequence[bytes | str | int]
 
+BATCH_COMMANDS_MAX: Final = 500
+BATCH_BYTES_MAX: Final = 1 << 20
 _ARGUMENTS_MAX: Final = 1000
 _PIECE_BYTES: Final = 1 << 20
 
@@ -37,25 +41,47 @@ def whole_key(key: bytes, value: Value, expires_ms: int | None, replace: bool) -
     return [b"RESTORE", key, expires_ms or 0, dump(value), *options]
 
 
-def part_of_key(key: bytes, value: Value) -> Iterator[Command]:
-    """Yield the commands that add a part of a large value to those that came before.
+def commands_of(key: bytes, parts: Iterator[Value]) -> Iterator[Command]:
+    """Yield the commands that build a value of any size in a key that does not exist.
 
     They are to be executed in this order, each once.
     """
+    for part in parts:
+        if isinstance(part, StreamData):
+            yield from _stream(key, chain([part], parts))
+        else:
+            yield from _part(key, part)
+
+
+def batches(commands: Iterable[Command]) -> Iterator[list[Command]]:
+    """Divide commands into pipelines of bounded size."""
+    batch: list[Command] = []
+    size_bytes = 0
+    for command in commands:
+        batch.append(command)
+        size_bytes += sum(len(text) + 16 for text in command if isinstance(text, bytes))
+        if len(batch) >= BATCH_COMMANDS_MAX or size_bytes >= BATCH_BYTES_MAX:
+            yield batch
+            batch, size_bytes = [], 0
+    if batch:
+        yield batch
+
+
+def _part(key: bytes, value: Value) -> Iterator[Command]:
     match value:
         case ListData(elements):
             yield from _in_chunks(b"RPUSH", key, elements)
         case SetData(members):
             yield from _in_chunks(b"SADD", key, members)
-        case HashData(fields):
+        case HashData(fields, deadlines):
             yield from _in_chunks(b"HSET", key, [text for pair in fields.items() for text in pair])
+            for field, deadline_ms in deadlines.items():
+                yield [b"HPEXPIREAT", key, deadline_ms, b"FIELDS", 1, field]
         case SortedSetData(scores):
             pairs = [text for member, score in scores.items() for text in (repr(score), member)]
             yield from _in_chunks(b"ZADD", key, pairs)
-        case StreamData():
-            yield from _part_of_stream(key, value)
         case bytes():
-            for start in range(0, len(value), _PIECE_BYTES):
+            for start in range(0, len(value) or 1, _PIECE_BYTES):
                 yield [b"APPEND", key, value[start : start + _PIECE_BYTES]]
 
 
@@ -64,11 +90,16 @@ def _in_chunks(name: bytes, key: bytes, members: Sequence[bytes | str]) -> Itera
         yield [name, key, *members[start : start + _ARGUMENTS_MAX]]
 
 
-def _part_of_stream(key: bytes, stream: StreamData) -> Iterator[Command]:
-    for entry in stream.entries:
-        yield [b"XADD", key, _text(entry.id), *entry.fields]
-    if stream.last_id == ID_ZERO:
-        return  # Further parts follow.
+def _stream(key: bytes, parts: Iterator[Value]) -> Iterator[Command]:
+    """Build the groups first, although they come last: see `_groups`."""
+    with spooled() as spool:
+        for stream in parts:
+            assert isinstance(stream, StreamData)
+            spool.append([[_text(entry.id), *entry.fields] for entry in stream.entries])
+        assert isinstance(stream, StreamData)
+        yield from _groups(key, stream.groups)
+        for entry in chain.from_iterable(spool):
+            yield [b"XADD", key, *entry]
     counters: _Arguments = [
         b"ENTRIESADDED",
         stream.entries_added,
@@ -77,12 +108,29 @@ def _part_of_stream(key: bytes, stream: StreamData) -> Iterator[Command]:
     ]
     yield [b"XSETID", key, _text(stream.last_id), *counters]
     for group in stream.groups:
+        read: _Arguments = (
+            [] if group.entries_read is None else [b"ENTRIESREAD", group.entries_read]
+        )
+        yield [b"XGROUP", b"SETID", key, group.name, _text(group.last_id), *read]
+
+
+def _groups(key: bytes, groups: list[ConsumerGroup]) -> Iterator[Command]:
+    """Build an empty stream with groups.
+
+    Pending entries may have been trimmed or deleted, and XCLAIM only takes entries that exist. So
+    it claims placeholders, which are then trimmed.
+    """
+    pending = merge([(0, 1)], *((entry.id for entry in group.pending) for group in groups))
+    for entry_id, _ in groupby(pending):
+        yield [b"XADD", key, _text(entry_id), b"", b""]
+    for group in groups:
         yield from _group(key, group)
+    yield [b"XTRIM", key, b"MAXLEN", 0]
+    yield [b"XSETID", key, _text(ID_ZERO)]
 
 
 def _group(key: bytes, group: ConsumerGroup) -> Iterator[Command]:
-    read: _Arguments = [] if group.entries_read is None else [b"ENTRIESREAD", group.entries_read]
-    yield [b"XGROUP", b"CREATE", key, group.name, _text(group.last_id), *read]
+    yield [b"XGROUP", b"CREATE", key, group.name, 0]
     for consumer in group.consumers:
         yield [b"XGROUP", b"CREATECONSUMER", key, group.name, consumer.name]
     for entry in group.pending:

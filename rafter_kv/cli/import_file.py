@@ -1,26 +1,33 @@
-"""`rafter-cli import`: the keys of an RDB file of Redis, into a cluster."""
+"""`rafter-cli import`: an RDB file, append-only files or a live Redis, into a cluster."""
 
 from __future__ import annotations
 
+import os
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass, field
-from typing import BinaryIO, Final, Protocol, Self
+from pathlib import Path
+from typing import Final, Protocol, Self
 
 import click
 
+from rafter_kv.cli.import_check import Dump, check_entries, fault_text, name_omissions
 from rafter_kv.cli.import_progress import Progress, shown_progress
-from rafter_kv.cli.importer import Importer, Outcome
+from rafter_kv.cli.importer import Importer, Outcome, load_libraries
 from rafter_kv.cli.opened_files import Location, fail, opened_input
 from rafter_kv.cli.output import Output, escaped
-from rafter_kv.cli.settings import BYTES, Settings, common_options
+from rafter_kv.cli.settings import BYTES, ENDPOINTS, Settings, common_options
 from rafter_kv.client.connection import RafterError
+from rafter_kv.client.url import Servers
+from rafter_kv.command_line.file_names import FileName
 from rafter_kv.command_line.printing import complain, printable
 from rafter_kv.data_commands.patterns import compile_pattern
-from rafter_kv.rdb.errors import RdbFileError
-from rafter_kv.rdb.file_reader import Entry, RdbFile
+from rafter_kv.rdb.errors import RdbError
+from rafter_kv.rdb.file_reader import COMMANDS, FUNCTIONS, Entry, RdbFile
 
 _DATABASE: Final = click.IntRange(0, (1 << 31) - 1)
+_NOT_LOCAL: Final = "the commands of an append-only file are read only from a named local file"
 
 
 class _Receiver(Protocol):
@@ -62,7 +69,7 @@ class _Choice:
     target: int | None
     pattern: bytes | None
 
-    def entries(self, file: RdbFile) -> Iterator[tuple[Entry, int]]:
+    def entries(self, file: Dump) -> Iterator[tuple[Entry, int]]:
         """Yield the entries that are chosen, each with its new database."""
         matches = None if self.pattern is None else compile_pattern(self.pattern)
         for entry in file.entries():
@@ -73,7 +80,19 @@ class _Choice:
 
 
 @click.command(name="import")
-@click.argument("name", metavar="FILE", type=Location(exists=True, dir_okay=False, allow_dash=True))
+@click.argument(
+    "name", metavar="[FILE]", required=False, type=Location(exists=True, allow_dash=True)
+)
+@click.option(
+    "--follow",
+    "source",
+    metavar="URL",
+    type=ENDPOINTS,
+    help="Replicate a live server into an empty cluster: redis://USER:PASSWORD@HOST:PORT, with TLS "
+    "rediss://. Ctrl-C or SIGTERM finishes with a comparison.",
+)
+@click.option("--source-cacert", type=FileName(), help="Authority of that server's certificate.")
+@click.option("--source-password-file", type=FileName(), help="File with that server's password.")
 @click.option("--replace", is_flag=True, help="Overwrite keys that exist; else they stay.")
 @click.option(
     "--db",
@@ -96,27 +115,67 @@ class _Choice:
 @click.pass_obj
 def import_file(
     settings: Settings,
-    name: str,
+    name: str | None,
+    source: Servers | None,
+    source_cacert: str | None,
+    source_password_file: str | None,
     replace: bool,
     databases: tuple[int, ...],
     target: int | None,
     pattern: bytes | None,
     dry_run: bool,
 ) -> None:
-    """Import the keys of FILE, a dump.rdb of Redis 2 to 7.2.
+    """Import keys and functions from Redis 2 to 8 or Valkey.
+
+    FILE is a dump.rdb, an append-only directory or an append-only file. It is checked before
+    anything is written, unless it is a pipe.
 
     `-` is standard input: redis-cli --rdb - | rafter-cli import -
 
     An import that was interrupted can be begun again: keys that are there stay as they are.
     """
     choice = _Choice(databases, target, pattern)
-    receiver = _DryRun() if dry_run else Importer(settings.connector(), replace=replace)
+    if source is None:
+        if name is None:
+            raise click.UsageError("name a FILE, or a server with --follow")
+        _import(settings, name, choice, replace, dry_run)
+        return
+    if name or replace or dry_run or choice != _Choice((), None, None) or source.endpoints[1:]:
+        raise click.UsageError(
+            "--follow copies one whole server: it takes no FILE, --replace, --db, --to-db, "
+            "--match or --dry-run"
+        )
+    from rafter_kv.cli.import_follow import follow
+
+    other = Settings()
+    other.endpoints, other.url_password, other.url_tls, other.url_user = source
+    other.tls_cacert, other.password_file = source_cacert, source_password_file
+    other.timeout_seconds = settings.timeout_seconds
+    follow(other.client(), settings.connector(), settings.output())
+
+
+def _import(settings: Settings, name: str, choice: _Choice, replace: bool, dry_run: bool) -> None:
+    connect = None if dry_run else settings.connector()
+    receiver = _DryRun() if connect is None else Importer(connect, replace=replace)
     started = time.monotonic()
     report = _Report(printable(name), receiver.outcome)
-    with opened_input(name) as (opened, size_bytes), receiver:
+
+    def take_libraries(dump: Dump) -> None:
+        if choice.databases or choice.pattern is not None:
+            dump.passed_over[FUNCTIONS] += len(dump.libraries)
+            complain(f"--db and --match leave out {len(dump.libraries)} {FUNCTIONS}")
+        elif connect is not None:
+            report.libraries += load_libraries(connect, dump.libraries, replace=replace)
+        dump.libraries.clear()
+
+    with ExitStack() as files, receiver:
+        try:
+            dump, size_bytes, is_checked = _open_dump(name, choice, files)
+        except (RdbError, OSError) as error:
+            fail(f"{report.name}: {fault_text(error)}; nothing was imported")
         try:
             with shown_progress(report.name, size_bytes) as progress:
-                _read(opened, size_bytes, choice, receiver, progress, report)
+                _read(dump, choice, receiver, take_libraries, progress, report)
                 receiver.finish()
         except RafterError:
             if report.outcome.imported:
@@ -124,7 +183,44 @@ def import_file(
                     f"{report.outcome.imported:,} keys were imported; begin again for the others"
                 )
             raise
+    if not is_checked:
+        name_omissions(dump)
     report.write(settings.output(), time.monotonic() - started, dry_run)
+
+
+def _open_dump(name: str, choice: _Choice, files: ExitStack) -> tuple[Dump, int | None, bool]:
+    """Return a dump, its length if known, and whether it was checked: a pipe cannot be."""
+    if os.path.isdir(name) or name.endswith(".manifest"):
+        return _open_append_only(name, choice, files), None, True
+    opened, size_bytes = files.enter_context(opened_input(name))
+    if size_bytes is None:
+        return RdbFile(opened), None, False
+    start = opened.tell()
+    if opened.read(1) not in (b"*", b"#"):
+        opened.seek(start)
+        file = RdbFile(opened, size_bytes)
+        check_entries(choice.entries(file))
+        if not file.passed_over[COMMANDS]:
+            name_omissions(file)
+            opened.seek(start)
+            return RdbFile(opened, size_bytes), size_bytes, True
+    if not os.path.isfile(name):
+        raise RdbError(_NOT_LOCAL)
+    return _open_append_only(name, choice, files), None, True
+
+
+def _open_append_only(name: str, choice: _Choice, files: ExitStack) -> Dump:
+    # Imported here: it brings all data commands, which is slow.
+    from rafter_kv.cli.append_only import AppendOnly, listed_files
+
+    path = Path(name)
+    paths = listed_files(path) if path.is_dir() or path.suffix == ".manifest" else [path]
+    if name.endswith((".base.aof", ".incr.aof")):
+        raise RdbError("this is only a part of an append-only directory: import the directory")
+    dump = AppendOnly([files.enter_context(each.open("rb")) for each in paths])
+    check_entries(choice.entries(dump))
+    name_omissions(dump)
+    return dump
 
 
 @dataclass
@@ -134,6 +230,7 @@ class _Report:
     name: str
     outcome: Outcome
     expired: int = 0
+    libraries: int = 0
     passed_over: Mapping[str, int] = field(default_factory=dict)
     fault: str = ""
     """Why the file could not be read to its end."""
@@ -150,6 +247,7 @@ class _Report:
                 "existing": outcome.existing,
                 "expired": self.expired,
                 "failed": outcome.failed,
+                "libraries": self.libraries,
                 "passed_over": dict(self.passed_over),
                 "seconds": round(seconds, 3),
             },
@@ -159,8 +257,8 @@ class _Report:
             complain(f"{outcome.existing:,} keys exist and stay as they are; --replace overwrites")
         if self.expired:
             complain(f"{self.expired:,} keys have expired")
-        for what, count in self.passed_over.items():
-            complain(f"not imported: {what} ({count:,})")
+        if self.libraries:
+            complain(f"{self.libraries:,} function libraries loaded")
         for key, reason in outcome.failures:
             complain(f"{escaped(key)}: {printable(reason)}")
         if self.fault:
@@ -170,26 +268,28 @@ class _Report:
 
 
 def _read(
-    opened: BinaryIO,
-    size_bytes: int | None,
+    file: Dump,
     choice: _Choice,
     receiver: _Receiver,
+    take_libraries: Callable[[Dump], None],
     progress: Progress,
     report: _Report,
 ) -> None:
     """Give the keys of a file to the receiver; a fault of the file ends it, and is reported."""
     now_ms = time.time() * 1000
     try:
-        file = RdbFile(opened, size_bytes)
         report.passed_over = file.passed_over
         for keys, (entry, database) in enumerate(choice.entries(file), 1):
+            if file.libraries:
+                take_libraries(file)
             progress.show(keys, file.offset)
             if entry.expires_ms is not None and entry.expires_ms <= now_ms:
                 report.expired += 1
             else:
                 receiver.add(entry, database)
-    except RdbFileError as error:
-        at_key = "" if error.key is None else f", in the value of {escaped(error.key)}"
-        report.fault = f"{printable(error.reason)} (byte {error.offset}{at_key})"
-    except OSError as error:
-        report.fault = f"it cannot be read: {error.strerror}"
+        if file.libraries:
+            take_libraries(file)
+        if file.passed_over[COMMANDS]:
+            report.fault = f"the keys are outdated: {_NOT_LOCAL}; import that with --replace"
+    except (RdbError, OSError) as error:
+        report.fault = fault_text(error)

@@ -9,16 +9,25 @@ from __future__ import annotations
 
 import contextlib
 import queue
+import re
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from itertools import chain
 from types import TracebackType
 from typing import Final, Self
 
-from rafter_kv.cli.import_commands import Command, name_beside, part_of_key, whole_key
+from rafter_kv.cli.import_commands import (
+    BATCH_BYTES_MAX,
+    BATCH_COMMANDS_MAX,
+    Command,
+    batches,
+    commands_of,
+    name_beside,
+    whole_key,
+)
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import (
     RafterError,
@@ -27,18 +36,16 @@ from rafter_kv.client.connection import (
     UnknownOutcome,
 )
 from rafter_kv.rdb.file_reader import Entry
-from rafter_kv.rdb.values import Value
+from rafter_kv.rdb.values import HashData, StreamData, Value
 
 CONNECTIONS: Final = 4
-BATCH_COMMANDS_MAX: Final = 500
-BATCH_BYTES_MAX: Final = 1 << 20
 ARGUMENT_BYTES_MAX: Final = 4 << 20
 """Longer strings and payloads are sent in parts: servers take arguments of 8 MiB by default."""
 PATIENCE_SECONDS: Final = 60.0
 """How long nothing may go on before the import ends. An election takes a few seconds."""
 _PAUSE_SECONDS: Final = 0.2
 
-_FOR_ALL_KEYS: Final = frozenset({"MISCONF", "NOAUTH", "NOPERM", "OOM", "READONLY"})
+FOR_ALL_KEYS: Final = frozenset({"MISCONF", "NOAUTH", "NOPERM", "OOM", "READONLY"})
 """Errors that any further key would meet."""
 _FAILURES_MAX: Final = 10
 
@@ -98,7 +105,7 @@ class _Sender:
     def send(self, batch: _Batch) -> Outcome:
         """Make the keys of a batch; commands whose outcome is unknown are sent again.
 
-        Raises RafterError if nothing goes on for PATIENCE_SECONDS, and for _FOR_ALL_KEYS.
+        Raises RafterError if nothing goes on for PATIENCE_SECONDS, and for FOR_ALL_KEYS.
         """
         outcome = Outcome()
         client = self.client(batch.database)
@@ -114,7 +121,7 @@ class _Sender:
             else:
                 unsettled = []
                 for (key, command), reply in zip(left, replies, strict=True):
-                    if isinstance(reply, RafterError) and _is_to_be_repeated(reply):
+                    if isinstance(reply, RafterError) and is_to_be_repeated(reply):
                         failure = reply
                         unsettled.append((key, command))
                     else:
@@ -127,7 +134,7 @@ class _Sender:
         return outcome
 
 
-def _is_to_be_repeated(error: RafterError) -> bool:
+def is_to_be_repeated(error: RafterError) -> bool:
     """Tell whether a command was not executed, or may not have been, for a reason that passes."""
     if isinstance(error, ServerError):
         return error.code == "BUSY"
@@ -137,7 +144,7 @@ def _is_to_be_repeated(error: RafterError) -> bool:
 def _settle(outcome: Outcome, key: bytes, reply: object) -> None:
     """Count a key by the reply to SET, RESTORE or RENAMENX."""
     if isinstance(reply, ServerError):
-        if reply.code in _FOR_ALL_KEYS:
+        if reply.code in FOR_ALL_KEYS:
             raise reply
         if reply.code != "BUSYKEY":
             outcome.fail(key, reply.message)
@@ -251,8 +258,9 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
     name = name_beside(key)
     try:
         client.call(b"DEL", name)
-        for part in parts:
-            execute(client, list(part_of_key(name, part)))
+        is_stream = isinstance(entry.value, StreamData)
+        for some in [parts] if is_stream else (iter([part]) for part in parts):
+            execute(client, commands_of(name, some))
         if entry.expires_ms is not None:
             client.call(b"PEXPIREAT", name, entry.expires_ms)
         reply = client.call(b"RENAME" if replace else b"RENAMENX", name, key)
@@ -263,13 +271,33 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
         with contextlib.suppress(RafterError):
             client.call(b"DEL", name)
         if type(error) is ServerError:
-            return error
+            may_expire = entry.expires_ms or (
+                isinstance(entry.value, HashData) and entry.value.deadlines
+            )
+            return b"OK" if may_expire and error.message == "ERR no such key" else error
         raise
 
 
-def execute(client: Client, commands: Sequence[Command]) -> None:
+def execute(client: Client, commands: Iterable[Command]) -> None:
     """Execute commands in their order; raise the first error."""
-    for start in range(0, len(commands), BATCH_COMMANDS_MAX):
-        for reply in client.call_many(commands[start : start + BATCH_COMMANDS_MAX]):
+    for batch in batches(commands):
+        for reply in client.call_many(batch):
             if isinstance(reply, RafterError):
                 raise reply
+
+
+def load_libraries(
+    connect: Callable[[int], Client], sources: Sequence[bytes], *, replace: bool
+) -> int:
+    """Load function libraries; return how many, without those that exist. Raises RafterError."""
+    count = 0
+    with connect(0) as client:
+        for source in sources:
+            try:
+                client.call(b"FUNCTION", b"LOAD", *([b"REPLACE"] if replace else []), source)
+                count += 1
+            except ServerError as error:
+                if not re.fullmatch("ERR Library .* already exists", error.message):
+                    first_line = source[:100].partition(b"\n")[0].decode(errors="replace")
+                    raise ServerError(f"{error.message} (loading {first_line})") from error
+    return count

@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, Self, TypeVar
 
 from rafter_kv.client.connection import (
@@ -44,6 +45,7 @@ from rafter_kv.client.connection import (
 )
 
 if TYPE_CHECKING:
+    import socket
     import ssl
 
 _Replies = TypeVar("_Replies")
@@ -100,6 +102,16 @@ class Client:
         self._user = user
         self._preferred = 0  # position of the endpoint that worked last
         self._connection: Connection | None = None
+        self._may_connect = True
+
+    @classmethod
+    def over(cls, connected: socket.socket, timeout_seconds: float) -> Self:
+        """Return a client that takes over a connected socket, and never opens another."""
+        endpoint = Endpoint("socket", connected.fileno())
+        client = cls([endpoint], timeout_seconds=timeout_seconds)
+        client._connection = Connection(endpoint, 0, REPLY_BYTES_MAX_DEFAULT, connected=connected)
+        client._may_connect = False
+        return client
 
     def __enter__(self) -> Self:
         return self
@@ -117,6 +129,20 @@ class Client:
         if self._connection is not None:
             self._connection.close()
             self._connection = None
+
+    @contextmanager
+    def same_connection(self) -> Iterator[None]:
+        """Raise Unavailable instead of reconnecting within the block, as is needed after WATCH."""
+        before, self._may_connect = self._may_connect, False
+        try:
+            yield
+        finally:
+            self._may_connect = before
+
+    def open_connection(self) -> Connection:
+        """Return another connection, which the caller owns. Raises Unavailable and ServerError."""
+        deadline = time.monotonic() + self._timeout_seconds
+        return self._connect([*range(len(self._endpoints))], [], deadline)
 
     def drop_endpoint(self) -> bool:
         """Stop using the current endpoint, unless it is the last; return whether it was dropped."""
@@ -216,6 +242,8 @@ class Client:
 
         Raises Unavailable with the reason of each endpoint when none is left.
         """
+        if not self._may_connect:
+            raise Unavailable("the connection was lost")
         while untried:
             share_seconds = (deadline - time.monotonic()) / len(untried)
             position = untried.pop(0)

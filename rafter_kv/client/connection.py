@@ -127,12 +127,13 @@ class Connection:
         deadline: float,
         reply_bytes_max: int,
         tls: ssl.SSLContext | None = None,
+        connected: socket.socket | None = None,
     ) -> None:
         self.endpoint = endpoint
         self.protocol = 2
         self._reply_bytes_max = reply_bytes_max
         self._reader = hiredis.Reader(replyError=ServerError, notEnoughData=Ellipsis)
-        self._socket = _open_socket(endpoint, deadline)
+        self._socket = connected or _open_socket(endpoint, deadline)
         if tls is not None:
             self._socket = _secured(self._socket, endpoint, deadline, tls)
 
@@ -182,7 +183,7 @@ class Connection:
     def exchange(self, request: bytes, deadline: float) -> object:
         """Send one command and return its reply; a ServerError is returned, not raised."""
         try:
-            self._send(request, deadline)
+            self.send(request, deadline)
         except NotSentError:
             refusal = self._parting_error()
             if refusal is None:
@@ -196,7 +197,7 @@ class Connection:
         Raises no NotSentError: some of the commands may have left.
         """
         try:
-            self._send(requests, deadline)
+            self.send(requests, deadline)
         except NotSentError as error:
             refusal = self._parting_error()
             raise BrokenError(str(refusal or error)) from error
@@ -213,7 +214,21 @@ class Connection:
             return None
         return reply if isinstance(reply, ServerError) else None
 
-    def _send(self, request: bytes, deadline: float) -> None:
+    def receive_bytes(self, deadline: float) -> bytes:
+        """Return the next bytes unparsed. Raises DeadlineError and BrokenError."""
+        try:
+            self._socket.settimeout(_seconds_until(deadline))
+            data = self._socket.recv(_RECEIVE_BYTES)
+        except TimeoutError as error:
+            raise DeadlineError from error
+        except OSError as error:
+            raise BrokenError(reason_of(error)) from error
+        if not data:
+            raise BrokenError("the server closed the connection")
+        return data
+
+    def send(self, request: bytes, deadline: float) -> None:
+        """Send without waiting for a reply. Raises NotSentError."""
         unsent = memoryview(request)
         try:
             while unsent:
@@ -238,15 +253,7 @@ class Connection:
                 continue  # Out of band, and we subscribe to nothing.
             if reply is not Ellipsis:
                 return reply
-            try:
-                self._socket.settimeout(_seconds_until(deadline))
-                data = self._socket.recv(_RECEIVE_BYTES)
-            except TimeoutError as error:
-                raise DeadlineError from error
-            except OSError as error:
-                raise BrokenError(reason_of(error)) from error
-            if not data:
-                raise BrokenError("the server closed the connection")
+            data = self.receive_bytes(deadline)
             received_bytes += len(data)
             if received_bytes > self._reply_bytes_max:
                 raise ReplyTooLarge(

@@ -107,6 +107,12 @@ def without_secrets(request: list[bytes]) -> Sequence[bytes]:
         for at in range(2, len(plain)):
             if plain[at].lower() == b"requirepass":
                 return [*plain[: at + 1], *[_REDACTED] * (len(plain) - at - 1)]
+    if name == b"MIGRATE":
+        shown, hidden = [*plain[:6]], 0
+        for word in plain[6:]:
+            shown.append(_REDACTED if hidden else word)
+            hidden = hidden - 1 if hidden else {b"AUTH": 1, b"AUTH2": 2}.get(word.upper(), 0)
+        return shown
     if name == b"HELLO":
         for at in range(2, len(plain)):
             if plain[at].upper() == b"AUTH":

@@ -24,7 +24,9 @@ _MARK_BYTES: Final = 40
 _END_OF_TRANSFER: Final = re.compile(rb"([0-9a-f]{%d})?" % _MARK_BYTES)
 """With this mark a server ends what it sends to `redis-cli --rdb -`, which passes it on."""
 
+NAMED_KEYS_MAX: Final = 10
 MODULE_KEYS: Final = "keys of modules"
+ARRAYS: Final = "arrays"
 EMPTY_KEYS: Final = "keys without members"
 FUNCTIONS: Final = "libraries of functions"
 MODULE_DATA: Final = "data of modules beside the keys"
@@ -50,13 +52,23 @@ class RdbFile:
 
     `size_bytes` is the length of the file if that is known. Raises RdbFileError for a file that is
     none of Redis's, and for damages; those may show after many keys, that of the checksum last.
+    The base file of an append-only directory is outdated by itself, and needs `may_be_base`.
     """
 
-    def __init__(self, file: BinaryIO, size_bytes: int | None = None) -> None:
+    def __init__(
+        self, file: BinaryIO, size_bytes: int | None = None, *, may_be_base: bool = False
+    ) -> None:
+        self._may_be_base = may_be_base
         self._source = Source(b"", file, size_bytes)
         self._key: bytes | None = None
         self.passed_over: Counter[str] = Counter()
         """What was in the file and is no entry: how often, by kind."""
+        self.unread_keys: list[bytes] = []
+        """The first keys whose types rafter lacks."""
+        self.libraries: list[bytes] = []
+        """The sources of the function libraries so far."""
+        self.stream_database = 0
+        """In which a replication stream continues after this file."""
         self.version = self._read_version()
 
     @property
@@ -114,12 +126,17 @@ class RdbFile:
     def _entry(
         self, kind: int, database: int, key: bytes, expires_ms: int | None
     ) -> Iterator[Entry]:
-        if kind == ValueType.MODULE:
-            read_length(self._source)  # The name of the module's type, in 54 bits.
-            self._pass_over_module_data()
-            self.passed_over[MODULE_KEYS] += 1
-            return
         check_dialect(kind, self.version)
+        if kind in (ValueType.MODULE, ValueType.ARRAY):
+            if kind == ValueType.ARRAY:
+                self._pass_over_array()
+            else:
+                read_length(self._source)  # The name of the module's type, in 54 bits.
+                self._pass_over_module_data()
+            self.passed_over[ARRAYS if kind == ValueType.ARRAY else MODULE_KEYS] += 1
+            if len(self.unread_keys) < NAMED_KEYS_MAX:
+                self.unread_keys.append(key)
+            return
         parts = self._located_parts(read_value(kind, self._source, PART_BYTES))
         value = next(parts)
         if is_empty(value):
@@ -139,8 +156,7 @@ class RdbFile:
         source = self._source
         match kind:
             case Record.INFORMATION:
-                read_string(source)
-                read_string(source)
+                self._take_information(read_string(source), read_string(source))
             case Record.SIZES:
                 read_length(source)
                 read_length(source)
@@ -149,8 +165,7 @@ class RdbFile:
             case Record.FREQUENCY:
                 source.take_byte()
             case Record.FUNCTION:
-                read_string(source)
-                self.passed_over[FUNCTIONS] += 1
+                self.libraries.append(read_string(source))
             case Record.MODULE:
                 read_length(source)
                 self._pass_over_module_data()
@@ -160,6 +175,27 @@ class RdbFile:
                     read_length(source)
             case _:
                 raise RdbError(unread_kind(kind))
+
+    def _take_information(self, name: bytes, value: bytes) -> None:
+        if name == b"repl-stream-db" and value.isdigit():
+            self.stream_database = int(value[:10])
+        elif name == b"aof-base" and value == b"1" and not self._may_be_base:
+            raise RdbError(
+                "this is the base file of an append-only directory, without the later changes: "
+                "import the directory"
+            )
+
+    def _pass_over_array(self) -> None:
+        source = self._source
+        count = read_length(source)
+        if read_length(source):
+            read_length(source)  # where ARINSERT continues
+        for _ in range(count):
+            read_length(source)  # the index
+            if read_length(source) in (1, 2):  # an integer, a double
+                source.take(8)
+            else:
+                read_string(source)
 
     def _pass_over_module_data(self) -> None:
         source = self._source

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from itertools import islice
 from typing import Final
 
@@ -29,14 +29,17 @@ _PENDING_PER_SLICE: Final = 64
 _PIECE_BYTES: Final = 64 << 10
 
 
-def write_stream(parts: Iterator[StreamData]) -> Generator[int, None, tuple[int, list[bytes]]]:
+def write_stream(
+    parts: Iterator[StreamData], take_node: Callable[[bytes], None] | None = None
+) -> Generator[int, None, tuple[int, list[bytes]]]:
     """Return the number of the form and the pieces of a stream in it, in slices.
 
     The stream comes as `read_stream` yields it: the last part has all that is known besides the
-    entries.
+    entries. `take_node` gets the pieces with entries instead; they belong behind the first piece.
     """
     stream = StreamData([])
     pieces: list[bytes] = []
+    take_node, nodes = take_node or pieces.append, 0
     node: list[StreamEntry] = []
     count, size_bytes, first_id = 0, 0, ID_ZERO
     for stream in parts:
@@ -45,15 +48,16 @@ def write_stream(parts: Iterator[StreamData]) -> Generator[int, None, tuple[int,
                 first_id = entry.id
             count += 1
             if len(node) == _NODE_ENTRIES_MAX or size_bytes >= _NODE_BYTES_MAX:
-                pieces.append((yield from _stream_node(node)))
+                take_node((yield from _stream_node(node)))
                 node, size_bytes = [], 0
+            nodes += not node
             node.append(entry)
             size_bytes += sum(map(len, entry.fields))
         yield STEPS_PER_SLICE
     if node:
-        pieces.append((yield from _stream_node(node)))
+        take_node((yield from _stream_node(node)))
     kind = ValueType.STREAM if _is_plain(stream, count, first_id) else ValueType.STREAM_2
-    pieces.insert(0, write_length(len(pieces)))  # each is a node so far
+    pieces.insert(0, write_length(nodes))
     pieces += (write_length(count), _write_id(stream.last_id))
     if kind == ValueType.STREAM_2:
         pieces += (_write_id(first_id), _write_id(stream.max_deleted_id))

@@ -43,6 +43,7 @@ class ValueType(IntEnum):
     EXPIRING_HASH_LISTPACK = 25
     STREAM_4 = 26
     STREAM_5 = 27
+    ARRAY = 28
 
 
 class Record(IntEnum):

@@ -107,14 +107,15 @@ def _key_specifications(spec: CommandSpec) -> Result:
         b"spec": {b"lastkey": last, b"keystep": spec.key_step, b"limit": 0},
     }
     flags = SetReply(_access(spec))
-    if spec.handler is not None:  # shard channels: they choose the node, as keys do
+    if spec.handler is not None and "write" not in spec.flags:
+        # Shard channels: they choose the node, as keys do.
         flags = SetReply(("+not_key",))
     return [{b"flags": flags, b"begin_search": begin, b"find_keys": find_keys}]
 
 
 def _access(spec: CommandSpec) -> tuple[str, str]:
     """Return the flags of a command's keys."""
-    return ("+RW", "+update") if spec.is_write else ("+RO", "+access")
+    return ("+RW", "+update") if spec.is_write or "write" in spec.flags else ("+RO", "+access")
 
 
 class _Answers:

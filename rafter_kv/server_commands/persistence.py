@@ -1,12 +1,19 @@
-"""SAVE and its relatives: there is nothing to save, as every write that was answered is on disk."""
+"""SAVE, BGSAVE and LASTSAVE: snapshots of the replicas on this node.
+
+Every acknowledged write is on disk without them; a snapshot shortens the next start.
+"""
 
 from __future__ import annotations
 
-import time
-from typing import TYPE_CHECKING, Final
+import asyncio
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.data_commands.rows import VARIES
-from rafter_kv.results import OK
+from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
+from rafter_kv.results import OK, SYNTAX_ERROR
+from rafter_kv.server_commands.dialogues import POLL_SECONDS, is_connected, run_as_task
 from rafter_kv.server_commands.local_command import local
 
 if TYPE_CHECKING:
@@ -14,29 +21,73 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
-_NO_FILE: Final = (
-    "-ERR not supported: every write that was answered is on disk, and there is no dump.rdb to copy"
-)
+BEGIN_SAVE: Final = "begin-save"
+"""A question for each shard: take snapshots, and show their progress in INFO."""
+
+_STARTED: Final = "+Background saving started"
+_IN_PROGRESS: Final = "-ERR Background save already in progress"
+_FAILED: Final = "-ERR a snapshot failed; see the log of the node"
+_LOOK_SECONDS: Final = 0.05
 
 
-def _save(_connection: ClientConnection, _command: list[bytes]) -> Result:
-    return OK
+def _state(connection: ClientConnection) -> Mapping[str, Any]:
+    return connection.front_end.server_info(()).get("Persistence", {})
 
 
-def _last_save(_connection: ClientConnection, _command: list[bytes]) -> Result:
-    return int(time.time())
+def _begin(connection: ClientConnection, slot: ReplySlot, position: int) -> Result:
+    return connection.front_end.clients.watch.ask([BEGIN_SAVE], lambda _: _STARTED, slot, position)
+
+
+def _save_in_background(connection: ClientConnection, command: list[bytes]) -> Result:
+    options = [word.upper() for word in command[1:]]
+    if options not in ([], [b"SCHEDULE"]):
+        return SYNTAX_ERROR
+    if not options and _state(connection).get("rdb_bgsave_in_progress"):
+        return _IN_PROGRESS
+    return _begin(connection, connection.own_slot(), connection.current_position)
+
+
+def _save(connection: ClientConnection, _command: list[bytes]) -> Result:
+    return run_as_task(connection, partial(_save_and_wait, connection))
+
+
+async def _save_and_wait(connection: ClientConnection) -> Result:
+    slot = ReplySlot(connection, 2, 0)  # never complete, so the connection does not hear of it
+    result = _begin(connection, slot, 0)
+    while result is PENDING:
+        await asyncio.sleep(POLL_SECONDS)
+        result = slot.replies[0] or PENDING
+    if result != _STARTED:
+        return result
+    while is_connected(connection):
+        state = _state(connection)
+        if not state.get("rdb_bgsave_in_progress"):
+            return _FAILED if state.get("rdb_last_bgsave_status") == "err" else OK
+        await asyncio.sleep(_LOOK_SECONDS)
+    return None
+
+
+def _last_save(connection: ClientConnection, _command: list[bytes]) -> Result:
+    return int(_state(connection).get("rdb_last_save_time", 0))
 
 
 def _refuse(_connection: ClientConnection, _command: list[bytes]) -> Result:
-    return _NO_FILE
+    return (
+        "-ERR not supported: every write that was answered is on disk, and there is no dump.rdb to "
+        "copy; use redis-cli --rdb"
+    )
 
 
 _FLAGS: Final = ("admin", "noscript", "no_async_loading")
+_NO_FILE: Final = "Writes no dump.rdb: see [migrating](migrating.md#moving-out)."
 
 SPECS: Final[tuple[CommandSpec, ...]] = (
     local("BGREWRITEAOF", 1, _refuse, "Refused: logs are cut by themselves.", flags=_FLAGS),
-    local("BGSAVE", -1, _refuse, "Refused: there is no file to copy.", flags=_FLAGS),
-    local("LASTSAVE", 1, _last_save, "Returns the time: all is saved always.",
+    local("BGSAVE", -1, _save_in_background, "Starts snapshots of the node's replicas.",
+          flags=_FLAGS, differs=_NO_FILE),
+    local("LASTSAVE", 1, _last_save,
+          "Returns when the last SAVE or BGSAVE succeeded, or else when the node started.",
           tips=VARIES, categories=("admin", "dangerous")),
-    local("SAVE", 1, _save, "Accepted: all is saved always.", flags=(*_FLAGS, "no_multi")),
+    local("SAVE", 1, _save, "Takes snapshots of the node's replicas, while it serves others.",
+          flags=(*_FLAGS, "no_multi"), differs=_NO_FILE),
 )  # fmt: skip

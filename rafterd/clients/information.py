@@ -18,6 +18,7 @@ from rafter_kv.front_end.client_statistics import (
 )
 from rafter_kv.state.databases import DATABASES
 from rafterd.clients.counts import CountReader
+from rafterd.clients.saves import save_information
 from rafterd.config.schema import Config
 from rafterd.shared import TERM_BITS, SharedState
 from rafterd.words import Counter, GroupState, GroupWord
@@ -60,6 +61,7 @@ def node_information(
             "tracking_clients": shared.total(Counter.TRACKING_CLIENTS),
         },
         "Memory": _memory(config, shared),
+        "Persistence": save_information(shared),
         "Stats": {
             **{name: counts.total(counter) for name, counter in _TOTALS.items()},
             "instantaneous_ops_per_sec": shared.total(Counter.COMMANDS_PER_SECOND),

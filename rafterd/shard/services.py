@@ -10,6 +10,7 @@ from typing import Any
 
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import Slices
+from rafter_kv.server_commands.persistence import BEGIN_SAVE
 from rafter_kv.slot_table import SlotTable
 from rafter_storage.quarantine import Quarantine
 from rafter_storage.replica_marks import ReplicaMarks
@@ -21,6 +22,7 @@ from rafterd.clients.front import ClientFront
 from rafterd.clients.listeners import ClientListeners
 from rafterd.clients.node_status import StatusGatherer
 from rafterd.clients.part_requests import PartRequests
+from rafterd.clients.saves import Saves
 from rafterd.cluster_map.load_exchange import LoadExchange
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.places import Places
@@ -121,6 +123,7 @@ class ShardServices:
         self.checker = Checker(boot, self.host, self.repairs.rebuild, environment.files, loop)
         self._part_requests = self._make_part_requests()
         self.front = self._make_front(slices)
+        self.front.watch.answers[BEGIN_SAVE] = self._make_saves().begin
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._sentinel = SentinelService(boot, self.host, self.front, loop.time)
         self._listeners = ClientListeners(boot, self.front, loop, self._sentinel.port.connect)
@@ -269,6 +272,16 @@ class ShardServices:
             ahead_ms=self._ahead_ms,
             call_soon=self._loop.call_soon_threadsafe,
         )
+
+    def _make_saves(self) -> Saves:
+        def indexes() -> dict[int, tuple[int, int]]:
+            return {
+                group: (replica.applied.index, replica.snapshot_index)
+                for group, replica in self.engine.replicas.items()
+                if not replica.is_condemned
+            }
+
+        return Saves(indexes, self.host.snapshots.request, self._counters, self._loop.call_later)
 
     def _ahead_ms(self, group: int) -> int:
         service = self.host.services.get(group)

@@ -24,11 +24,10 @@ is in [protocol](protocol.md#commands) and [key-value server](kv.md#differences-
 <!-- Written by `make commands` from the rows of rafter_kv/data_commands and server_commands. -->
 """
 LEFT_OUT = {
-    "`REPLICAOF`, `SLAVEOF`, `FAILOVER`, `PSYNC`, `SYNC`, `REPLCONF`":
+    "`REPLICAOF`, `SLAVEOF`, `FAILOVER`":
         "Raft replicates. `RAFTER.LEAD` moves a leader",
     "`CLUSTER MEET`, `ADDSLOTS`, `SETSLOT`, `RESET` and others that change a cluster":
         "Slots stay with their groups; [operations](operations.md) tells how nodes change",
-    "`MIGRATE`": "`DUMP` and `RESTORE`, or `rafter-cli import`",
     "`SHUTDOWN`": "A signal, or `systemctl stop`",
     "`MODULE LOAD`, `LOADEX`, `UNLOAD`": "There are no modules",
     "`SCRIPT DEBUG`, `PFDEBUG`, `PFSELFTEST`": "They are for developers of Redis and of scripts",

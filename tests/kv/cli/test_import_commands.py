@@ -1,8 +1,10 @@
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
-from rafter_kv.cli.import_commands import name_beside, part_of_key, whole_key
+from rafter_kv.cli.import_commands import commands_of, name_beside, whole_key
 from rafter_kv.rdb.payload import dump
 from rafter_kv.rdb.values import (
     Consumer,
@@ -17,6 +19,9 @@ from rafter_kv.rdb.values import (
     Value,
 )
 from rafter_kv.slots import slot_of
+from tests.kv.rdb import redis_values
+from tests.kv.rdb.test_payload import with_redis
+from tests.kv.redis_comparison import running_redis
 
 
 def test_a_string_is_set_and_all_else_restored() -> None:
@@ -38,12 +43,12 @@ def test_a_string_is_set_and_all_else_restored() -> None:
     ],
 )
 def test_a_part_is_added_to_its_key(value: Value, command: list[bytes | str]) -> None:
-    assert list(part_of_key(b"k", value)) == [command]
+    assert list(commands_of(b"k", iter([value]))) == [command]
 
 
 def test_a_long_string_is_put_together_from_pieces() -> None:
     text = bytes(range(256)) * 10_000
-    commands = [[*command] for command in part_of_key(b"k", text)]
+    commands = [[*command] for command in commands_of(b"k", iter([text]))]
     assert [command[:2] for command in commands] == [[b"APPEND", b"k"]] * 3
     assert [piece for command in commands for piece in command[2:]] == [
         text[: 1 << 20], text[1 << 20 : 2 << 20], text[2 << 20 :]
@@ -52,29 +57,24 @@ def test_a_long_string_is_put_together_from_pieces() -> None:
 
 def test_many_members_are_divided_between_pairs() -> None:
     fields = {b"%d" % number: b"x" for number in range(1750)}
-    commands = [[*command] for command in part_of_key(b"k", HashData(fields))]
+    commands = [[*command] for command in commands_of(b"k", iter([HashData(fields)]))]
     assert [len(command) for command in commands] == [1002, 1002, 1002, 502]
     assert [text for command in commands for text in command[2::2]] == list(fields)
 
 
-def test_the_last_part_of_a_stream_brings_its_groups() -> None:
-    entries = [StreamEntry((1, 2), [b"a", b"b"])]
-    added = [b"XADD", b"k", "1-2", b"a", b"b"]
-    assert list(part_of_key(b"k", StreamData(entries))) == [added]
-    pending = [PendingEntry((1, 2), b"c", 7, 3)]
-    group = ConsumerGroup(b"g", (1, 2), None, [Consumer(b"c", 8, 8)], pending)
-    stream = StreamData(entries, (4, 0), (3, 0), 9, [group, ConsumerGroup(b"h", (0, 0), 0)])
-    assert list(part_of_key(b"k", stream)) == [
-        added,
-        [b"XSETID", b"k", "4-0", b"ENTRIESADDED", 9, b"MAXDELETEDID", "3-0"],
-        [b"XGROUP", b"CREATE", b"k", b"g", "1-2"],
-        [b"XGROUP", b"CREATECONSUMER", b"k", b"g", b"c"],
-        [
-            *(b"XCLAIM", b"k", b"g", b"c", 0, "1-2"),
-            *(b"TIME", 7, b"RETRYCOUNT", 3, b"FORCE", b"JUSTID"),
-        ],
-        [b"XGROUP", b"CREATE", b"k", b"h", "0-0", b"ENTRIESREAD", 0],
-    ]
+@with_redis
+def test_a_stream_keeps_pending_entries_that_were_trimmed_or_deleted(tmp_path: Path) -> None:
+    first, second = (StreamEntry((ms, 0), [b"a", b"b"]) for ms in (2, 4))
+    pending = [PendingEntry((ms, 0), b"c", 7, 3) for ms in range(1, 6)]
+    group = ConsumerGroup(b"g", (5, 0), None, [Consumer(b"c", 8, 8)], pending)
+    stream = StreamData([second], (6, 0), (5, 0), 9, [group, ConsumerGroup(b"h", (0, 0), 0)])
+    with running_redis(tmp_path) as redis:
+        for command in commands_of(b"k", iter([StreamData([first]), stream])):
+            redis_values.ask(redis, *command)
+        found = redis_values.read(redis, b"k")
+    assert isinstance(found, StreamData)
+    stream.entries, group.consumers = [first, second], found.groups[0].consumers
+    assert found == stream
 
 
 @pytest.mark.parametrize("key", [b"", b"key", b"{tag}key", b"a}b{", b"{}x", b"\xff"])

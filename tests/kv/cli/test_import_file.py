@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.kv.cli.test_commands import run, run_on_terminal
+from tests import warm
+from tests.kv.cli.test_commands import environment, run, run_on_terminal
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.test_file_reader import rdb_file
 from tests.kv.rdb.test_payload import with_redis
@@ -33,6 +35,17 @@ def file(tmp_path: Path) -> Path:
         rdb_file(b"\x00\x01a\x011", b"\x00\x01b\x012", PAST, b"\x00\x01c\x013", b"\xf7\x01\x00")
     )
     return path
+
+
+def import_piped(server: RespServer, data: bytes) -> int:
+    """Import a small file through a pipe; return the exit code."""
+    reading, writing = os.pipe()
+    os.write(writing, data)
+    os.close(writing)
+    surroundings = environment(str(server.endpoint))
+    process = warm.start("rafter_kv.cli", "import", "-", stdin=reading, environment=surroundings)
+    os.close(reading)
+    return process.wait(timeout=60)
 
 
 def ids_and_lengths(redis: RealRedis) -> dict[bytes, object]:
@@ -86,8 +99,8 @@ def test_the_summary_names_what_was_left_out(server: RespServer, file: Path) -> 
     assert done.returncode == 0
     assert done.stdout.startswith(b"2 keys imported in ")
     assert done.stderr.decode().splitlines() == [
-        "1 keys have expired",
         "not imported: data of modules beside the keys (1)",
+        "1 keys have expired",
     ]
     assert server.values == {b"a": b"1", b"b": b"2"}
     again = run(server, "import", str(file))
@@ -104,13 +117,14 @@ def test_standard_input_is_read_and_a_dry_run_changes_nothing(
     assert server.values == {b"a": b"1", b"b": b"2"}
 
 
-def test_a_broken_file_is_told_with_place_and_key_after_what_came_before(
+def test_damage_is_located_and_only_a_pipe_is_imported_up_to_it(
     server: RespServer, file: Path
 ) -> None:
     file.write_bytes(file.read_bytes()[:18])
     done = run(server, "import", str(file))
-    assert done.returncode == 1
-    assert done.stderr.decode().endswith("(byte 18, in the value of b)\n")
+    assert (done.returncode, server.values) == (1, {})
+    assert done.stderr.endswith(b"(byte 18, in the value of b); nothing was imported\n")
+    assert import_piped(server, file.read_bytes()) == 1
     assert server.values == {b"a": b"1"}
 
 

@@ -9,9 +9,9 @@ import pytest
 from rafter_kv.rdb.checksum import crc64
 from rafter_kv.rdb.errors import RdbFileError
 from rafter_kv.rdb.file_reader import (
+    ARRAYS,
     COMMANDS,
     EMPTY_KEYS,
-    FUNCTIONS,
     MODULE_DATA,
     MODULE_KEYS,
     RdbFile,
@@ -19,9 +19,11 @@ from rafter_kv.rdb.file_reader import (
 from rafter_kv.rdb.primitives import write_length
 from rafter_kv.rdb.values import ListData, Value
 from tests.kv.rdb import redis_values
+from tests.kv.rdb.contents import play
 from tests.kv.rdb.old_forms import string
 from tests.kv.rdb.test_payload import SETTINGS, with_redis
 from tests.kv.redis_comparison import running_redis
+from tests.tools import need_tool
 
 
 def rdb_file(*records: bytes, version: int = 11, end: bytes = b"\xff") -> bytes:
@@ -65,7 +67,7 @@ def test_a_file_of_redis_is_read_whole(settings: str, tmp_path: Path) -> None:
             value = redis_values.joined([entry.value, *entry.more])
             found[entry.database, entry.key] = (entry.expires_ms, redis_values.comparable(value))
     assert found == expected
-    assert file.passed_over == {FUNCTIONS: 1}
+    assert (file.passed_over, file.libraries) == ({}, [function.encode()])
     assert file.offset == path.stat().st_size
 
 
@@ -91,8 +93,16 @@ def test_records_of_all_servers_are_passed_over_or_counted() -> None:
         (2, b"f", None, ListData([b"g"])),
     ]
     assert file.passed_over == {
-        MODULE_DATA: 1, MODULE_KEYS: 1, FUNCTIONS: 1, EMPTY_KEYS: 1, COMMANDS: 1
+        MODULE_DATA: 1, MODULE_KEYS: 1, EMPTY_KEYS: 1, COMMANDS: 1
     }  # fmt: skip
+
+
+def test_types_of_current_redis_that_rafter_lacks_are_named(tmp_path: Path) -> None:
+    with running_redis(tmp_path, program=need_tool("redis-server")) as redis:
+        play(redis, f"ARSET a 5 xy 123 1.5 {'x' * 99}; ARINSERT b q; VADD v VALUES 1 1 e; SAVE")
+    file = read((tmp_path / "dump.rdb").read_bytes())
+    assert file.passed_over == {ARRAYS: 2, MODULE_KEYS: 1}
+    assert sorted(file.unread_keys) == [b"a", b"b", b"v"]
 
 
 def test_a_file_of_redis_2_has_no_checksum() -> None:

@@ -87,6 +87,8 @@ def test_arity_flags_keys_categories_and_tips_are_those_of_redis(tmp_path: Path)
             )
             continue
         for (name, *ours), (_, *expected) in _with_subcommands(describe(spec), theirs):
+            if name == b"migrate":  # it waits for another server, which must not hold a group
+                expected[1][1:1] = ["+noscript", "+no_multi"]
             if ours[:7] != expected[:7] and name.upper() not in SINCE_7_2:
                 differences.append((name, ours, expected))
     assert differences == []

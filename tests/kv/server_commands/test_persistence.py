@@ -1,12 +1,17 @@
-import time
+from typing import Any
 
-from tests.kv.fake_front_end import serving
+from rafter_kv.server_commands.persistence import BEGIN_SAVE
+from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.kv.raw_client import RawClient
 
 
-def test_all_is_saved_always_and_there_is_no_file_to_copy() -> None:
-    with serving() as server, RawClient(server.port) as client:
+def test_each_save_asks_the_shards_for_snapshots() -> None:
+    front_end = FakeFrontEnd()
+    asked: list[Any] = []
+    front_end.clients.watch.answers[BEGIN_SAVE] = asked.append
+    with serving(front_end) as server, RawClient(server.port) as client:
         assert client.command(b"SAVE") == b"+OK\r\n"
-        assert abs(int(client.command(b"LASTSAVE")[1:]) - time.time()) < 60
-        for command in (b"BGSAVE", b"BGREWRITEAOF"):
-            assert b"there is no dump.rdb to copy" in client.command(command)
+        assert client.command(b"BGSAVE", b"schedule") == b"+Background saving started\r\n"
+        assert client.command(b"BGSAVE", b"x") == b"-ERR syntax error\r\n"
+        assert b"there is no dump.rdb to copy" in client.command(b"BGREWRITEAOF")
+    assert len(asked) == 2
