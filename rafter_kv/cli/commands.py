@@ -15,6 +15,7 @@ from typing import Final, NoReturn
 
 import click
 
+from rafter_kv.balancing.quorum_risks import listed
 from rafter_kv.cli.archive import archive
 from rafter_kv.cli.arguments import TextCommand
 from rafter_kv.cli.backup import backup
@@ -26,7 +27,7 @@ from rafter_kv.cli.import_file import import_file
 from rafter_kv.cli.leaders import leader
 from rafter_kv.cli.nodes import node, replicas
 from rafter_kv.cli.output import cell_text, escaped
-from rafter_kv.cli.quorum import RECOVERY_ADVICE, groups_without_quorum, listed
+from rafter_kv.cli.quorum import RECOVERY_ADVICE, groups_without_quorum
 from rafter_kv.cli.reshard import reshard
 from rafter_kv.cli.restore import restore
 from rafter_kv.cli.settings import BYTES, SECONDS, VARIABLES, Settings, common_options

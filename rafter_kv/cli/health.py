@@ -8,8 +8,9 @@ from typing import Final
 
 import click
 
+from rafter_kv.balancing.quorum_risks import listed
 from rafter_kv.cli.output import cell_text
-from rafter_kv.cli.quorum import RECOVERY_ADVICE, groups_without_quorum, listed
+from rafter_kv.cli.quorum import RECOVERY_ADVICE, groups_without_quorum
 from rafter_kv.cli.settings import SECONDS, Settings, common_options
 from rafter_kv.cli.status import ClusterStatus, Record, fetch_status, number_of, records_of
 from rafter_kv.client.client import Client

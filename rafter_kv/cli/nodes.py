@@ -9,7 +9,6 @@ from typing import Final
 import click
 
 from rafter_kv.cli.output import cell_text
-from rafter_kv.cli.quorum import leave_risk, replace_risk, replication_risk
 from rafter_kv.cli.settings import Settings, common_options
 from rafter_kv.cli.status import ClusterStatus, NodeRemoved, Record, fetch_status, members_of
 from rafter_kv.client.client import Client
@@ -89,9 +88,8 @@ def drain(settings: Settings, number: int, undo: bool, no_wait: bool, force: boo
     May be interrupted and repeated: the cluster goes on by itself.
     """
     with settings.client() as client:
-        if not (force or undo):
-            _guard_quorum(client, lambda status: leave_risk(status, number, is_removed=False))
-        client.call(b"RAFTER.NODE", b"SERVE" if undo else b"DRAIN", number)
+        action = b"SERVE" if undo else b"DRAIN"
+        _change(client, b"RAFTER.NODE", action, number, force=force and not undo)
         if not (undo or no_wait):
             _wait(client, lambda status: _groups_left(status, number))
     settings.output().fields({"node": number, "drained": not undo}, plain="OK")
@@ -109,9 +107,7 @@ def remove(settings: Settings, number: int, no_wait: bool, force: bool) -> None:
     Stop it when this is done. May be interrupted and repeated: the cluster goes on by itself.
     """
     with settings.client() as client:
-        if not force:
-            _guard_quorum(client, lambda status: leave_risk(status, number, is_removed=True))
-        client.call(b"RAFTER.NODE", b"REMOVE", number)
+        _change(client, b"RAFTER.NODE", b"REMOVE", number, force=force)
         if not no_wait:
             try:
                 _wait(client, lambda status: _groups_left(status, number, is_removed=True))
@@ -140,9 +136,7 @@ def replace(settings: Settings, number: int, incarnation: str | None, force: boo
     """
     named = [] if incarnation is None else [incarnation]
     with settings.client() as client:
-        if not force:
-            _guard_quorum(client, lambda status: replace_risk(status, number))
-        client.call(b"RAFTER.REPLACE", number, *named)
+        _change(client, b"RAFTER.REPLACE", number, *named, force=force)
     settings.output().fields({"node": number, "replacing": True}, plain="OK")
 
 
@@ -161,28 +155,20 @@ def replicas(settings: Settings, count: int, no_wait: bool, force: bool) -> None
         return f"{len(groups) + len(moving)} groups left" if groups or moving else ""
 
     with settings.client() as client:
-        if not force:
-            _guard_quorum(client, lambda status: replication_risk(status, count))
-        client.call(b"RAFTER.NODE", b"REPLICATION", count)
+        _change(client, b"RAFTER.NODE", b"REPLICATION", count, force=force)
         if not no_wait:
             _wait(client, left)
     settings.output().fields({"replicas": count}, plain="OK")
 
 
-def _guard_quorum(client: Client, risk: Callable[[ClusterStatus], str]) -> None:
-    """End the command if it may cost a quorum."""
+def _change(client: Client, *command: bytes | str | int, force: bool) -> None:
+    """Send a command that may cost a quorum. Servers that never refuse it do not know FORCE."""
     try:
-        reason = risk(fetch_status(client))
+        client.call(*command)
     except ServerError as error:
-        if error.code != "NOPERM":
+        if not (force and error.code == "NOQUORUM"):
             raise
-        complain("Warning: quorums were not checked, as this user may not run RAFTER.STATUS")
-        return
-    if reason:
-        raise click.ClickException(
-            f"{reason}. Nothing was changed. Start the nodes that are down and wait for repairs, "
-            "or use --force. If a majority is lost for good, use `rafterd recover`."
-        )
+        client.call(*command, b"FORCE")
 
 
 def _groups_left(status: ClusterStatus, number: int, *, is_removed: bool = False) -> str:

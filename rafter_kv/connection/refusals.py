@@ -39,6 +39,9 @@ _NO_SCRIPTS: Final = RefusedCommand(
 _SHUT_OUT: Final = RefusedCommand(
     "-CLUSTERDOWN The other nodes reject this node, see its log; nothing was executed"
 )
+_NO_USERS: Final = RefusedCommand(
+    "-CLUSTERDOWN No Raft leader has sent this node the cluster's users; nothing was executed"
+)
 _REPLICATED: Final = frozenset((b"EXEC", b"PFCOUNT", b"PUBLISH", b"SPUBLISH"))
 """Commands that a pause of writes keeps back besides these, as in Redis."""
 
@@ -85,22 +88,41 @@ def refuse_above_level(
     If the cluster is about to have the level, and the client `may_wait`, the first of them and all
     commands behind it are removed and returned instead: they have to wait. MULTI is never refused,
     or what follows would be executed: the commands of the transaction are.
+
+    Commands wait in the same way while the node does not know the cluster's users.
     """
+    clients = front_end.clients
     for position, command in enumerate(commands):
         route = _valid_route(command)
-        if front_end.clients.is_shut_out and route is not None and _needs_cluster(route[5]):
-            commands[position] = _SHUT_OUT
+        if (clients.is_shut_out or clients.awaits_users) and route and _needs_cluster(route[5]):
+            if may_wait and not clients.is_shut_out:
+                return _take_from(commands, position)
+            commands[position] = _SHUT_OUT if clients.is_shut_out else _NO_USERS
             continue
         level = 0 if route is None else needed_level(command, route[5])
         if level <= front_end.feature_level:
             continue
         if may_wait and not front_end.nodes_below(level):
-            waiting = commands[position:]
-            del commands[position:]
-            return waiting
+            return _take_from(commands, position)
         if command[0].upper() != b"MULTI":
             commands[position] = RefusedCommand(level_refusal(command, level, front_end))
     return []
+
+
+def _take_from(commands: list[list[bytes]], position: int) -> list[list[bytes]]:
+    """Remove and return the commands from a position on, or from the MULTI that is open there.
+
+    Commands that were held apart from their MULTI would be executed instead of queued.
+    """
+    for before in reversed(range(position)):
+        route = _valid_route(commands[before])
+        if route is not None and route[0] in _TRANSACTION_MARKS:
+            if route[0] != b"MULTI":
+                break
+            position = before
+    taken = commands[position:]
+    del commands[position:]
+    return taken
 
 
 def _needs_cluster(spec: CommandSpec) -> bool:
@@ -157,9 +179,7 @@ def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[by
         if route is not None and (
             pause.holds_all or route[4] or "write" in route[5].flags or route[0] in _REPLICATED
         ):
-            waiting = commands[position:]
-            del commands[position:]
-            return waiting
+            return _take_from(commands, position)
     return []
 
 

@@ -266,6 +266,7 @@ class ClientRegistry:
     """
 
     __slots__ = (
+        "awaits_users",
         "commands_total",
         "connections",
         "connections_max",
@@ -297,6 +298,8 @@ class ClientRegistry:
         """By name, with `default` unless that is EVERYTHING with `FrontEnd.password`."""
         self.user_list = UserList()
         self.sentinel = SentinelView()
+        self.awaits_users = False
+        """Whether this node is empty, and may belong to a cluster with other users."""
         self.is_shut_out = False
         """Whether the cluster rejects this node, which therefore cannot know its users."""
         self.pause = ClientPause(self.connections)
@@ -335,6 +338,9 @@ class ClientRegistry:
                 connection.user = user
                 connection.is_checked = True
             else:
+                # Its held commands may still be dispatched while earlier replies are pending.
+                connection.user = before._replace(commands=frozenset(), selectors=())
+                connection.is_checked = True
                 connection.kill()
 
     def remove(self, client_id: int) -> None:
@@ -461,16 +467,17 @@ class FrontEnd(Groups, Protocol):
         """Fill the position, as `submit` does, with the map that RAFTER.STATUS answers."""
 
     def request_replacement(
-        self, node: int, incarnation: int | None, slot: ReplySlot, position: int
+        self, node: int, incarnation: int | None, is_forced: bool, slot: ReplySlot, position: int
     ) -> None:
         """Have a node replaced, and fill the position with +OK, or with an error that says why not.
 
         It is filled when the decision is committed; the replacement itself takes longer. Without an
-        `incarnation` the present incarnation of the node is replaced.
+        `incarnation` the present incarnation of the node is replaced. Unless `is_forced`, a risk
+        to a quorum is an error.
         """
 
     def request_node_change(
-        self, action: str, argument: str, slot: ReplySlot, position: int
+        self, action: str, argument: str, is_forced: bool, slot: ReplySlot, position: int
     ) -> None:
         """Change the nodes of the cluster: see `rafter_kv.server_commands.nodes`."""
 

@@ -171,6 +171,8 @@ def _replace(connection: ClientConnection, command: list[bytes]) -> Result:
     number = command[1]
     if not number.isdigit() or len(number) > 5:
         return "-ERR the id of a node is a number from 1 to 65535"
+    is_forced = command[-1].upper() == b"FORCE"
+    command = command[:-1] if is_forced else command
     incarnation = None
     if len(command) > 2:
         if len(command) > 3:
@@ -180,7 +182,7 @@ def _replace(connection: ClientConnection, command: list[bytes]) -> Result:
         incarnation = int(command[2], 16)
     slot = connection.own_slot()
     position = connection.current_position
-    connection.front_end.request_replacement(int(number), incarnation, slot, position)
+    connection.front_end.request_replacement(int(number), incarnation, is_forced, slot, position)
     return PENDING
 
 

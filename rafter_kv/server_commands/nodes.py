@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.front_end.reply_slot import PENDING
+from rafter_kv.results import SYNTAX_ERROR
 from rafter_kv.server_commands.local_command import container, local
 
 if TYPE_CHECKING:
@@ -15,15 +16,15 @@ if TYPE_CHECKING:
 _HELP: Final = (
     "ADD <host:port>",
     "    Let a new node join, which other nodes will reach at this address.",
-    "DRAIN <id>",
+    "DRAIN <id> [FORCE]",
     "    Move all replicas of a node to others; it stays a node.",
     "SERVE <id>",
     "    Let a node have replicas again.",
-    "REMOVE <id>",
+    "REMOVE <id> [FORCE]",
     "    Move all replicas of a node to others, and take it out of the cluster.",
     "TOKEN <id>",
     "    Return the token of a node, and nodes to join, as ADD does.",
-    "REPLICATION <count>",
+    "REPLICATION <count> [FORCE]",
     "    Let each group have this many replicas.",
     "BACKUP <unix-time-milliseconds>",
     "    Record the time of a complete backup, for monitoring.",
@@ -32,9 +33,12 @@ _ADMIN: Final = ("admin", "noscript", "loading", "stale")
 
 
 def _change(connection: ClientConnection, command: list[bytes]) -> Result:
-    slot = connection.own_slot()
+    is_forced = len(command) == 4 and command[3].upper() == b"FORCE"
+    if len(command) > 3 and not is_forced:
+        return SYNTAX_ERROR
+    slot, position = connection.own_slot(), connection.current_position
     action, argument = command[1].decode().lower(), command[2].decode("utf-8", "replace")
-    connection.front_end.request_node_change(action, argument, slot, connection.current_position)
+    connection.front_end.request_node_change(action, argument, is_forced, slot, position)
     return PENDING
 
 
@@ -45,7 +49,8 @@ def _reshard(connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 def _subcommand(name: str, summary: str) -> CommandSpec:
-    return local(f"RAFTER.NODE|{name}", 3, _change, summary, since="7.2.4", flags=_ADMIN)
+    arity = -3 if name in ("DRAIN", "REMOVE", "REPLICATION") else 3
+    return local(f"RAFTER.NODE|{name}", arity, _change, summary, since="7.2.4", flags=_ADMIN)
 
 
 SPECS: Final[tuple[CommandSpec, ...]] = (

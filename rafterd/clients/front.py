@@ -43,6 +43,7 @@ from rafterd.clients.node_status import StatusGatherer
 from rafterd.clients.node_users import NodeUsers
 from rafterd.clients.node_watch import NodeWatch
 from rafterd.clients.part_requests import PartRequests
+from rafterd.clients.quorum_guard import QuorumGuard
 from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
@@ -142,8 +143,8 @@ class ClientFront:
         )
         self.messages = messages
         self.request_status = status.request
-        self.request_replacement = map_requests.replace
-        self.request_node_change = node_requests.request
+        guard = QuorumGuard(status, map_requests, node_requests)
+        self.request_replacement, self.request_node_change = guard.replace, guard.change
         self.request_resharding = map_requests.reshard
         self.request_leader = leader_moves.request
         self.request_part = part_requests.request

@@ -6,9 +6,11 @@ unreachable.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from rafter_core.slices import Slices, Work
+from rafter_kv.balancing.quorum_risks import Redundancy
 from rafter_kv.front_end.reply_slot import ReplySlot, deliver
 from rafter_kv.resp.marked_values import encoded
 from rafter_transport.payload import Channel, PayloadError
@@ -18,6 +20,7 @@ from rafterd.clients.status_report import (
     encode_in_slices,
     is_valid_report,
     local_report,
+    redundancy_of,
     status_reply,
 )
 from rafterd.cluster_map.places import Places
@@ -34,8 +37,7 @@ _REPORT = "status-of"
 
 
 class _Gathering(NamedTuple):
-    slot: ReplySlot
-    position: int
+    finish: Callable[[dict[int, list[Any]]], Work]
     reports: dict[int, list[Any]]
     waiting: set[int]
 
@@ -74,6 +76,20 @@ class StatusGatherer:
         if len(self._gatherings) >= GATHERING_MAX:
             deliver((slot,), (position,), ("-BUSY Too many status requests are under way",))
             return
+        self._gather(partial(self._reply, slot, position))
+
+    def request_redundancy(self, finish: Callable[[Redundancy | None], None]) -> None:
+        """Find the healthy replicas; None on a removed node. Make one such request at a time."""
+
+        def judge(reports: dict[int, list[Any]]) -> Work:
+            layout = self._cluster_map.layout
+            found = yield from redundancy_of(self._registry, layout, self._places, reports)
+            finish(None if self._shared.is_removed else found)
+            self._schedule()
+
+        self._gather(judge)
+
+    def _gather(self, finish: Callable[[dict[int, list[Any]]], Work]) -> None:
         own = self._config.node.id
         self._number += 1
         number = self._number
@@ -82,7 +98,7 @@ class StatusGatherer:
             for node in self._registry.nodes()
             if node != own and self._links.post(node, 0, Channel.ADMIN, [_REQUEST, number])
         }
-        gathering = _Gathering(slot, position, {own: local_report(self._shared)}, waiting)
+        gathering = _Gathering(finish, {own: local_report(self._shared)}, waiting)
         self._gatherings[number] = gathering
         if waiting:
             self._call_later(WAIT_SECONDS, self._finish, number)
@@ -133,17 +149,17 @@ class StatusGatherer:
     def _finish(self, number: int) -> None:
         gathering = self._gatherings.pop(number, None)
         if gathering is not None:
-            self._slices.begin(self._reply(gathering))
+            self._slices.begin(gathering.finish(gathering.reports))
 
-    def _reply(self, gathering: _Gathering) -> Work:
+    def _reply(self, slot: ReplySlot, position: int, reports: dict[int, list[Any]]) -> Work:
         reply = yield from status_reply(
             self._config,
             self._registry,
             self._cluster_map,
             self._places,
-            gathering.reports,
+            reports,
             self._shared,
         )
-        text = yield from encode_in_slices(reply, gathering.slot.protocol)
-        deliver((gathering.slot,), (gathering.position,), (encoded(text),))
+        text = yield from encode_in_slices(reply, slot.protocol)
+        deliver((slot,), (position,), (encoded(text),))
         self._schedule()

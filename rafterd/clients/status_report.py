@@ -12,12 +12,13 @@ from typing import Any, Protocol
 import msgspec
 
 from rafter_core import NO_NODE
+from rafter_kv.balancing.quorum_risks import Redundancy, Replicas
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.registry import NodeInfo, Registry
 from rafterd import __version__
-from rafterd.cluster_map.layout import AS_FOUNDED, LayoutRecord
+from rafterd.cluster_map.layout import AS_FOUNDED, LayoutRecord, Stage
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Replacement
 from rafterd.cluster_map.sharding import Sharding
@@ -168,6 +169,30 @@ def status_reply(
         b"resharding_error": sharding.error.encode(),
         **{name: sum(row.get(name, 0) for row in shards) for name in map(str.encode, _RATE_FIELDS)},
     }
+
+
+def redundancy_of(
+    registry: Registry, layout: LayoutRecord, places: Places, reports: Mapping[int, list[Any]]
+) -> Generator[int, None, Redundancy]:
+    """Return which replicas are healthy, in slices. Nodes that were only invited are no members."""
+    damaged: dict[int, set[int]] = {}
+    for node, report in reports.items():
+        for row in report[1]:
+            if dict(zip(_SHARD_FIELDS + _NEWER_SHARD_FIELDS, row, strict=False)).get("map_damaged"):
+                damaged.setdefault(SYSTEM_GROUP, set()).add(node)
+        for row in report[2]:
+            if row[_GROUP_FIELDS.index("state")] == GroupState.DAMAGED:
+                damaged.setdefault(row[0], set()).add(node)
+            yield 1
+    up = {*reports}
+    joined = {node for node in registry.nodes() if registry.node_info(node).incarnation}
+    groups = []
+    for group in range(places.count + 1):
+        members = up | joined if group == SYSTEM_GROUP else {*places.members(group)}
+        groups.append(Replicas(group, members, (members & up).difference(damaged.get(group, ()))))
+        yield STEPS_OF_ROW
+    leaving = {plan.node for plan in layout.plans if plan.stage is not Stage.SERVING}
+    return Redundancy(groups[0], groups[1:], up - leaving)
 
 
 def _count_replicas(places: Places) -> Generator[int, None, Counts[int]]:

@@ -22,6 +22,11 @@ JOINED_MAX: Final = 3
 """How many nodes a new one is told to join: it hears of the others from any of them."""
 
 
+def number_in(argument: str) -> int:
+    """Return the id or count in an argument, or 0 if it is none."""
+    return int(argument) if argument.isascii() and argument.isdigit() and len(argument) < 20 else 0
+
+
 class NodeRequests:
     """Makes and sends the requests of one shard's clients. Call it on the shard's event loop."""
 
@@ -46,11 +51,11 @@ class NodeRequests:
             self._backup(argument, lambda reply: deliver((slot,), (position,), (reply,)))
             return
         limit = NODES_MAX if action == "replication" else 65535
-        if not (argument.isascii() and argument.isdigit() and 1 <= int(argument) <= limit):
+        number = number_in(argument)
+        if not 1 <= number <= limit:
             error = f"-ERR {argument!r} is no number from 1 to {limit}"
             deliver((slot,), (position,), (error,))
             return
-        number = int(argument)
         if action == "replication":
             self._requests.change(SetReplication(number), slot, position)
         elif action == "token":

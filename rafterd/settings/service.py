@@ -97,6 +97,7 @@ class ShardSettings:
         self._is_loading = False
         self._origin: tuple[int, Lines] = (0, {})
         self._was_member = False
+        self._has_peers = not boot.config.founds_alone
         self._has_edits = False
         self._retry_seconds = 0.0
         self._warnings: list[str] = []
@@ -138,6 +139,7 @@ class ShardSettings:
         if is_new or self._file_changes != self._shared.file_changes:
             # Logins from before this node knew the cluster's users do not count.
             self._apply(keeps_changed=self._was_member)
+        self._front.clients.awaits_users = self._has_peers and not self._publication().version
         self._was_member = self._was_member or self._node in self._nodes()
         is_due = self._has_edits and self._loop.time() >= self._retry_seconds
         if is_due and self._writer.is_idle and self._may_write():

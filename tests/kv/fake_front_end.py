@@ -365,7 +365,7 @@ class FakeFrontEnd:
         asyncio.get_running_loop().call_soon(fill, slot, position, status)
 
     def request_replacement(
-        self, node: int, incarnation: int | None, slot: ReplySlot, position: int
+        self, node: int, incarnation: int | None, is_forced: bool, slot: ReplySlot, position: int
     ) -> None:
         result = OK if node <= NODES else f"-ERR node {node} is not in the cluster's map"
         if incarnation not in {None, INCARNATION}:
@@ -373,7 +373,7 @@ class FakeFrontEnd:
         asyncio.get_running_loop().call_soon(fill, slot, position, result)
 
     def request_node_change(
-        self, action: str, argument: str, slot: ReplySlot, position: int
+        self, action: str, argument: str, is_forced: bool, slot: ReplySlot, position: int
     ) -> None:
         deliver((slot,), (position,), (f"+{action} {argument}",))
 

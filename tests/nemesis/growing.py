@@ -92,7 +92,7 @@ def _await_place(ground: Ground, node: Node) -> None:
 def _remove(ground: Ground, node: Node) -> None:
     """Have a node removed, and wait until another one knows that it is gone."""
     until(
-        lambda: ask_any(ground, "RAFTER.NODE", "REMOVE", str(node.node), but=node),
+        lambda: ask_any(ground, "RAFTER.NODE", "REMOVE", str(node.node), "FORCE", but=node),
         f"node {node.node} may leave",
     )
     until(lambda: _is_gone(others_of(ground, node), node), f"node {node.node} has left")

@@ -80,7 +80,7 @@ def _give_up(others: list[Node], node: Node, incarnation: object) -> bool:
     for other in others:
         client = connect(other.client_port)
         try:
-            client.execute_command("RAFTER.REPLACE", node.node, incarnation)  # type: ignore[no-untyped-call]
+            client.execute_command("RAFTER.REPLACE", node.node, incarnation, "FORCE")  # type: ignore[no-untyped-call]
         except redis.ResponseError as error:
             if "any more" in str(error):
                 return True

@@ -191,7 +191,8 @@ class Mover:
 
 
 def _request(action: bytes, number: int) -> Intent:
-    return Intent("", None, (), (b"RAFTER.NODE", action, b"%d" % number))
+    force = () if action == b"SERVE" else (b"FORCE",)
+    return Intent("", None, (), (b"RAFTER.NODE", action, b"%d" % number, *force))
 
 
 def _groups(shard: object) -> set[int]:

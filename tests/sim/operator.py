@@ -67,7 +67,7 @@ class Operator:
                 # Maybe it was the node itself, or one that is cut off.
                 self._client.move_on()
             else:
-                command = (b"RAFTER.REPLACE", b"%d" % node, b"%016x" % lost)
+                command = (b"RAFTER.REPLACE", b"%d" % node, b"%016x" % lost, b"FORCE")
                 self._client.ask([Intent("", None, (), command)])
             was_asked = not was_asked
         self._world.after(ASK_SECONDS, self._ask, node, lost, was_asked)

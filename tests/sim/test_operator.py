@@ -83,7 +83,8 @@ def test_it_asks_here_and_there_until_the_map_shows_it() -> None:
     bench.run(10.0)
     assert bench.nodes[2].starts == 1
     assert bench.client.done[:3] == [
-        "RAFTER.REPLACE 2 0000000000000014", "elsewhere", "RAFTER.REPLACE 2 0000000000000014"
+        "RAFTER.REPLACE 2 0000000000000014 FORCE", "elsewhere",
+        "RAFTER.REPLACE 2 0000000000000014 FORCE",
     ]  # fmt: skip
     bench.change_map(1, bench.given_up())
     bench.run(1.0)

@@ -7,8 +7,8 @@ from rafterd.shard.startup import own_directory
 from tests.daemon.shard_kit import RunningServices, make_config
 from tests.sim.damage import flip_header
 from tests.sim.idle import kill
-from tests.sim.plans import CLIENT_PORT
-from tests.sim.scripted import LOST, ask, scripted
+from tests.sim.plans import CLIENT_PORT, host_of
+from tests.sim.scripted import LOST, ask, scripted, send
 from tests.sim.simulation import Cluster
 
 
@@ -73,3 +73,23 @@ def test_a_recovery_without_group_0_takes_the_users_from_the_spare_map() -> None
         node.start()
         run_for(cluster, 2.0)
         assert ask(cluster, 1, "GET a")[0].startswith("NOAUTH")
+
+
+def test_an_emptied_founder_executes_nothing_that_it_took_before_it_knew_the_users() -> None:
+    with scripted() as cluster:
+        assert ask(cluster, 1, "CONFIG SET requirepass x") == ["OK"]
+        cluster.nodes[1].lose_disk()
+        run_for(cluster, 3.0)
+        assert ask(cluster, 2, "AUTH x", "RAFTER.REPLACE 1") == ["OK", "OK"]
+        run_for(cluster, 2.0)
+        ways = [(host_of(one), host_of(other)) for one, other in ((1, 2), (1, 3), (2, 1), (3, 1))]
+        for way in ways:
+            cluster.network.cut(*way)
+        start(cluster, 1)
+        run_for(cluster, 1.0)
+        replies = send(cluster, 1, "PING", "SET a 1")
+        run_for(cluster, 0.1)
+        for way in ways:
+            cluster.network.heal(*way)
+        assert replies() == ["PONG", LOST]
+        assert ask(cluster, 2, "AUTH x", "EXISTS a") == ["OK", "0"]

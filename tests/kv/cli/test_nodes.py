@@ -116,3 +116,14 @@ def test_a_node_is_replaced_or_the_reason_why_not(server: RespServer) -> None:
     assert (refused.returncode, refused.stderr) == (1, b"Error: ERR node 2 is up\n")
     run(server, "node", "replace", "2", "--incarnation", "00000000000000ab")
     assert seen == [[b"2"], [b"2"], [b"2", b"00000000000000ab"]]
+
+
+def test_only_force_overrides_the_refusal_to_risk_a_quorum(server: RespServer) -> None:
+    server.handlers[b"RAFTER.REPLACE"] = server.handlers[b"RAFTER.NODE"] = lambda command: (
+        b"+OK\r\n" if command[-1] == b"FORCE" else b"-NOQUORUM the reason\r\n"
+    )
+    refused = run(server, "node", "replace", "2")
+    assert (refused.returncode, refused.stderr) == (1, b"Error: NOQUORUM the reason\n")
+    assert run(server, "node", "replace", "2", "--force").returncode == 0
+    for command in ("node drain", "node remove", "replicas"):
+        assert run(server, *command.split(), "2", "--force", "--no-wait").returncode == 0

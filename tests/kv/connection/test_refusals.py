@@ -1,7 +1,13 @@
 """What a connection makes of refusals is in test_connection.py."""
 
-from rafter_kv.connection.refusals import answer_unroutable, needed_level, refuse_long_keys
+from rafter_kv.connection.refusals import (
+    answer_unroutable,
+    needed_level,
+    refuse_long_keys,
+    take_paused,
+)
 from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.front_end.client_pause import ClientPause
 from rafter_kv.resp.marked_values import RefusedCommand
 
 
@@ -39,3 +45,11 @@ def test_http_has_no_answer_and_other_unknown_commands_have() -> None:
     assert answer_unroutable([b"POSTS"]) == (
         "-ERR unknown command 'POSTS', with args beginning with: "
     )
+
+
+def test_a_pause_never_separates_commands_from_their_multi() -> None:
+    first = [[b"MULTI"], [b"DISCARD"], [b"PING"]]
+    transaction = [[b"multi"], [b"GET", b"a"], [b"SET", b"a", b"1"], [b"EXEC"]]
+    commands = first + transaction
+    assert take_paused(commands, ClientPause({})) == transaction
+    assert commands == first

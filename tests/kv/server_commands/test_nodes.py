@@ -26,3 +26,4 @@ def test_subcommands_go_to_the_server_with_their_argument(client: RawClient) -> 
 def test_other_subcommands_are_refused(client: RawClient) -> None:
     assert client.command(b"RAFTER.NODE", b"SHOOT", b"2").startswith(b"-ERR unknown subcommand")
     assert client.command(b"RAFTER.NODE", b"DRAIN").startswith(b"-ERR wrong number of arguments")
+    assert client.command(b"RAFTER.NODE", b"DRAIN", b"2", b"NOW") == b"-ERR syntax error\r\n"

@@ -1,0 +1,79 @@
+"""Finds groups that have no quorum, or would have none after an administrative command.
+
+The `…_risk` methods return the reason to refuse a command, or "". Status reports do not say which
+nodes vote in group 0, so all count as its members.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import Final, NamedTuple
+
+_LISTED_MAX: Final = 10
+
+
+class Replicas(NamedTuple):
+    """The nodes of a group, and those of them that are up with an undamaged replica."""
+
+    group: int
+    members: set[int]
+    healthy: set[int]
+
+    def lacks_quorum(self, without: int = 0) -> bool:
+        """Return whether too few replicas are healthy, not counting the node `without`."""
+        # Of an even number of nodes, one may have no vote in group 0.
+        return 2 * len(self.healthy - {without}) + (self.group == 0) <= len(self.members)
+
+
+class Redundancy(NamedTuple):
+    """Group 0, the data groups, and the nodes that are up and may receive replicas."""
+
+    system: Replicas
+    groups: list[Replicas]
+    serving: set[int]
+
+    def replace_risk(self, node: int) -> str:
+        """Check that no group needs the data of a node for its quorum."""
+        # The map refuses to give up an only replica, forced or not.
+        shared = [each for each in (self.system, *self.groups) if {node} < each.members]
+        return _reason(f"without node {node}", (each for each in shared if each.lacks_quorum(node)))
+
+    def leave_risk(self, node: int, *, is_removed: bool) -> str:
+        """Check that groups keep a quorum when a healthy replica leaves a node."""
+        system = self.system
+        found = [
+            each
+            for each in self.groups
+            if node in each.healthy
+            and self.serving <= each.members < system.members
+            and each.lacks_quorum(node)
+        ]
+        is_counted = is_removed and node in system.healthy and len(system.members) > 1
+        if is_counted and 2 * (len(system.healthy) - 1) <= len(system.members) - 1:
+            found.append(system)
+        return _reason(f"without node {node}", found)
+
+    def replication_risk(self, count: int) -> str:
+        """Check that groups keep a quorum with fewer replicas, whichever of them stay."""
+        found = [
+            each
+            for each in self.groups
+            if count < len(each.members) and 2 * len(each.members - each.healthy) >= count
+        ]
+        return _reason(f"with a replication of {count}", found)
+
+
+def listed(numbers: Collection[int]) -> str:
+    """Return the lowest of some ids, for a message."""
+    rest = len(numbers) - _LISTED_MAX
+    text = ", ".join(map(str, sorted(numbers)[:_LISTED_MAX]))
+    return f"{text} and {rest} more" if rest > 0 else text
+
+
+def _reason(change: str, found: Iterable[Replicas]) -> str:
+    groups = list(found)
+    if not groups:
+        return ""
+    failed = {node for each in groups for node in each.members - each.healthy}
+    cause = f" (down or damaged: node {listed(failed)})" if failed else ""
+    return f"{change}, group {listed([each.group for each in groups])} may have no quorum{cause}"
