@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from rafter_kv.cli.propagated import spec_of, translated
+from rafter_kv.data_commands.newer_payloads import RESTORING, permitted
 from rafter_kv.data_commands.plain_streams import plain_parts_of_stream
 from rafter_kv.data_commands.plain_values import keep_parts, plain_parts, plain_value
 from rafter_kv.machine.effects import begin_command
@@ -139,11 +140,11 @@ class AppendOnly:
         spec, keyspace = spec_of(command), self._databases.open(database)
         assert spec is not None, "see `_find_keys`"
         now_ms = _BEFORE_ALL_MS
-        is_relative = spec.name == b"RESTORE" and b"ABSTTL" not in map(bytes.upper, command[4:])
+        is_relative = spec.name in RESTORING and b"ABSTTL" not in map(bytes.upper, command[4:])
         if spec.group == "stream" or (is_relative and command[2] != b"0"):  # they store the time
             deadlines = filter(None, map(keyspace.deadline_ms, spec.keys(command)))
             now_ms = min([int(time.time() * 1000), *deadlines]) - 1
-        result = begin_command(keyspace, [spec.name, *command[1:]], now_ms)
+        result = begin_command(keyspace, permitted([spec.name, *command[1:]]), now_ms)
         if isinstance(result, LongCommand):
             result = finish(result.executed())
         if isinstance(result, str) and is_error(result):

@@ -10,6 +10,7 @@ from rafter_kv.data_commands.dumped_deadlines import AHEAD, has_field_deadlines
 from rafter_kv.data_commands.hash_access import of_live_fields
 from rafter_kv.data_commands.long_commands import begin
 from rafter_kv.data_commands.long_replies import is_long
+from rafter_kv.data_commands.newer_payloads import NEWER, NEWER_LEVEL
 from rafter_kv.data_commands.plain_streams import plain_parts_of_stream
 from rafter_kv.data_commands.plain_values import (
     keep_parts,
@@ -25,6 +26,7 @@ from rafter_kv.rdb.payload import (
     dump,
     dump_in_slices,
     dump_stream_in_slices,
+    level_of,
     load,
     load_in_slices,
 )
@@ -103,6 +105,8 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     deadline_ms = 0
     if ttl_ms:
         deadline_ms = ttl_ms if b"ABSTTL" in options else min(ttl_ms + now_ms, INTEGER_MAX)
+    if level_of(payload) >= NEWER_LEVEL and NEWER not in options:
+        return _BAD_FOOTER
     if len(payload) > _PAYLOAD_AT_ONCE_BYTES:
         return LongCommand(_restore_in_slices(keyspace, key, payload, options, deadline_ms, now_ms))
     try:
@@ -176,7 +180,9 @@ def _options(arguments: Arguments) -> dict[bytes, int]:
             found[option] = number
         elif option == AHEAD and has_field_deadlines(arguments[3]):
             found[option] = parse_integer(next(remaining, b"")) or 0
-        elif option in (b"REPLACE", b"ABSTTL"):
+        elif option in (b"REPLACE", b"ABSTTL") or (
+            option == NEWER and level_of(arguments[3]) >= NEWER_LEVEL
+        ):
             found[option] = 0
         else:
             raise CommandError(SYNTAX_ERROR)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from rafter_kv.command_spec import CommandSpec, Routing
+from rafter_kv.data_commands.newer_payloads import RESTORING, permitted
 from rafter_kv.data_commands.scripts import LOW_MEMORY, RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.slot_scan import scan_now
 from rafter_kv.data_commands.sorted_set_encoding import IS_COMPACT, converting
@@ -145,7 +146,9 @@ class Evaluator(ScriptData):
 
     def _execute(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
         overlay = self.overlay
-        if spec.name == b"SORT_RO" and has_valid_options(command):
+        if spec.name in RESTORING:
+            command = permitted(command)
+        elif spec.name == b"SORT_RO" and has_valid_options(command):
             question = [IS_COMPACT, command[1]]
             if overlay.execute(database, DATA_COMMANDS[IS_COMPACT], question) == 1:
                 overlay.write(database, converting(b"SORT", command[1]))

@@ -58,10 +58,7 @@ _NO_MEMORY: Final = (
     "-OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
 )
 _NAME_LENGTH: Final = 40
-_ONLY_IN_REDIS: Final = frozenset(
-    b"BGREWRITEAOF BGSAVE DEBUG FAILOVER MIGRATE MODULE PSYNC REPLCONF REPLICAOF SAVE SHUTDOWN "
-    b"SLAVEOF SYNC".split()
-)
+_ONLY_IN_REDIS: Final = frozenset(b"DEBUG FAILOVER MODULE REPLICAOF SHUTDOWN SLAVEOF".split())
 _SPECS: Final[dict[bytes, CommandSpec]] = {
     name: spec for spec in COMMANDS.values() for name in (spec.name, spec.name.lower())
 }

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
+from rafter_kv.data_commands.newer_payloads import permitted
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.batch import REFUSED, Batch, refuse_all
 from rafter_kv.machine.growth import COPYING, EXPANDING, Growth
@@ -62,6 +63,13 @@ def admitted(batch: Batch, pending: Sequence[Batch], databases: Databases, now_m
                 return refuse_all(batch, _discarded(error.line))
             errors[position] = error.line
     return _with_refusals(batch, errors) if errors else batch
+
+
+def with_newer_payloads(batch: Batch) -> Batch:
+    """Return a batch whose RESTORE commands take the payloads of feature level 2."""
+    commands = [permitted(command) for command in batch.commands]
+    is_same = all(new is old for new, old in zip(commands, batch.commands, strict=True))
+    return batch if is_same else batch.with_commands(commands)
 
 
 def _check_arguments(command: Arguments) -> None:

@@ -14,8 +14,9 @@ from rafter_core.entries import new_tuple
 from rafter_core.long_bytes import LongBytes
 from rafter_core.slices import slice_end
 from rafter_core.state_machine import Update
+from rafter_kv.data_commands.newer_payloads import NEWER_LEVEL
 from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
-from rafter_kv.machine.admission import admitted
+from rafter_kv.machine.admission import admitted, with_newer_payloads
 from rafter_kv.machine.batch import (
     REFUSED,
     Batch,
@@ -75,6 +76,8 @@ class KeyValueMachine(MachineState):
         self._watch: KeyWatch | None = None
         self.publish: Callable[[Arguments], None] | None = None
         """Takes each PUBLISH and SPUBLISH of scripts, in entries that this replica has proposed."""
+        self.feature_level: Callable[[], int] = lambda: NEWER_LEVEL
+        """That of the cluster, for `admit`. Applying an entry must not depend on it."""
         self.is_mid_entry = False
         """Whether an entry is half applied."""
         self.may_stop = False
@@ -94,6 +97,8 @@ class KeyValueMachine(MachineState):
 
     def admit(self, batch: Batch, pending: Sequence[Batch]) -> Batch:
         """See `ServedMachine`."""
+        if self.feature_level() >= NEWER_LEVEL:
+            batch = with_newer_payloads(batch)
         return admitted(batch, pending, self._databases, self._stamp_ms)
 
     def open(self) -> int:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from rafter_kv.data_commands.patterns import compile_pattern
 from rafter_kv.rdb.checksum import crc64
 from rafter_kv.rdb.errors import RdbError
-from rafter_kv.rdb.payload import INFLATED_BYTES_MAX, is_known, version_of
+from rafter_kv.rdb.payload import INFLATED_BYTES_MAX, is_known, level_of, version_of
 from rafter_kv.rdb.primitives import read_string, write_length
 from rafter_kv.rdb.source import Source
 from rafter_kv.rdb.types import REDIS_7_0
@@ -236,6 +236,8 @@ class Functions:
             return (
                 "-ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
             )
+        if tick is None and level_of(arguments[2]) > 1:  # from the log, where level 1 refused it
+            raise CommandError(_BAD_FOOTER)
         libraries = [self._new(source, tick) for source in _restored(arguments[2])]
         if policy == b"FLUSH":
             before = dict(self._store.libraries)

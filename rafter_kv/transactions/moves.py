@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from rafter_kv.data_commands.dumping import EXACT_DUMP
+from rafter_kv.data_commands.newer_payloads import permitted
 from rafter_kv.results import NO_ARRAY, NO_SUCH_KEY, OK, WRONG_TYPE, Result
 
 if TYPE_CHECKING:
@@ -125,4 +126,4 @@ def move_of(command: Arguments) -> Move | None:
 def restoring(key: bytes, payload: bytes, deadline_ms: Result) -> list[bytes]:
     """Return the command that sets a key to what RAFTER.DUMP and PEXPIRETIME have answered."""
     time = max(0, deadline_ms) if isinstance(deadline_ms, int) else 0
-    return [b"RESTORE", key, b"%d" % time, payload, b"REPLACE", b"ABSTTL"]
+    return [*permitted([b"RESTORE", key, b"%d" % time, payload, b"REPLACE", b"ABSTTL"])]

@@ -87,6 +87,7 @@ class DataGroups:
         self._watches[group] = KeyWatch(self._events, self._messages.caches)
         machine.watch_with(self._watches[group])
         count = self._config.cluster.groups
+        machine.feature_level = lambda: self._shared.feature_level
         connect_scripts(machine.scripts, group, count, self._messages.tell)
         machine.publish = self._publish
         machine.mark_with(partial(self._on_mark, group))

@@ -17,7 +17,7 @@ from tests.kv.cli.test_commands import run
 from tests.kv.cli.test_import_follow import following
 from tests.kv.cli.test_replica_link import AT_ONCE
 from tests.kv.rdb import redis_values
-from tests.kv.rdb.contents import LIBRARY, call, contents, play
+from tests.kv.rdb.contents import LATER, LIBRARY, call, contents, play
 from tests.kv.rdb.redis_values import ask
 from tests.kv.redis_comparison import RealRedis, running_redis
 from tests.kv.resp_server import RespServer
@@ -140,6 +140,37 @@ def test_keys_migrate_in_both_directions(rafter: RealRedis, redis: RealRedis) ->
     assert replies == ["+OK", "+OK", 2, busy, "+OK", None, "+NOKEY"]
     assert ask(redis, "GET", "k") == b"2"
     assert 0 < ask(redis, "TTL", "k") <= 999
+
+
+def test_field_deadlines_move_from_redis_through_rafter_to_valkey(
+    nodes: Cluster, rafter: RealRedis, redis: RealRedis, tmp_path: Path
+) -> None:
+    ask(
+        redis,
+        "HSET",
+        "large",
+        *(f"f{at}" if odd else "x" * 999 for at in range(1200) for odd in (1, 0)),
+    )
+    for key in ("small", "large"):
+        play(redis, f"HSET {key} f1 1 f2 2; HPEXPIREAT {key} {LATER} FIELDS 1 f2; SAVE")
+    path, payload = str(tmp_path / "dump.rdb"), ask(redis, "DUMP", "small")
+    assert run(nodes.endpoints, "import", path).returncode == 0
+    rafter.run([[b"MULTI"], *([b"RESTORE", key, b"0", payload] for key in (b"a", b"b")), [b"EXEC"]])
+    rafter.run([[b"RESTORE", b"{%c}piped" % tag, b"0", payload] for tag in b"abc"])
+    script = "for _, key in ipairs(KEYS) do redis.call('restore', key, 0, ARGV[1]) end"
+    ask(rafter, "EVAL", script, 1, "{a}1", payload)
+    ask(rafter, "EVAL", script, 2, "{a}2", "{b}2", payload)
+    play(rafter, "RENAME a c; COPY b a DB 0")
+    ask(redis, "FUNCTION", "LOAD", LIBRARY)
+    ask(rafter, "FUNCTION", "RESTORE", ask(redis, "FUNCTION", "DUMP"))
+    assert run(nodes.endpoints, "export", "--valkey", path).returncode == 0
+    with running_redis(tmp_path, program=need_tool("valkey-server")) as valkey:
+        found = [
+            ask(valkey, "HPEXPIRETIME", key, "FIELDS", 2, "f1", "f2")
+            for key in redis_values.keys(valkey)
+        ]
+        assert found == [[-1, LATER]] * 11
+        assert ask(valkey, "HLEN", "large") == 1200
 
 
 def test_migrate_loses_no_write_and_no_key(rafter: RealRedis) -> None:

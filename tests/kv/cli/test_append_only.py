@@ -9,7 +9,7 @@ from tests.cluster.kit import wait_for
 from tests.kv.cli.test_commands import run
 from tests.kv.cli.test_import_file import import_piped
 from tests.kv.rdb import redis_values
-from tests.kv.rdb.contents import LIBRARY, contents, play
+from tests.kv.rdb.contents import LATER, LIBRARY, contents, play
 from tests.kv.rdb.redis_values import ask
 from tests.kv.rdb.test_file_reader import rdb_file
 from tests.kv.redis_comparison import running_redis
@@ -38,13 +38,15 @@ def test_a_directory_gives_the_latest_values(server: str, preamble: str, tmp_pat
         running_redis(
             tmp_path, *settings, "--aof-timestamp-enabled", "yes", program=need_tool(server)
         ) as source,
-        running_redis(tmp_path, program=need_tool(server)) as target,
+        running_redis(tmp_path, program=need_tool("redis-server")) as target,
     ):
         play(source, "MSET same 1 n 1 gone 1 far 1; RPUSH l a b; XADD s * a b; BGREWRITEAOF")
         wait_for(lambda: b"aof_rewrite_in_progress:0" in ask(source, "INFO"), "the rewrite ends")
         play(source, "INCR n; DEL gone; MOVE far 3; MULTI; RPOPLPUSH l m; EXPIRE m 999; EXEC")
         play(source, "XADD s MAXLEN ~ 1 LIMIT 5 * c d; SELECT 2")
         redis_values.make_values(source, "")
+        play(source, f"HSETEX h PXAT {LATER} FIELDS 2 a 1 b 2; HINCRBYFLOAT h a 1")
+        ask(source, "RESTORE", "copy", 0, ask(source, "DUMP", "h"))
         ask(source, "FUNCTION", "LOAD", LIBRARY)
         where, directory = f"127.0.0.1:{target.port}", tmp_path / "appendonlydir"
         done = run(where, "import", str(max(directory.glob("*.base.*"))))
@@ -54,6 +56,8 @@ def test_a_directory_gives_the_latest_values(server: str, preamble: str, tmp_pat
         assert done.returncode == 0, done.stderr
         assert contents(target.port) == contents(source.port)
         assert ask(target, "FCALL", "moved", 0) == 7
+        play(target, "SELECT 2")
+        assert ask(target, "HPEXPIRETIME", "copy", "FIELDS", 1, "a") == [LATER]
 
 
 def test_a_deadline_that_has_passed_can_still_be_lifted(tmp_path: Path) -> None:

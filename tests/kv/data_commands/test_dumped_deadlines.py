@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from rafter_kv.cli.backup_entries import image_content
+from rafter_kv.data_commands.newer_payloads import NEWER
 from rafter_kv.machine.wall_times import in_group_time, with_times_of_day
 from rafter_kv.rdb.payload import load
 from tests.kv.migration.kit import Group
@@ -44,7 +45,7 @@ def test_dumps_and_backups_hold_wall_clock_times(count: int) -> None:
     payload = ask(group, "DUMP h")
     dumped: Any = load(payload)
     assert (len(dumped.fields), dumped.deadlines) == (count, deadlines)
-    assert ask(group, "RESTORE h 0", payload, b"REPLACE") == "+OK"
+    assert ask(group, "RESTORE h 0", payload, b"REPLACE", NEWER) == "+OK"
     assert group.run("HPEXPIRETIME h FIELDS 2 0 1") == [3_007_000, 2_007_000]
     entries = image_content(group.machine.save_snapshot(group.machine.prepare_image()), AHEAD_MS)
     entry: Any = next(entries)
