@@ -23,6 +23,11 @@ CLOSE number token
     token is the current one: then all reads of the workspace were valid.
 KILL script
     Stop long-running scripts of a kind. Returns how many there were.
+LEASE number…
+    Extend the leases of prepared transactions.
+RECALL attempt
+    Comes under the ticket of a router's last batch. If that attempt waits for locks, it and those
+    before it on its route are answered with RECALLED. It has no reply of its own.
 """
 
 from __future__ import annotations
@@ -42,7 +47,9 @@ CALL: Final = b"RAFTER.CALL"
 RENEW: Final = b"RAFTER.RENEW"
 CLOSE: Final = b"RAFTER.CLOSE"
 KILL: Final = b"RAFTER.KILL"
-DIRECT_REQUESTS: Final = {OPEN: 3, CALL: 5, RENEW: 2, CLOSE: 2, KILL: 1}
+LEASE: Final = b"RAFTER.LEASE"
+RECALL: Final = b"RAFTER.RECALL"
+DIRECT_REQUESTS: Final = {OPEN: 3, CALL: 5, RENEW: 2, CLOSE: 2, KILL: 1, LEASE: 1, RECALL: 1}
 """The requests that bypass the queue, each with the count of numbers after its name."""
 
 SCRIPT_KIND: Final = 1

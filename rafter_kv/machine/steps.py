@@ -183,14 +183,18 @@ def step_of(commands: Sequence[Arguments]) -> tuple[bytes, int]:
     return b"", 0
 
 
-def keys_of(commands: Sequence[Arguments]) -> dict[bytes, None] | None:
+def keys_of(commands: Sequence[Arguments], count_max: int = 1 << 40) -> dict[bytes, None] | None:
     """Return the keys that commands touch, in order; None for all, if one may touch others.
+
+    Also None if there are far too many to list: about `count_max`.
 
     Databases are not told apart: some commands are about two of them. Of a script that is still to
     be evaluated, only the declared keys count: it checks the others when it reaches them.
     """
     keys: dict[bytes, None] = {}
     for marked in commands:
+        if len(keys) > count_max:
+            return None
         _, command = without_mark(marked)
         position = ONLY_KEY.get(command[0])
         if position:
@@ -214,7 +218,7 @@ def keys_of(commands: Sequence[Arguments]) -> dict[bytes, None] | None:
         if name in WITHOUT_KEYS:
             continue
         named = spec.keys(command)
-        if not named or spec.find_patterns is not None:
+        if not 0 < len(named) <= count_max or spec.find_patterns is not None:
             return None
         if spec.group == "scripting" and not touches_only_keys((name, *command[1:])):
             return None

@@ -23,7 +23,7 @@ HOLD_SECONDS_MAX: Final = 64
 
 
 def hold_seconds(number: int) -> int:
-    """Return for how long a transaction may hold keys before others end it.
+    """Return the length of a transaction's lease: how long its coordinator may be silent.
 
     That is the lowest bit that is set in its number, so every group and every leader knows it.
     """

@@ -313,6 +313,7 @@ class GroupHost(EngineOwner):
         if may_lead:
             self.engine.tick()
         self.lanes.tick()
+        self._unfinished.tick()
         self.router.tick()
         self.key_waits.tick()
         if self._reply_sender.send_waiting():

@@ -1,6 +1,6 @@
 """The key-value service of one group on one node: turns request batches into entries and reads.
 
-Order. Requests of one router take effect in the order of their arrival. Every batch with a write
+Order. Requests of one route take effect in the order of their arrival. Every batch with a write
 becomes part of an entry; the state machine evaluates its reads between its writes. A batch of reads
 alone never enters the log:
 
@@ -45,9 +45,9 @@ from rafter_kv.machine.served_machine import ServedMachine
 from rafter_kv.machine.steps import DECIDE, HOLD, TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times
 from rafter_kv.results import CHANGED
-from rafter_kv.script_requests import DIRECT_REQUESTS, PREPARED, has_scripts
+from rafter_kv.script_requests import DIRECT_REQUESTS, LEASE, PREPARED, RECALL, has_scripts
 from rafter_kv.slot_table import MOVED
-from rafter_kv.state.transactions import Outcome, hold_seconds
+from rafter_kv.state.transactions import Outcome
 from rafterd.engine.environment import Buggify, never
 from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.replica import Proposal, Replica
@@ -56,6 +56,7 @@ from rafterd.routing.entry_keys import EntryKeys
 from rafterd.routing.entry_pieces import ENTRY_PIECE_BYTES, PIECES_IN_FLIGHT_MAX, EntryPieces
 from rafterd.routing.group_answers import GroupAnswers
 from rafterd.routing.held_keys import HeldKeys
+from rafterd.routing.lock_reports import LockReports
 from rafterd.routing.requests import ReplyStatus, ReplyWriter, Request
 from rafterd.routing.script_hooks import ScriptHooks
 from rafterd.routing.waiting_list import CallWaiter, WaiterId, WaitingList
@@ -189,6 +190,8 @@ class GroupService(GroupAnswers):
         "_cancel_linger",
         "_is_settled",
         "_lingering",
+        "_lock_reports",
+        "_may_expire_more",
         "_pieces",
         "_queue",
         "_queued_writes",
@@ -217,6 +220,8 @@ class GroupService(GroupAnswers):
         super().__init__(replica, machine, clock, counters, replies)
         self._buggify = buggify
         self.held_keys = HeldKeys(machine, request_timeout_seconds)
+        self._lock_reports = LockReports(self, self.held_keys, scheduler, self.enqueue)
+        self._may_expire_more = False
         self._is_settled = False
         self._scheduler = scheduler
         self._queue: deque[Request] = deque()
@@ -239,6 +244,11 @@ class GroupService(GroupAnswers):
         """Whether this node leads, and has applied the entries of the leaders before."""
         return self._is_settled and self._replica.is_leader
 
+    @property
+    def has_leases(self) -> bool:
+        """Whether all routers renew leases and take detours: from feature level 2 on."""
+        return self.scripts is not None and self._machine.takes_pieces()
+
     # Input ------------------------------------------------------------------------------------
 
     def submit(self, request: Request) -> None:
@@ -247,30 +257,28 @@ class GroupService(GroupAnswers):
         If an attempt of the same batch still waits here, one reply answers both, with the number of
         the newer. So the queue is bounded: each router has only few batches of a group outstanding.
         """
+        scripts = self.scripts
+        if scripts is not None and request.batch.commands[0][0] in DIRECT_REQUESTS:
+            self._receive_direct(request, scripts)
+            return
         if not self._replica.is_leader:
             self.answer(request, ReplyStatus.NOT_LEADER)
             return
         if self._lingering:
             self._end_lingering()
         self._count(request.batch)
-        scripts = self.scripts
-        if scripts is not None and request.batch.commands[0][0] in DIRECT_REQUESTS:
-            if self._is_settled:
-                scripts.receive(request)
-            else:
-                self.answer(request, ReplyStatus.NOT_LEADER)
-            return
         if not (self.may_grow or request.is_read):
             request.batch = without_growth(request.batch)
         if not request.is_read and needs_check(request.batch):
             pending = [earlier.batch for earlier in self.pending_writes()]
             request.replace(self._machine.admit(request.batch, pending))
-        if request.attempt > 1 and self._join_earlier_attempt(request):
+        may_be_known = request.attempt > 1 or self.held_keys.find(request) is not None
+        if may_be_known and self._join_earlier_attempt(request):
             return
         if not (request.is_read or self._accept_write(request)):
             return
         if self._is_settled and self.held_keys.concerns(request):
-            admitted = self.held_keys.admit(request, self.now_ms())
+            admitted = self._admit(request)
             if not self._queue and self.held_keys.may_linger(request):
                 self._lingering = admitted
                 self._cancel_linger = self._scheduler.call_later(
@@ -284,6 +292,27 @@ class GroupService(GroupAnswers):
         if not request.is_read:
             self._queued_writes += 1
         self._scheduler.mark(self._replica)
+
+    def _receive_direct(self, request: Request, scripts: ScriptHooks) -> None:
+        name = request.batch.commands[0][0]
+        if name == RECALL:
+            if self.is_settled:
+                self._lock_reports.recall(request)
+        elif not self.is_settled:
+            self.answer(request, ReplyStatus.NOT_LEADER)
+        elif name == LEASE:
+            self._lock_reports.renew(request)
+        else:
+            if self._lingering:
+                self._end_lingering()
+            self._count(request.batch)
+            scripts.receive(request)
+
+    def _admit(self, request: Request) -> list[Request]:
+        admitted = self.held_keys.admit(request, self.now_ms())
+        if not admitted and self.has_leases:
+            self._lock_reports.wait_began(request)
+        return admitted
 
     def _accept_write(self, request: Request) -> bool:
         """Get a batch with writes ready for the queue, or answer it and return False."""
@@ -365,6 +394,8 @@ class GroupService(GroupAnswers):
                 break
         if earlier is None:
             return False
+        if request.attempt < earlier.attempt:  # delayed on a link that has broken since
+            return True
         if step_of(request.batch.commands)[0]:
             earlier.join(request)
             return True
@@ -372,7 +403,10 @@ class GroupService(GroupAnswers):
             self._queue.remove(earlier)
             self._queued_writes -= not earlier.is_read
         else:
-            self.enqueue(self.held_keys.withdraw(earlier))
+            withdrawn, ready = self.held_keys.withdraw(earlier, self.now_ms())
+            if self.has_leases:  # so that the router need not reckon with these attempts
+                self._lock_reports.hand_back(withdrawn)
+            self.enqueue(ready)
         return False
 
     def keep_time(self) -> None:
@@ -415,13 +449,8 @@ class GroupService(GroupAnswers):
         return self.held_keys.waiting_count
 
     def old_holds(self) -> list[tuple[int, int]]:
-        """Return number and home of the transactions that have held keys for too long."""
-        now_ms = self.now_ms()
-        return [
-            (number, hold.home)
-            for number, hold in self._machine.holds.items()
-            if hold.stamp_ms + 1000 * hold_seconds(number) < now_ms
-        ]
+        """Return number and home of the transactions whose leases have expired."""
+        return self.held_keys.expired(self.now_ms())
 
     def old_outcomes(self, age_ms: int) -> list[tuple[int, Outcome]]:
         """Return the transactions that were decided before that."""
@@ -438,6 +467,9 @@ class GroupService(GroupAnswers):
 
     def advance(self) -> None:
         """Form entries and start read rounds from the waiting requests."""
+        if self._may_expire_more:
+            self._may_expire_more = False
+            self.expire_due_keys()
         if not self._queue:
             return
         replica = self._replica
@@ -455,13 +487,13 @@ class GroupService(GroupAnswers):
     def term_applied(self) -> None:
         """Begin to serve: the entries of the leaders before are applied, which may hold keys."""
         self._is_settled = True
-        self.held_keys.begin()
+        self.held_keys.begin(self.now_ms())
         waiting = [*self._queue]
         self._queue.clear()
         self._queued_writes = 0
         for request in waiting:
             if self.held_keys.concerns(request):
-                self.enqueue(self.held_keys.admit(request, self.now_ms()))
+                self.enqueue(self._admit(request))
             else:
                 self.enqueue([request])
 
@@ -491,7 +523,8 @@ class GroupService(GroupAnswers):
         """Propose in the coming round what waited for an entry to be applied."""
         self.waiting.look()
         self._writes_ended(writes)
-        if self._queue:
+        self._may_expire_more = not writes  # an entry removes only so many keys
+        if self._queue or not writes:
             self._scheduler.mark(self._replica)
 
     # Writes -----------------------------------------------------------------------------------

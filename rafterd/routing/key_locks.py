@@ -1,78 +1,79 @@
-"""Which requests wait for keys that transactions over several groups hold, at a group's leader.
+"""The key locks of cross-group transactions at a group's leader, and the requests that wait.
 
-A transaction holds its keys in the group from its HOLD until its FINISH is applied. A request that
-arrives meanwhile and touches one of them waits here, and so does any that touches a key for which a
-HOLD waits: first come, first served for each key. A request waits for all its keys at once, so no
-two wait for each other here. Requests of one router that are not about transactions keep their
-order.
+A transaction locks its keys from its HOLD until its FINISH is applied. The leader proposes nothing
+that touches them meanwhile, so the state machine need not check.
 
-The leader proposes a HOLD only when no other holds its keys, and nothing behind it that touches
-them. So the state machine need not look. A new leader learns what is held from its state machine;
-see `GroupService`.
+- A request waits for all its keys at once, so no two requests wait for each other here.
+- Nobody gets a lock on a key that an earlier request waits for, so nobody starves. A request that
+  takes no locks may pass those that wait, since it cannot delay them.
+- The requests of one route of a router keep their order.
+- A request behind a *stale* lock gives up its priority until that lock ends. Otherwise the lock
+  would spread to all keys of that request. It does so only once.
+
+Each waiting request is parked on one claim that is in its way, and checked again when that ends.
 """
 
+from __future__ import annotations
+
 from collections.abc import Container, Iterable
-from enum import IntEnum
-from typing import Final
+from typing import Final, TypeAlias
 
 from rafterd.routing.requests import Request
 
-_EVERYTHING: Final = ()
-"""The place of requests that name no key, such as DBSIZE."""
+STALE_MILLISECONDS: Final = 250
+
+Keys: TypeAlias = dict[bytes, None] | None
+"""None stands for all keys."""
 
 
-class _State(IntEnum):
-    """How a claim stands in a line."""
+class Claim:
+    """The keys that a request waits for, or that the transaction `number` has locked."""
 
-    SHARES = 0
-    WAITS_TO_SHARE = 1
-    WAITS_ALONE = 2
-    IS_ALONE = 3
-
-
-class _Claim:
-    """What one request wants: places to share with others, and places to have alone."""
-
-    __slots__ = ("alone", "number", "request", "shared", "waiting")
-
-    def __init__(
-        self, request: Request | None, number: int, shared: list[object], alone: list[object]
-    ) -> None:
+    def __init__(self, request: Request | None, number: int, keys: Keys) -> None:
         self.request = request
         self.number = number
-        self.shared = shared
-        self.alone = alone
-        self.waiting = 0
-        """In how many lines it waits."""
+        self.keys = keys
+        self.arrival = 0
+        self.locked_ms = 0
+        self.is_locked = False
+        self.blocker: Claim | None = None
+        self.parked: dict[Claim, None] = {}
+        self.yields_to: Claim | None = None
+        """The stale lock during which it has no priority."""
+        self.route: list[Claim] | None = None
+        """The waiting requests of its route, if it has to keep its place among them."""
 
+    def has_priority(self) -> bool:
+        """Tell whether later transactions have to leave its keys to it."""
+        return self.yields_to is None or not self.yields_to.is_locked
 
-class _Line:
-    """The claims on one place, in the order in which they came."""
-
-    __slots__ = ("alone_count", "claims", "waiting_count")
-
-    def __init__(self) -> None:
-        self.claims: dict[_Claim, _State] = {}
-        self.waiting_count = 0
-        self.alone_count = 0
-        """How many have the place alone, or want to."""
+    def awaited_lock(self) -> Claim:
+        """Return the lock that it waits for, directly or through other requests."""
+        claim = self
+        while claim.blocker is not None:
+            claim = claim.blocker
+        return claim
 
 
 class KeyLocks:
-    """The lines of one group. On its leader, and on the shard's loop."""
+    """The locks of one group. On its leader, and on the shard's loop."""
 
-    __slots__ = ("_held", "_lines", "_waiting")
+    __slots__ = ("_arrivals", "_owners", "_routes", "_waiting", "_whole", "held")
 
     def __init__(self) -> None:
-        self._lines: dict[object, _Line] = {}
-        self._held: dict[int, _Claim] = {}
-        # By router and ticket, in the order in which they came.
-        self._waiting: dict[tuple[object, int], _Claim] = {}
+        self.held: dict[int, Claim] = {}
+        """By transaction, oldest first."""
+        self._owners: dict[bytes, Claim] = {}
+        self._whole: list[Claim] = []
+        # By router and ticket, in the order of arrival; and by router and route.
+        self._waiting: dict[tuple[object, int], Claim] = {}
+        self._routes: dict[tuple[object, int], list[Claim]] = {}
+        self._arrivals = 0
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing is held, so that nobody waits."""
-        return not self._lines
+        """Whether nothing is locked, so that nobody waits."""
+        return not self.held
 
     @property
     def waiting_count(self) -> int:
@@ -81,216 +82,241 @@ class KeyLocks:
 
     def is_held(self, number: int) -> bool:
         """Whether a transaction has its keys."""
-        return number in self._held
+        return number in self.held
+
+    def lock_on(self, keys: Iterable[bytes] | None, ignored: Container[int] = ()) -> Claim | None:
+        """Return a lock on one of some keys, unless its transaction is `ignored`."""
+        wide: Iterable[Claim] = self.held.values() if keys is None else self._whole
+        for claim in wide:
+            if claim.number not in ignored:
+                return claim
+        owners = self._owners
+        if owners and keys is not None:
+            for key in keys:
+                owner = owners.get(key)
+                if owner is not None and owner.number not in ignored:
+                    return owner
+        return None
 
     def would_wait(self, keys: Iterable[bytes] | None, ending: Container[int] = ()) -> bool:
-        """Whether a HOLD of these keys would wait; None stands for every key.
-
-        Transactions that are `ending` do not count.
-        """
-        places: Iterable[object] = self._lines if keys is None else keys
-        for place in places:
-            line = self._lines.get(place)
-            if line is not None and any(claim.number not in ending for claim in line.claims):
-                return True
-        everything = self._lines.get(_EVERYTHING)
-        return everything is not None and any(
-            state in (_State.IS_ALONE, _State.WAITS_ALONE) and claim.number not in ending
-            for claim, state in everything.claims.items()
-        )
+        """Whether a HOLD of these keys would wait, other than for transactions that are ending."""
+        if self.lock_on(keys, ending) is not None:
+            return True
+        return self._last_waiter(_as_keys(keys), self._arrivals + 1) is not None
 
     def holder_of(self, keys: Iterable[bytes], numbers: Container[int]) -> int:
         """Return one of these transactions that has one of these keys, or 0."""
-        for place in (*keys, _EVERYTHING):
-            line = self._lines.get(place)
-            if line is None or not line.alone_count:
-                continue
-            for claim, state in line.claims.items():
-                if state is _State.IS_ALONE and claim.number in numbers:
-                    return claim.number
+        for claim in [self._owners[key] for key in keys if key in self._owners] + self._whole:
+            if claim.number in numbers:
+                return claim.number
         return 0
 
     def enter(
         self, request: Request, keys: Iterable[bytes] | None, *, in_order: bool
     ) -> list[Request]:
-        """Return the requests that may be proposed now, in this order; none if this one waits.
+        """Return the request if it may be proposed now; otherwise it waits.
 
-        `keys` are those that it touches, None all. With `in_order` it stays behind the earlier
-        requests of its router.
+        With `in_order` it stays behind the earlier requests of its route.
         """
-        shared: list[object] = [] if keys is None else [*keys, _EVERYTHING]
-        alone: list[object] = [_EVERYTHING] if keys is None else []
-        if in_order:
-            alone.append((request.origin,))
-        lines = self._lines
-        if not (
-            any(place in lines for place in alone)
-            or any(place in lines and lines[place].alone_count for place in shared)
-        ):
+        route = self._routes.get((request.origin, request.detour)) if in_order else None
+        blocker = route[-1] if route else self.lock_on(keys)
+        if blocker is None:
             return [request]
-        return self._claim(_Claim(request, 0, shared, alone))
+        claim = Claim(request, 0, _as_keys(keys))
+        if in_order:
+            claim.route = self._routes.setdefault((request.origin, request.detour), [])
+            claim.route.append(claim)
+        self._wait(request, claim, blocker)
+        return []
 
     def hold(
-        self, request: Request | None, number: int, keys: Iterable[bytes] | None
+        self, request: Request | None, number: int, keys: Iterable[bytes] | None, now_ms: int = 0
     ) -> list[Request]:
-        """Do as `enter` for a HOLD: the keys are held until `release`.
+        """Do as `enter` for a HOLD: the keys are locked until `release`. A dict is not copied.
 
-        Without a request the state machine says that they are held: it does not wait, although
+        Without a request the state machine says that they are locked: it does not wait, although
         another may hold them too, as far as this leader knows what scripts touch.
         """
-        shared: list[object] = [] if keys is None else [_EVERYTHING]
-        alone: list[object] = [_EVERYTHING] if keys is None else [*keys]
-        return self._claim(_Claim(request, number, shared, alone))
+        claim = Claim(request, number, _as_keys(keys))
+        claim.arrival = self._arrivals + 1
+        if request is not None:
+            blocker = self._blocker_of(claim)
+            if blocker is not None:
+                self._wait(request, claim, blocker)
+                return []
+        self._lock(claim, now_ms)
+        return [] if request is None else [request]
 
     def extend(self, number: int, keys: Iterable[bytes] | None) -> bool:
         """Have a transaction that holds keys hold these too; return False if it would wait."""
-        claim = self._held[number]
-        if not claim.shared:  # it holds everything
+        claim = self.held[number]
+        own = claim.keys
+        if own is None:
             return True
         if keys is None:
             return False
-        lines = self._lines
-        more = [key for key in keys if key not in lines or claim not in lines[key].claims]
-        # A request that waits for all keys waits for this transaction in any case.
-        if any(key in lines for key in more):
+        more = {key: None for key in keys if key not in own}
+        if any(key in self._owners for key in more):
             return False
-        for key in more:
-            line = self._line(key)
-            line.alone_count += 1
-            line.claims[claim] = _State.IS_ALONE
-        claim.alone += more
+        for waiter in self._waiting.values():
+            # A request that waits for all keys waits for this transaction in any case.
+            if waiter.keys is not None and waiter.has_priority() and _overlap(waiter.keys, more):
+                return False
+        own.update(more)
+        self._owners.update(dict.fromkeys(more, claim))
         return True
 
     def release(self, number: int, now_ms: int) -> list[Request]:
-        """Free the keys of a transaction, and return the requests that waited for no others.
+        """Unlock the keys of a transaction, and return the requests whose wait ends, in order.
 
         A HOLD among them that has waited for too long gets no keys.
         """
-        claim = self._held.pop(number, None)
-        ready: list[Request] = []
-        if claim is not None:
-            self._leave([claim], ready, now_ms)
-        return ready
+        claim = self.held.pop(number, None)
+        if claim is None:
+            return []
+        claim.is_locked = False
+        if claim.keys is None:
+            self._whole.remove(claim)
+        elif not self.held:
+            self._owners.clear()
+        else:
+            for key in claim.keys:
+                self._owners.pop(key, None)
+        return self._wake([claim], now_ms)
 
     def waiting(self) -> list[Request]:
         """Return the requests that wait."""
-        return [claim.request for claim in self._waiting.values() if claim.request is not None]
+        return [_request_of(claim) for claim in self._waiting.values()]
+
+    def waiting_in_order(self) -> list[tuple[Request, Claim]]:
+        """Return the requests that hold up a route, each with the lock that it waits for."""
+        routes = self._routes.values()
+        return [(_request_of(each), each.awaited_lock()) for route in routes for each in route]
+
+    def route_of(self, request: Request) -> list[Request]:
+        """Return the waiting requests of the route that a request came on, in order."""
+        route = self._routes.get((request.origin, request.detour), [])
+        return [_request_of(claim) for claim in route]
 
     def find(self, request: Request) -> Request | None:
         """Return the earlier attempt of a request if that still waits here."""
         claim = self._waiting.get((request.origin, request.ticket))
         return None if claim is None else claim.request
 
-    def withdraw(self, request: Request) -> list[Request]:
-        """Take out a request that waits, and return what need not wait without it."""
-        ready: list[Request] = []
-        self._leave([self._waiting.pop((request.origin, request.ticket))], ready, 0)
-        return ready
+    def withdraw(self, requests: list[Request], now_ms: int) -> list[Request]:
+        """Remove waiting requests, and return those that need not wait without them."""
+        claims = [self._waiting[request.origin, request.ticket] for request in requests]
+        for claim in claims:
+            self._end_wait(claim)
+        return self._wake(claims, now_ms)
 
     def end_waits(self, now_ms: int) -> list[Request]:
-        """Return the steps that have waited for too long, and what need not wait without them."""
-        late = [
-            claim
-            for claim in self._waiting.values()
-            if claim.request is not None and 0 < claim.request.waits_until_ms < now_ms
-        ]
-        ready: list[Request] = []
-        for claim in late:
-            request = claim.request
-            if request is not None and (request.origin, request.ticket) in self._waiting:
-                del self._waiting[request.origin, request.ticket]
-                ready.append(request)
-                self._leave([claim], ready, now_ms)
+        """Return the steps that have waited for too long, and whoever need wait no longer."""
+        late = [request for request in self.waiting() if 0 < request.waits_until_ms < now_ms]
+        ready = late + self.withdraw(late, now_ms)
+        for claim in [*self._waiting.values()]:
+            lock = claim.blocker
+            if lock is not None and not lock.is_locked:
+                lock = lock.yields_to
+            is_stale = (
+                lock is not None and lock.is_locked and lock.locked_ms + STALE_MILLISECONDS < now_ms
+            )
+            if is_stale and claim.yields_to is None:
+                claim.yields_to = lock
+                ready += self._wake([claim], now_ms)
         return ready
 
     def clear(self) -> list[Request]:
-        """Forget all that is held, and return the requests that waited."""
+        """Forget all locks, and return the requests that waited."""
         waiting = self.waiting()
-        self._waiting.clear()
-        self._lines.clear()
-        self._held.clear()
+        for claim in [*self._waiting.values()]:
+            self._end_wait(claim)
+        self._owners.clear()
+        self._whole.clear()
+        self.held.clear()
         return waiting
 
-    def _claim(self, claim: _Claim) -> list[Request]:
-        request = claim.request
-        for place in claim.shared:
-            line = self._line(place)
-            if line.alone_count and request is not None:
-                line.claims[claim] = _State.WAITS_TO_SHARE
-                line.waiting_count += 1
-                claim.waiting += 1
-            else:
-                line.claims[claim] = _State.SHARES
-        for place in claim.alone:
-            line = self._line(place)
-            line.alone_count += 1
-            if line.claims and request is not None:
-                line.claims[claim] = _State.WAITS_ALONE
-                line.waiting_count += 1
-                claim.waiting += 1
-            else:
-                line.claims[claim] = _State.IS_ALONE
-        if claim.waiting:
-            assert request is not None, "only requests wait"
-            self._waiting[request.origin, request.ticket] = claim
-            return []
-        ready = [] if request is None else [request]
-        if claim.number:
-            self._held[claim.number] = claim
+    def _blocker_of(self, claim: Claim) -> Claim | None:
+        route = claim.route
+        if route is not None and route[0] is not claim:
+            return route[route.index(claim) - 1]
+        waiter = self._last_waiter(claim.keys, claim.arrival) if claim.number else None
+        return self.lock_on(claim.keys) if waiter is None else waiter
+
+    def _last_waiter(self, keys: Keys, arrival: int) -> Claim | None:
+        """Return the last request before an arrival that has priority for one of some keys."""
+        for claim in reversed([*self._waiting.values()]):
+            if claim.arrival < arrival and claim.has_priority() and _overlap(claim.keys, keys):
+                return claim
+        return None
+
+    def _lock(self, claim: Claim, now_ms: int) -> None:
+        claim.request, claim.yields_to = None, None
+        claim.is_locked, claim.locked_ms = True, now_ms
+        self.held[claim.number] = claim
+        if claim.keys is None:
+            self._whole.append(claim)
         else:
-            self._leave([claim], ready, 0)
+            for key in claim.keys:
+                self._owners[key] = claim
+
+    def _wait(self, request: Request, claim: Claim, blocker: Claim) -> None:
+        self._arrivals += 1
+        claim.arrival = self._arrivals
+        self._waiting[request.origin, request.ticket] = claim
+        _park(claim, blocker)
+
+    def _end_wait(self, claim: Claim) -> None:
+        request, route = _request_of(claim), claim.route
+        del self._waiting[request.origin, request.ticket]
+        _park(claim, None)
+        if route is not None:
+            route.remove(claim)
+            if not route:
+                del self._routes[request.origin, request.detour]
+
+    def _wake(self, gone: list[Claim], now_ms: int) -> list[Request]:
+        """Check the requests that are parked on some claims; return those that may go on."""
+        ready: list[Request] = []
+        woken = [claim for each in gone for claim in each.parked]
+        woken.sort(key=_latest_first)
+        while woken:
+            claim = woken.pop()
+            blocker = self._blocker_of(claim)
+            if blocker is not None:
+                _park(claim, blocker)
+                continue
+            request = _request_of(claim)
+            self._end_wait(claim)
+            ready.append(request)
+            if claim.number and now_ms <= request.waits_until_ms:
+                self._lock(claim, now_ms)
+            elif claim.parked:
+                woken += claim.parked
+                woken.sort(key=_latest_first)
         return ready
 
-    def _line(self, place: object) -> _Line:
-        line = self._lines.get(place)
-        if line is None:
-            line = self._lines[place] = _Line()
-        return line
 
-    def _leave(self, leaving: list[_Claim], ready: list[Request], now_ms: int) -> None:
-        """Take claims out of their lines, and those behind them that are only for this moment."""
-        for claim in leaving:  # which grows
-            for place in (*claim.shared, *claim.alone):
-                line = self._lines[place]
-                state = line.claims.pop(claim)
-                if state is _State.WAITS_ALONE or state is _State.WAITS_TO_SHARE:
-                    line.waiting_count -= 1
-                if state is _State.IS_ALONE or state is _State.WAITS_ALONE:
-                    line.alone_count -= 1
-                if not line.claims:
-                    del self._lines[place]
-                    continue
-                for next_claim in _next_in(line):
-                    next_claim.waiting -= 1
-                    if next_claim.waiting:
-                        continue
-                    request = next_claim.request
-                    assert request is not None, "only requests wait"
-                    del self._waiting[request.origin, request.ticket]
-                    ready.append(request)
-                    if next_claim.number and now_ms <= request.waits_until_ms:
-                        self._held[next_claim.number] = next_claim
-                    else:
-                        leaving.append(next_claim)
+def _latest_first(claim: Claim) -> int:
+    return -claim.arrival
 
 
-def _next_in(line: _Line) -> list[_Claim]:
-    """Give the place of a line to those whose turn has come, and return them."""
-    if not line.waiting_count:
-        return []
-    found: list[_Claim] = []
-    is_first = True
-    for claim, state in line.claims.items():
-        if state is _State.IS_ALONE:
-            break
-        if state is _State.WAITS_ALONE:
-            if is_first:
-                line.claims[claim] = _State.IS_ALONE
-                found.append(claim)
-            break
-        if state is _State.WAITS_TO_SHARE:
-            line.claims[claim] = _State.SHARES
-            found.append(claim)
-        is_first = False
-    line.waiting_count -= len(found)
-    return found
+def _park(claim: Claim, blocker: Claim | None) -> None:
+    if claim.blocker is not None:
+        del claim.blocker.parked[claim]
+    claim.blocker = blocker
+    if blocker is not None:
+        blocker.parked[claim] = None
+
+
+def _request_of(claim: Claim) -> Request:
+    assert claim.request is not None, "only requests wait"
+    return claim.request
+
+
+def _as_keys(keys: Iterable[bytes] | None) -> Keys:
+    return keys if keys is None or isinstance(keys, dict) else dict.fromkeys(keys)
+
+
+def _overlap(some: Keys, others: Keys) -> bool:
+    return some is None or others is None or not some.keys().isdisjoint(others.keys())

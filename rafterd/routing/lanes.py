@@ -2,6 +2,8 @@
 
 A lane has a session of its own with each group that it has led to. Lanes that were given back last
 are taken first, so there are no more sessions than there have been transactions at a time.
+
+The lanes also renew the leases of the transactions that are prepared on them.
 """
 
 from collections.abc import Callable
@@ -9,7 +11,9 @@ from typing import Final
 
 from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults, TransactionLanes
-from rafter_kv.machine.steps import FORGET, TOGETHER
+from rafter_kv.machine.steps import DECIDE, FINISH, FORGET, HOLD, TOGETHER, step_of
+from rafter_kv.script_requests import EFFECTS_LEVEL, LEASE
+from rafter_kv.state.transactions import HOLD_SECONDS_MAX
 from rafterd.routing.clock import Clock
 from rafterd.routing.router import Router
 
@@ -21,6 +25,22 @@ FORGOTTEN_MAX: Final = 1024
 """Transactions in one FORGET."""
 NO_CLIENT: Final = CommandSource(False)
 """Where steps come from that no client waits for."""
+RENEWAL_MILLISECONDS: Final = 200
+"""Leases are renewed this often. Most transactions end sooner, and need no renewal."""
+_LEASE_LANE: Final = -1
+
+
+class _Lease:
+    """A transaction that may have locks, and its last step in each group."""
+
+    __slots__ = ("began_ms", "name", "number", "steps")
+
+    def __init__(self, number: int, began_ms: int) -> None:
+        self.number = number
+        self.began_ms = began_ms
+        self.name = HOLD
+        """Of the last step."""
+        self.steps: dict[int, Replies] = {}
 
 
 class RouterLanes(TransactionLanes):
@@ -38,6 +58,8 @@ class RouterLanes(TransactionLanes):
         self._finished: dict[int, list[int]] = {}
         self._seconds = 0
         self._used: set[int] = set()
+        self._leases: dict[int, _Lease] = {}
+        self._renewed_ms = 0
 
     @property
     def under_way(self) -> int:
@@ -58,6 +80,7 @@ class RouterLanes(TransactionLanes):
 
     def give_back(self, lane: int) -> None:
         """See `TransactionLanes`."""
+        self._leases.pop(lane, None)
         self._free.append(lane)
 
     def new_number(self) -> int:
@@ -70,6 +93,12 @@ class RouterLanes(TransactionLanes):
 
     def submit(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
         """See `TransactionLanes`."""
+        name, number = step_of(commands)
+        lease = self._leases.get(lane)
+        if name == HOLD and (lease is None or lease.number != number):
+            lease = self._leases[lane] = _Lease(number, self._clock.elapsed_ms())
+        if lease is not None and name in (HOLD, DECIDE, FINISH):
+            lease.name, lease.steps[group] = name, slot
         self._router.submit_on_lane(lane, group, commands, slot)
 
     def call(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
@@ -81,7 +110,9 @@ class RouterLanes(TransactionLanes):
         self._finished.setdefault(home, []).append(number)
 
     def tick(self) -> None:
-        """Tell the groups which of their transactions are finished."""
+        """Renew leases, and tell the groups which of their transactions are finished."""
+        if self._leases and self._router.feature_level >= EFFECTS_LEVEL:
+            self._renew(self._clock.elapsed_ms())
         for home in [*self._finished]:
             lane = self.take()
             if not lane:
@@ -95,6 +126,27 @@ class RouterLanes(TransactionLanes):
             words = [b"%d" % number for number in told]
             slot = StepResults(NO_CLIENT, home, 2, self._told(lane))
             self.submit(lane, home, [[TOGETHER], [FORGET, *words]], slot)
+
+    def _renew(self, now_ms: int) -> None:
+        if now_ms < self._renewed_ms + RENEWAL_MILLISECONDS:
+            return
+        self._renewed_ms = now_ms
+        requests: dict[int, list[bytes]] = {}
+        for lane, lease in self._leases.items():
+            is_due = RENEWAL_MILLISECONDS <= now_ms - lease.began_ms < 1000 * HOLD_SECONDS_MAX
+            if is_due and self._is_in_progress(lane, lease):
+                for group in lease.steps:
+                    requests.setdefault(group, [LEASE]).append(b"%d" % lease.number)
+        for group, request in requests.items():
+            slot = StepResults(NO_CLIENT, group, 1, lambda _group, _results: None)
+            self.call(_LEASE_LANE, group, [request], slot)
+
+    def _is_in_progress(self, lane: int, lease: _Lease) -> bool:
+        """Tell whether a transaction may keep its locks: not while it waits for a failed group."""
+        unanswered = [group for group, slot in lease.steps.items() if slot.waiting]
+        if lease.name != HOLD:
+            return bool(unanswered)
+        return not any(self._router.is_unreachable(lane, group) for group in unanswered)
 
     def housekeep(self) -> None:
         """Let go of what unused lanes keep. Called once a second."""

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Any
 
-from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.machine.batch import Batch
 from rafter_kv.resp.long_array import LongArray
 from rafter_kv.results import PORTION
@@ -23,12 +23,14 @@ class OutboundBatch:
         "first_piece_seconds",
         "is_read",
         "is_unit",
+        "locks",
         "lost_with",
         "moved",
         "newest_ahead",
         "poisoned",
         "poisoned_after",
         "positions",
+        "recalled_attempt",
         "results",
         "route",
         "sent_seconds",
@@ -37,6 +39,7 @@ class OutboundBatch:
         "term",
         "ticket",
         "unresolved",
+        "wanted_attempt",
     )
 
     def __init__(
@@ -83,6 +86,11 @@ class OutboundBatch:
         """Reads that can no longer be evaluated at their place (see `poison_reads`)."""
         self.poisoned_after = 0
         """The last attempt from which they still may be answered."""
+        self.wanted_attempt = -1
+        """The last attempt that a RECALL has named."""
+        self.recalled_attempt = -1
+        """The last attempt that the leader has handed back, since it waited for `locks`."""
+        self.locks: list[int] = []
 
     def has_target(self) -> bool:
         """Return whether the batch has been sent.
@@ -150,22 +158,32 @@ class Route:
         "avoid_node",
         "avoid_term",
         "commands",
+        "connections",
+        "detour",
+        "detours",
+        "diverted",
+        "doubt_seconds",
         "epoch",
         "group",
         "is_busy",
         "is_dirty",
         "is_held",
         "leader",
+        "locked_seconds",
+        "main",
         "members",
+        "needs_recall",
         "next_member",
         "others",
         "outstanding",
         "packed",
         "packed_count",
         "positions",
+        "recalled_count",
         "sequence",
         "session",
         "slots",
+        "swept_seconds",
         "term",
         "units",
         "waiting_since_seconds",
@@ -203,6 +221,37 @@ class Route:
         self.avoid_node = 0
         self.avoid_term = 0
         self.next_member = 0
+        self.main: Route | None = None
+        """The route that connections take by default; None for lanes. See `detours.py`."""
+        self.detour = 0
+        self.detours: dict[int, Route] = {}
+        self.diverted: dict[CommandSource, Route] = {}
+        self.connections: list[CommandSource] = []
+        """Those that are diverted to this route."""
+        self.needs_recall = False
+        self.recalled_count = 0
+        """The first commands were recalled. No others join their batch, or they might starve."""
+        self.locked_seconds = float("-inf")
+        """When a batch was last known to wait for a lock."""
+        self.doubt_seconds = 0.0
+        """Until when a batch that has timed out may still wait at the leader."""
+        self.swept_seconds = 0.0
+
+    def with_detours(self) -> "list[Route]":
+        """Return this route and its detours."""
+        return [self, *self.detours.values()]
+
+    def is_being_recalled(self) -> bool:
+        """Tell whether no batch may follow: it would overtake those that are handed back."""
+        if not self.outstanding:
+            return False
+        last = self.outstanding[-1]
+        return last.wanted_attempt == last.attempt
+
+    def is_recalled(self) -> bool:
+        """Tell whether there are outstanding batches, and the leader has handed back all."""
+        batches = self.outstanding
+        return bool(batches) and all(each.recalled_attempt == each.attempt for each in batches)
 
     def set_members(self, members: tuple[int, ...], own_node: int) -> None:
         """Take note of the nodes that may lead the group."""
@@ -271,6 +320,7 @@ class Route:
     def take(self, count: int) -> tuple[list[list[bytes]], list[Replies], list[int], list[bool]]:
         """Remove and return the oldest `count` waiting commands with their places."""
         arrivals = self.arrivals
+        self.recalled_count = max(0, self.recalled_count - count)
         if self.units:
             self.packed, self.packed_count = [], 0
             self.units = [(first - count, size) for first, size in self.units if first >= count]

@@ -21,7 +21,10 @@ from rafterd.placement import node_of
 REQUEST_FIELDS: Final = 2
 """Fields of a REQUEST item before those of its batch."""
 _PLAIN_FIELDS: Final = 9
-"""The epoch may follow them, or the epoch and the two numbers of a confirmation."""
+"""The epoch may follow them: alone, with a detour, or with the two numbers of a confirmation."""
+BRIEF_LOCK: Final = 0
+"""The only result of BLOCKED and RECALLED lists the position of each command that touches a locked
+key, followed by the transaction that has the lock; or by this, if the lock is young."""
 CONFIRMATION_LEVEL: Final = 2
 RESULTS_BYTES_PER_ITEM = 512 << 10
 _INSPECTED_BYTES_MAX: Final = 64 << 10
@@ -40,9 +43,12 @@ class ReplyStatus(IntEnum):
     NOT_LEADER = 5  # not executed: this replica does not lead the group
     LOST = 6  # proposed, then leadership was lost: the outcome is unknown
     DISK_FULL = 7  # not executed: the disk of the leader is full
+    BLOCKED = 8  # no answer yet: it waits for a lock
+    RECALLED = 9  # not executed: it waited for a lock, and its router has asked for it
 
 
 _STATUS_MAX: Final = max(ReplyStatus)
+_BLOCKED: Final = int(ReplyStatus.BLOCKED)
 
 
 class Request:
@@ -53,7 +59,8 @@ class Request:
     that it is to hold keys for, 0 if it is no HOLD. While a step waits for keys, `waits_until_ms`
     is the group's time at which it has waited for long enough. `opens` is the transaction that an
     OPEN locks keys for. While it `has_scripts` it cannot be proposed; `stamp_ms` is the time of its
-    evaluation, 0 before. `epoch` is that of the slot table which has routed it.
+    evaluation, 0 before. `epoch` is that of the slot table which has routed it. Requests of one
+    `origin` and `detour` keep their order; `reported_ms` is when it was last reported as BLOCKED.
 
     Reads may have a `confirmation`: the id and the term of the follower in the router's shard, at a
     moment after all of them began.
@@ -65,6 +72,7 @@ class Request:
         "attempt",
         "batch",
         "confirmation",
+        "detour",
         "epoch",
         "has_scripts",
         "holds_for",
@@ -72,9 +80,11 @@ class Request:
         "opens",
         "origin",
         "refusal",
+        "reported_ms",
         "size_bytes",
         "stamp_ms",
         "ticket",
+        "waits_since_ms",
         "waits_until_ms",
     )
 
@@ -92,6 +102,9 @@ class Request:
         self.refusal = ""
         self.holds_for = 0
         self.waits_until_ms = 0
+        self.waits_since_ms = 0
+        self.reported_ms = 0
+        self.detour = 0
         self.opens = 0
         self.has_scripts = False
         self.stamp_ms = 0
@@ -172,9 +185,11 @@ def not_executed(request: Request, status: ReplyStatus, leader: int, term: int) 
 
 
 def encode_request(request: Request) -> list[Any]:
-    """Return the REQUEST item: ticket, attempt, batch, and the epoch and confirmation if any."""
+    """Return the REQUEST item: ticket, attempt, batch, and any epoch, detour or confirmation."""
     item = [request.ticket, request.attempt, *request.batch.to_wire()]
-    if request.confirmation is not None:
+    if request.detour:
+        item += [request.epoch, request.detour]
+    elif request.confirmation is not None:
         item += [request.epoch, *request.confirmation]
     elif request.epoch:
         item.append(request.epoch)
@@ -227,14 +242,22 @@ def _request(item: list[Any], batch: Batch, origin: tuple[int, int]) -> Request:
         if type(item[-1]) is not int or item[-1] < 1:
             raise PayloadError("a request's epoch is an integer of at least 1")
         request.epoch = item[-1]
+    elif len(item) == _PLAIN_FIELDS + 2:
+        if not _are_numbers(item[_PLAIN_FIELDS:]) or not item[-1]:
+            raise PayloadError("a request's epoch and detour are integers of at least 0 and 1")
+        request.epoch, request.detour = item[-2], item[-1]
     elif len(item) > _PLAIN_FIELDS:
         numbers = item[_PLAIN_FIELDS:]
-        if len(numbers) != 3 or any(type(number) is not int or number < 0 for number in numbers):
+        if len(numbers) != 3 or not _are_numbers(numbers):
             raise PayloadError("a request's epoch, follower and term are integers of at least 0")
         if node_of(numbers[1]) != origin[0]:
             raise PayloadError(f"node {origin[0]} confirms reads in the name of another node")
         request.epoch, request.confirmation = numbers[0], (numbers[1], numbers[2])
     return request
+
+
+def _are_numbers(values: object) -> bool:
+    return isinstance(values, list) and all(type(each) is int and each >= 0 for each in values)
 
 
 def encode_reply(reply: Reply) -> tuple[list[Any], Reply | None]:
@@ -299,4 +322,8 @@ def decode_reply(item: Any) -> Reply:  # noqa: ANN401 - from the wire
         raise PayloadError(f"a reply has the unknown status {status}")
     if type(results) is not list or type(is_last) is not bool:
         raise PayloadError("a reply's results are an array, followed by a boolean")
+    if status >= _BLOCKED and (
+        len(results) != 1 or not _are_numbers(results[0]) or len(results[0]) % 2
+    ):
+        raise PayloadError("a reply about locks has one result: pairs of position and transaction")
     return Reply(ticket, attempt, ReplyStatus(status), start, results, is_last, leader, term, b"")

@@ -3,19 +3,21 @@
 When a group's slots change, its route is *drained*: it takes no new commands until those it has are
 answered. All of them carry the old epoch, so once the group has refused one it refuses the rest.
 Then each connection's refused commands are submitted again, in order and before its later ones.
-A command that now needs several groups goes to the coordinator, and those after it wait.
+They go to one group at a time. A command that now needs several groups goes to the coordinator, and
+so does a stretch of commands that alternates between groups.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
-from rafter_kv.machine.steps import TOGETHER, TRANSACTION, keys_of
+from rafter_kv.machine.steps import ONLY_KEY, TOGETHER, TRANSACTION, keys_of
 from rafter_kv.results import OK
 from rafter_kv.script_requests import RUN, is_run
 from rafter_kv.slot_table import MOVED
@@ -39,7 +41,16 @@ _JOB_COMMANDS_MAX: Final = 256
 class _Submission:
     """One command, one small transaction, or a unit: commands that are a batch of their own."""
 
-    __slots__ = ("commands", "group", "is_unit", "is_write", "positions", "slot", "table")
+    __slots__ = (
+        "commands",
+        "group",
+        "has_moved",
+        "is_unit",
+        "is_write",
+        "positions",
+        "slot",
+        "table",
+    )
 
     def __init__(
         self, table: SlotTable | None, group: int, is_write: bool, slot: Replies, is_unit: bool
@@ -47,6 +58,8 @@ class _Submission:
         self.table = table
         """The table that chose `group`; None if that has refused it."""
         self.group = group
+        self.has_moved = False
+        """Whether `group` is another than its connection believes."""
         self.is_write = is_write
         self.slot = slot
         self.is_unit = is_unit
@@ -190,22 +203,24 @@ class Rerouter:
             listener(table)
 
     def _continue(self, backlog: _Backlog) -> int:
-        """Submit what comes before the first job of a backlog, or else that job; count commands."""
+        """Submit the first commands of a backlog to one group, or as a job; count them."""
         ready: list[_Submission] = []
         waiting = backlog.waiting
         while waiting:
             head = waiting[0]
             if head.table is not self.table and head.slot.replans():
                 self._replan(backlog)
-            elif self._route(head):
+            elif self._route(head) and (not ready or head.group == ready[0].group):
                 ready.append(waiting.popleft())
             else:
                 break
-        if waiting and not ready:
+        if waiting and (not ready or self._alternates(ready, waiting)):
+            waiting.extendleft(reversed(ready))
             return self._start_job(backlog)
+        is_awaited = bool(waiting) or any(each.has_moved for each in ready)
         for each in ready:
             slot, positions = each.slot, each.positions
-            if waiting:
+            if is_awaited:
                 slot = _Relay(backlog, [each], self._router.scheduler.schedule)
                 positions = [*range(len(positions))]
             if each.is_unit:
@@ -216,6 +231,18 @@ class Rerouter:
                 for command, position in zip(each.commands, positions, strict=True):
                     self._router.submit(each.group, command, each.is_write, slot, position)
         return len(ready)
+
+    def _alternates(self, ready: list[_Submission], waiting: deque[_Submission]) -> bool:
+        """Tell whether one job is likely to take fewer commits than one group after the other."""
+        if len(waiting) < 3 or 4 * len(ready) > _JOB_COMMANDS_MAX:
+            return False
+        return all(self._joins_job(ready[0], each) for each in [*ready, *islice(waiting, 3)])
+
+    def _joins_job(self, first: _Submission, later: _Submission) -> bool:
+        if not _may_share_job(first, later) or later.slot.replans():
+            return False
+        is_plain = not later.is_unit and without_mark(later.commands[0])[1][0] in ONLY_KEY
+        return is_plain or not self._route(later)
 
     def _replan(self, backlog: _Backlog) -> None:
         """Answer the first submission with MOVED. What its owner submits now takes its place."""
@@ -234,6 +261,7 @@ class Rerouter:
                 groups = [*{table.group_by_slot[slot_of(key)] for key in keys}]
             if len(groups) != 1:
                 return False
+            submission.has_moved = submission.has_moved or submission.group != groups[0]
             submission.table, submission.group = table, groups[0]
         return True
 
@@ -241,7 +269,7 @@ class Rerouter:
         waiting = backlog.waiting
         taken = [waiting.popleft()]
         while waiting and len(taken) < _JOB_COMMANDS_MAX:
-            if not _may_share_job(taken[0], waiting[0]) or self._route(waiting[0]):
+            if not self._joins_job(taken[0], waiting[0]):
                 break
             taken.append(waiting.popleft())
         relay = _Relay(backlog, taken, self._router.scheduler.schedule)

@@ -23,7 +23,7 @@ ticks.
 
 The parts of this module decide about the same few fields of `Route` and `OutboundBatch`, and the
 order of those decisions is the point. Which commands go together is decided in `batch_forming.py`,
-and where their leader is in `leader_lookup.py`.
+where their leader is in `leader_lookup.py`, and who waits apart for locked keys in `detours.py`.
 """
 
 import logging
@@ -36,8 +36,8 @@ from rafter_core.log_event import LogEvent
 from rafter_core.slices import look_through_new_objects
 from rafter_kv.front_end.reply_slot import Replies, deliver
 from rafter_kv.machine.batch import Batch
-from rafter_kv.machine.steps import FINISH, step_of
-from rafter_kv.script_requests import has_scripts
+from rafter_kv.machine.steps import FINISH, TOO_LATE, step_of
+from rafter_kv.script_requests import EFFECTS_LEVEL, RECALL, has_scripts
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel
 from rafterd.engine.environment import Buggify, never
@@ -45,6 +45,7 @@ from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.placement import shard_of_group
 from rafterd.routing.batch_forming import BATCH_COMMANDS_MAX, NO_WRITES, form_batch, pack_unit
+from rafterd.routing.detours import ASIDE, STAY_SECONDS, Detours, note_timeout, return_idle
 from rafterd.routing.group_service import GroupService
 from rafterd.routing.inquiry import take_over
 from rafterd.routing.leader_lookup import LeaderLookup
@@ -119,10 +120,10 @@ class Router:
         self._now_seconds = now_seconds
         self.scheduler = scheduler
         self._leaders = LeaderLookup(node, shared)
-        self._routes = {
-            group: Route(group, members, node, self._new_session())
-            for group, members in routes.items()
-        }
+        self._routes: dict[int, Route] = {}
+        for group, members in routes.items():
+            self.add_group(group, members)
+        self._detours = Detours(node, request_timeout_seconds, self._new_session)
         # By group and lane.
         self._lanes: dict[tuple[int, int], Route] = {}
         self._lane_epochs: dict[int, int] = {}
@@ -143,14 +144,19 @@ class Router:
     def add_group(self, group: int, members: tuple[int, ...]) -> None:
         """Take commands for a group from now on; `members` are the nodes to ask who leads."""
         if group not in self._routes:
-            self._routes[group] = Route(group, members, self._node, self._new_session())
+            route = self._routes[group] = Route(group, members, self._node, self._new_session())
+            route.main = route
 
     def set_members(self, group: int, members: tuple[int, ...]) -> None:
         """Take note that a group has other members now."""
-        self._routes[group].set_members(members, self._node)
-        for (of_group, _), route in self._lanes.items():
-            if of_group == group:
+        for route in [*self._routes[group].with_detours(), *self._lanes.values()]:
+            if route.group == group:
                 route.set_members(members, self._node)
+
+    @property
+    def feature_level(self) -> int:
+        """The feature level of the cluster."""
+        return self._shared.feature_level
 
     def has_group(self, group: int) -> bool:
         """Tell whether commands may be submitted to a group."""
@@ -165,7 +171,7 @@ class Router:
 
     def end_drain(self, groups: set[int]) -> bool:
         """Move the routes of groups to the current epoch, if all of them are idle; tell if so."""
-        routes = [self._routes[group] for group in groups]
+        routes = [route for group in groups for route in self._routes[group].with_detours()]
         self.is_draining = any(route.outstanding or route.commands for route in routes)
         if not self.is_draining:
             for route in routes:
@@ -191,6 +197,8 @@ class Router:
         The `submit` of `rafter_kv.front_end.front_end.FrontEnd`: `RespConnection` calls it.
         """
         route = self._routes[group]
+        if route.diverted:
+            route = route.diverted.get(slot.connection, route)
         if not route.commands:
             route.waiting_since_seconds = self._now_seconds()
         route.commands.append(command)
@@ -207,7 +215,8 @@ class Router:
 
         They are a batch of their own, for which the leader may take several turns of its loop.
         """
-        self._take_unit(self._routes[group], commands, is_write, slot, first)
+        route = self._routes[group]
+        self._take_unit(route.diverted.get(slot.connection, route), commands, is_write, slot, first)
 
     def submit_on_lane(
         self, lane: int, group: int, commands: list[list[bytes]], slot: Replies
@@ -244,6 +253,12 @@ class Router:
             self._lanes[group, lane] = route
         route.epoch = self._lane_epochs.get(lane, 0)
         return route
+
+    def is_unreachable(self, lane: int, group: int) -> bool:
+        """Tell whether a lane finds no leader of a group, or has to repeat its step."""
+        route = self._lanes[group, lane]
+        is_repeated = any(each.attempt > 1 or each.target is None for each in route.outstanding)
+        return is_repeated or not self._leaders.find(route)
 
     def close_lanes(self, lanes: set[int]) -> None:
         """Forget the sessions of lanes on which nothing is under way."""
@@ -286,8 +301,10 @@ class Router:
             route.is_dirty = False
             if route.outstanding:
                 self._follow_leader(route)
+                self._avoid_locks(route)
             while (
                 route.commands
+                and not route.is_being_recalled()
                 and (
                     len(route.outstanding) < self._batches_outstanding_max
                     or (route.units and len(route.outstanding) < UNITS_OUTSTANDING_MAX)
@@ -300,6 +317,34 @@ class Router:
                     break
                 self._form(route)
                 self._send_waiting(route)
+
+    def _avoid_locks(self, route: Route) -> None:
+        """Recall the batches of a route that wait for locks, or divert them once all are back."""
+        is_wanted, route.needs_recall = route.needs_recall, False
+        if is_wanted and route.outstanding:
+            self._recall(route.outstanding[-1])
+        if route.is_recalled():
+            self._take_back(route)
+            for outbound in route.outstanding:
+                outbound.recalled_attempt = -1
+            if route.main is not None:
+                self._detours.divert(route, self._tickets, self._now_seconds())
+            for each in (route.main or route).with_detours():
+                if (each.commands or each.outstanding) and not each.is_dirty:
+                    self._mark(each)
+
+    def _recall(self, last: OutboundBatch) -> None:
+        route, target = last.route, last.target
+        if target is None:
+            return
+        last.wanted_attempt = last.attempt
+        batch = Batch(route.group, 0, 0, 0, [[RECALL, b"%d" % last.attempt]], [], NO_WRITES)
+        request = Request(batch, last.ticket, 0, None)
+        request.detour = route.detour
+        if target != (self._node, self._shard):
+            self._links.post(*target, Channel.REQUEST, encode_request(request))
+        elif route.group in self._services:
+            self._services[route.group].submit(request)
 
     def _mark(self, route: Route) -> None:
         """Form batches of a group in the coming round; it must not be marked already."""
@@ -317,12 +362,16 @@ class Router:
     def _form(self, route: Route) -> None:
         """Form one batch of the oldest commands, which waits to be sent then."""
         count_max = 1 if self._buggify("router.small_batch") else BATCH_COMMANDS_MAX
+        recalled_count = route.recalled_count
+        count_max = min(count_max, recalled_count or count_max)
         self.newest_ticket += 1
         outbound = form_batch(route, self.newest_ticket, count_max, self._request_timeout_seconds)
         self._tickets[outbound.ticket] = outbound
         route.outstanding.append(outbound)
-        if step_of(outbound.batch.commands)[0] != FINISH:
+        if step_of(outbound.batch.commands)[0] != FINISH and not route.detour:
             self.newest_awaited = outbound.ticket
+        if recalled_count:
+            return  # they were counted before
         count = len(outbound.slots)
         write_positions = outbound.batch.write_positions
         write_count = count if write_positions is None else len(write_positions)
@@ -390,7 +439,9 @@ class Router:
             return
         target = (node, shard_of_group(route.group, shards))
         request = Request(outbound.batch, outbound.ticket, outbound.attempt + 1, None)
-        request.epoch = outbound.epoch
+        request.epoch, request.detour = outbound.epoch, route.detour
+        if route.main is None and not (outbound.is_read or step_of(outbound.batch.commands)[0]):
+            request.detour = ASIDE if self.feature_level >= EFFECTS_LEVEL else 0
         if outbound.is_read and node != self._node:
             request.confirmation = self._confirmation(outbound, node)
         if target == (self._node, self._shard):
@@ -426,7 +477,7 @@ class Router:
     def receive_reply(self, reply: Reply) -> None:
         """Take the reply to a request of this router, or a piece of it. Called by `ReplySender`."""
         outbound = self._tickets.get(reply.ticket)
-        if outbound is None:
+        if outbound is None or not reply.attempt:  # attempt 0 is a RECALL that found no group
             return
         route = outbound.route
         status = reply.status
@@ -439,12 +490,18 @@ class Router:
                 self._take_results(outbound, reply)
             return
         route.learn(reply.leader, reply.term)
-        if status is not ReplyStatus.LOST:
+        if status is not ReplyStatus.LOST and status is not ReplyStatus.BLOCKED:
             outbound.unresolved -= 1
         target = outbound.target
         if not is_current or target is None:
             return  # an attempt that was taken back; it will be sent again, or was
-        if status in _ENDS_SESSION:
+        if status is ReplyStatus.BLOCKED:
+            self.newest_answered = max(self.newest_answered, reply.ticket)
+            if self._detours.take_report(outbound, reply.results[0], self._now_seconds()):
+                route.needs_recall = True
+        elif status is ReplyStatus.RECALLED:
+            outbound.recalled_attempt, outbound.locks = reply.attempt, reply.results[0]
+        elif status in _ENDS_SESSION:
             self._replace_session(outbound, status)
         elif status is ReplyStatus.GAP:
             if any(not o.is_read for o in _before(route, outbound)):
@@ -505,13 +562,14 @@ class Router:
             self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.poisoned)
         if reply.table:
             self._note_moved(outbound, results, reply.table)
+        outbound.route.doubt_seconds = 0.0
         self._finish(outbound, results)
 
     def _note_moved(self, outbound: OutboundBatch, results: list[Any], table: bytes) -> None:
         """Leave refused commands to the `Rerouter`. A transaction on a lane restarts by itself."""
         if MOVED in results:
             self.learn(unpack_table(table))
-            if outbound.route is self._routes[outbound.route.group]:
+            if outbound.route.main is not None:
                 outbound.moved = [at for at, result in enumerate(results) if result == MOVED]
                 self.refused.append(outbound)
                 self.is_draining = True
@@ -556,6 +614,8 @@ class Router:
         else:
             poison_overtaken(route.outstanding, outbound)
             route.outstanding.remove(outbound)
+        if route.detour:
+            return_idle(route, self._now_seconds())
         if not outbound.moved:
             deliver(outbound.slots, outbound.positions, results)
         else:
@@ -563,11 +623,12 @@ class Router:
                 deliver((outbound.slots[at],), (outbound.positions[at],), (results[at],))
         if self.is_draining:
             self.scheduler.schedule()
-        if route.commands and not route.is_dirty:
+        if (route.commands or route.is_being_recalled()) and not route.is_dirty:
             self._mark(route)
 
     def _fail(self, outbound: OutboundBatch, error: str) -> None:
         if error == UNKNOWN_OUTCOME:
+            note_timeout(outbound.route, self._now_seconds())
             self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.slots)
         self._finish(outbound, [error] * len(outbound.slots))
 
@@ -647,7 +708,9 @@ class Router:
         self._busy = []
         for route in busy:
             route.is_held = False
-            if not (route.outstanding or route.commands or route.is_dirty):
+            if route.detour:
+                return_idle(route, now_seconds)
+            if not (route.outstanding or route.commands or route.is_dirty or route.connections):
                 route.is_busy = False
                 continue
             self._busy.append(route)
@@ -661,7 +724,7 @@ class Router:
             if route.commands:
                 late_count = route.count_older(now_seconds - timeout_seconds)
                 if late_count:
-                    self._fail_waiting(route, self._no_leader(), late_count)
+                    self._fail_waiting(route, self._unanswered(route), late_count)
                 elif self._leaders.is_beyond_repair(route):
                     self._fail_waiting(route, DAMAGED, len(route.commands))
                 if route.commands:
@@ -678,12 +741,14 @@ class Router:
             self._watch(inquiry)
         for outbound in list(route.outstanding):
             is_unknown = outbound.unresolved and not outbound.is_read
-            self._fail(outbound, UNKNOWN_OUTCOME if is_unknown else self._no_leader())
+            self._fail(outbound, UNKNOWN_OUTCOME if is_unknown else self._unanswered(route))
         self._start_session(route)
         # The node that was asked does not answer.
         self._leaders.pass_over(route, route.leader)
 
-    def _no_leader(self) -> str:
+    def _unanswered(self, route: Route) -> str:
+        if self._now_seconds() < route.locked_seconds + STAY_SECONDS:
+            return TOO_LATE
         return REMOVED if self._shared.is_removed else NO_LEADER
 
     def _fail_waiting(self, route: Route, error: str, count: int) -> None:

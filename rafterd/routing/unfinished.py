@@ -1,10 +1,10 @@
 """Ends the transactions over several groups that nobody else ends: their process may have gone.
 
-A hold that grows old makes the leader of its group ask the transaction's home, which decides
-against the transaction unless it has executed it. In that case the shard that has sent the steps
-gets another second to finish, since the results are of use to no other. An outcome that grows old
-makes the leader of home tell the other groups to finish, and forget it then. Somebody may have done
-a step before; each counts once.
+When the lease of a hold expires, the leader of its group asks the transaction's home, which decides
+against the transaction unless it has executed it. At feature level 1 nobody renews leases, so the
+coordinator of an executed transaction gets another second to finish it and collect the results.
+An outcome that grows old makes the leader of home tell the other groups to finish, and forget it
+then. Somebody may have done a step before; each counts once.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -30,6 +30,8 @@ class UnfinishedTransactions:
         self._under_way: set[tuple[int, int]] = set()
         # Group and number of holds whose transactions were found executed at the last look.
         self._executed: set[tuple[int, int]] = set()
+        # The groups that had leases at the last look. No other lease expires before the next.
+        self._leasing: list[int] = []
         self.holding_count = 0
         """Transactions that held keys at the last look."""
         self.waiting_count = 0
@@ -39,18 +41,33 @@ class UnfinishedTransactions:
         """Begin to end what has grown old. Called once a second."""
         self.holding_count = self.waiting_count = 0
         executed, self._executed = self._executed, set()
+        self._leasing = []
         for group, service in self._services.items():
             if service.has_transactions:
                 self.holding_count += service.holding_count
                 self.waiting_count += service.waiting_count
-                for number, home in service.old_holds():
-                    if self._may_begin(group, number):
-                        ending = _Ending(self._lanes, group, number, self._ended)
-                        is_first = (group, number) not in executed
-                        ending.resolve(home, self._found_executed if is_first else None)
+                if service.holding_count and service.has_leases:
+                    self._leasing.append(group)
+                self._resolve_expired(group, service, executed)
                 for number, outcome in service.old_outcomes(OUTCOME_MILLISECONDS):
                     if self._may_begin(group, number):
                         _Ending(self._lanes, group, number, self._ended).finish(outcome)
+
+    def tick(self) -> None:
+        """Begin to end the holds whose leases have expired since the last look."""
+        for group in self._leasing:
+            service = self._services.get(group)
+            if service is not None and service.has_transactions:
+                self._resolve_expired(group, service, set())
+
+    def _resolve_expired(
+        self, group: int, service: GroupService, executed: set[tuple[int, int]]
+    ) -> None:
+        for number, home in service.old_holds():
+            if self._may_begin(group, number):
+                ending = _Ending(self._lanes, group, number, self._ended)
+                is_patient = not service.has_leases and (group, number) not in executed
+                ending.resolve(home, self._found_executed if is_patient else None)
 
     def _may_begin(self, group: int, number: int) -> bool:
         if (group, number) in self._under_way:

@@ -55,7 +55,6 @@ STEPS_PER_LOOK = 20
 """How often it is looked for transactions that nobody ends."""
 ELECTION_TIMEOUT_TICKS = 6
 REQUEST_TIMEOUT_STEPS = 60
-ANSWER_STEPS_MAX = REQUEST_TIMEOUT_STEPS + 2 * STEPS_PER_TICK
 ROUNDS_PER_STEP_MAX = 40
 TOKEN_BYTES = 7
 KEYS = (b"x", b"y")
@@ -115,7 +114,7 @@ class Shard(RoundScheduler):
             links=self.endpoint,
             shard_counts=self.endpoint,
             shared=shared,
-            request_timeout_seconds=REQUEST_TIMEOUT_STEPS * STEP_SECONDS,
+            request_timeout_seconds=cluster.timeout_steps * STEP_SECONDS,
             now_seconds=cluster.now_seconds,
             scheduler=self,
         )
@@ -153,6 +152,7 @@ class Shard(RoundScheduler):
             random.Random(cluster.generator.random()),
         )
         machine = KeyValueMachine()
+        machine.has_new_formats = lambda: cluster.routers_level >= 2
         words = self.shared.group_words(group)
         replica = Replica(group, node, machine, hard_state, words, self.shared.set_route)
         service = GroupService(
@@ -198,6 +198,11 @@ class Shard(RoundScheduler):
             if replica.node.has_ready():
                 self.mark(replica)
         self.lanes.tick()
+        self.unfinished.tick()
+        for outbound in self.router._tickets.values():
+            if outbound.target in self.router._arriving:  # its reply may stand behind a long one
+                for client in self.cluster.clients:
+                    client.piece_arrived([*outbound.slots, *outbound.route.slots])
         self.router.tick()
         for service in self.services.values():
             service.keep_time()
@@ -379,7 +384,7 @@ class Client:
             cluster.moment += 1
             token = b"%06d," % cluster.moment if is_write else b""
             operation = Operation(self.identity, self.count, group, key, token, cluster.moment)
-            operation.deadline_step = cluster.fabric.now + ANSWER_STEPS_MAX
+            operation.deadline_step = cluster.answer_deadline()
             operations.append(operation)
         cluster.operations += operations
         self._open[id(slot)] = (slot, operations)
@@ -399,7 +404,7 @@ class Client:
     def piece_arrived(self, slots: Iterable[object]) -> None:
         """Let the timeout begin anew for the commands of a batch whose reply is on its way."""
         for number in self._open.keys() & set(map(id, slots)):
-            self._open[number][1][0].deadline_step = self.cluster.fabric.now + ANSWER_STEPS_MAX
+            self._open[number][1][0].deadline_step = self.cluster.answer_deadline()
 
     def check_deadlines(self) -> None:
         """Fail if a command waits for longer than its timeout."""
@@ -412,10 +417,13 @@ class Cluster:
     """The nodes, the faults, the clients and what they saw."""
 
     keys: tuple[bytes, ...] = KEYS
+    timeout_steps = REQUEST_TIMEOUT_STEPS
+    lowest_level = 1
+    """That of every fourth seed, as during a rolling upgrade."""
 
     def __init__(self, seed: int, shards: dict[int, int], members: dict[int, tuple[int, ...]]):
         self.generator = random.Random(seed)
-        self.routers_level = FEATURE_LEVEL if seed % 2 else 0  # with confirmed reads, or without
+        self.routers_level = FEATURE_LEVEL if seed % 4 else self.lowest_level
         self.members = members
         self.fabric = Fabric(shards, self.generator)
         self.fabric.delay_steps_max = self.generator.choice((1, 2, 4))
@@ -440,6 +448,9 @@ class Cluster:
 
     def now_seconds(self) -> float:
         return self.fabric.now * STEP_SECONDS
+
+    def answer_deadline(self) -> int:
+        return self.fabric.now + self.timeout_steps + 2 * STEPS_PER_TICK
 
     def next_connection(self) -> int:
         self._connections += 1

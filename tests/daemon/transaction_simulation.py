@@ -38,6 +38,7 @@ from rafter_kv.several_groups.transaction import (
 )
 from rafter_kv.slots import group_by_slot, slot_of
 from rafter_kv.transactions.interactive import RETRY_SECONDS
+from rafter_kv.version import FEATURE_LEVEL
 from rafterd.routing import held_keys
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.routing_simulation import (
@@ -275,6 +276,13 @@ class TransactionCluster(Cluster):
         check_history(self.transactions, self.operations, values)
 
 
+class HealthyCluster(TransactionCluster):
+    """Has the default timeout. The short one for faults is only about three commits long."""
+
+    timeout_steps = 500
+    lowest_level = FEATURE_LEVEL
+
+
 def check_history(
     transactions: list[Transaction], operations: list[Operation], values: dict[Place, bytes]
 ) -> None:
@@ -316,6 +324,7 @@ def check_history(
         if count < len(order) and written[place, order[count]] != number:
             edges[number][written[place, order[count]]] = f"not yet there at {place}"
     _add_real_time(nodes, edges)
+    _add_connection_order(nodes, edges)
     for component in strong_components(edges):
         if len(component) > 1:
             steps = [
@@ -329,6 +338,17 @@ def _is_unknown(node: Any) -> bool:
     """Whether it may be executed later than it was answered, or not at all."""
     answer = node.result if isinstance(node, Operation) else node.outcome
     return str(answer).startswith("-TIMEOUT")
+
+
+def _add_connection_order(nodes: list[Any], edges: dict[int, dict[int, str]]) -> None:
+    """Add that the answered commands of a connection took effect in order within each group."""
+    last: dict[tuple[int, int], int] = {}
+    for number, node in enumerate(nodes):
+        if isinstance(node, Operation) and node.point is not None:
+            place = node.connection, node.group
+            if place in last:
+                edges[last[place]][number] = "sent next"
+            last[place] = number
 
 
 def _add_real_time(nodes: list[Any], edges: dict[int, dict[int, str]]) -> None:
@@ -354,7 +374,7 @@ def _add_real_time(nodes: list[Any], edges: dict[int, dict[int, str]]) -> None:
 
 def run(seed: int, *, has_faults: bool = True) -> TransactionCluster:
     """Run one seed: a quiet start, trouble, and an end in peace. Check what must hold then."""
-    cluster = TransactionCluster(seed, SHARDS, MEMBERS)
+    cluster = (TransactionCluster if has_faults else HealthyCluster)(seed, SHARDS, MEMBERS)
     generator = cluster.generator
     for _ in range(40):
         cluster.step()

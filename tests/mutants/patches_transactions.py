@@ -104,7 +104,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.routing.held_keys:HeldKeys.begin",
-                "self._locks.hold(None, number, keys)",
+                "self._locks.hold(None, number, keys, hold.stamp_ms)",
                 "pass",
             ),
         ),
@@ -127,7 +127,7 @@ MUTANTS = (
         "keys stay held for ever when the shard that has sent the steps dies",
         (
             Change(
-                "rafterd.routing.unfinished:UnfinishedTransactions.look",
+                "rafterd.routing.unfinished:UnfinishedTransactions._resolve_expired",
                 "service.old_holds()",
                 "()",
             ),

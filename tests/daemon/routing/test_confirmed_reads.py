@@ -78,7 +78,7 @@ def test_a_router_confirms_only_reads_that_follow_no_other_batch(
     assert [sent.request.confirmation for sent in bench.taken()] == [expected, None]
 
 
-@pytest.mark.parametrize("tail", [[0, 3, 1], [0, 2], [0, 2, 1, 1], [0, 2, -1], [0, b"2", 1]])
+@pytest.mark.parametrize("tail", [[0, 3, 1], [0, 0], [0, 2, 1, 1], [0, 2, -1], [0, b"2", 1]])
 def test_a_malformed_confirmation_or_that_of_another_node_is_refused(tail: list[Result]) -> None:
     item = encode_request(read_of(2, 1))
     assert decode_request(item, A).confirmation == (2, 1)

@@ -9,7 +9,7 @@ from rafter_kv.machine.batch import REFUSED, Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import HELD, TOGETHER, TOO_LATE
 from rafter_kv.scripting.level1 import script_reach
-from rafterd.routing.held_keys import WAIT_MILLISECONDS_MAX, HeldKeys
+from rafterd.routing.held_keys import KEYS_MAX, WAIT_MILLISECONDS_MAX, HeldKeys
 from rafterd.routing.requests import Request
 
 
@@ -187,3 +187,10 @@ def test_a_new_leader_may_not_know_a_script_by_which_keys_are_held() -> None:
     assert leader.apply(*leader.admit("FINISH 9 0")) == []
     assert leader.apply(*leader.admit("FINISH 7 0")) == waiting[:1]
     assert later.is_idle
+
+
+def test_a_hold_of_very_many_keys_locks_the_whole_group() -> None:
+    leader = Leader()
+    leader.apply(*leader.admit("HOLD 7 2 0 0,DEL " + " ".join(map(str, range(KEYS_MAX + 1)))))
+    assert not leader.admit("GET other")
+    assert len(leader.apply(*leader.admit("FINISH 7 1"))) == 1

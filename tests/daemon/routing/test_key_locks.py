@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafter_kv.machine.batch import Batch
-from rafterd.routing.key_locks import KeyLocks
+from rafterd.routing.key_locks import STALE_MILLISECONDS, KeyLocks
 from rafterd.routing.requests import Request
 
 
@@ -47,6 +47,30 @@ def test_what_names_no_key_waits_for_all_that_is_held_and_later_holds_wait_for_i
     assert not locks.hold(request(4), 79, [b"c"])
     assert not locks.release(77, 0)
     assert tickets(locks.release(78, 0)) == [3, 4]
+
+
+def test_a_request_that_waits_does_not_delay_plain_commands_on_free_keys() -> None:
+    locks = KeyLocks()
+    locks.hold(request(1), 77, [b"a"])
+    assert not locks.hold(request(2), 78, [b"a", b"b"])
+    assert not locks.enter(request(3, (1, 0)), None, in_order=True)
+    assert tickets(locks.enter(request(4), [b"b"], in_order=True)) == [4]
+
+
+def test_a_request_behind_a_stale_lock_lets_transactions_pass_but_only_once() -> None:
+    locks, stale_ms = KeyLocks(), STALE_MILLISECONDS + 1
+    holds = [request(ticket) for ticket in (3, 4)]
+    for each in holds:
+        each.waits_until_ms = 9 * stale_ms
+    locks.hold(request(1), 77, [b"a"])
+    assert not locks.enter(request(2), None, in_order=True)
+    assert not locks.hold(holds[0], 78, [b"b"])
+    assert not locks.end_waits(stale_ms - 1)
+    assert tickets(locks.end_waits(stale_ms)) == [3]
+    assert not locks.release(77, stale_ms)
+    assert not locks.hold(holds[1], 79, [b"c"], stale_ms)
+    assert not locks.end_waits(3 * stale_ms)
+    assert tickets(locks.release(78, 3 * stale_ms)) == [2, 4]
 
 
 def test_a_repetition_finds_the_attempt_that_waits() -> None:
@@ -108,11 +132,11 @@ class Model:
             self.take(self.locks.release(oldest, 0))
 
     def check_order(self) -> None:
-        """Who clashes with a hold goes in the order of arrival."""
+        """No hold passes an earlier request for one of its keys."""
         seen = [number for number in self.seen if number not in self.late]
         for at, first in enumerate(seen):
             for second in seen[at + 1 :]:
-                if first in self.holds or second in self.holds:
+                if first in self.holds:
                     assert first < second or not self.clash(first, second)
 
 
@@ -121,7 +145,7 @@ KEYS = st.none() | st.lists(st.sampled_from([b"a", b"b", b"c", b"d"]), unique=Tr
 
 
 @given(st.lists(st.tuples(STEPS, KEYS), max_size=40))
-def test_no_key_is_held_twice_nobody_passes_a_hold_and_nobody_waits_for_ever(
+def test_no_key_is_held_twice_no_hold_passes_anybody_and_nobody_waits_for_ever(
     steps: list[tuple[str, list[bytes] | None]],
 ) -> None:
     model = Model()

@@ -11,6 +11,7 @@ from rafter_kv.machine.steps import FORGET, TOGETHER
 from rafterd.routing import lanes
 from rafterd.routing.clock import Clock
 from rafterd.routing.lanes import RouterLanes
+from tests.daemon.lock_bench import COORDINATOR, LockBench
 
 
 class FakeRouter:
@@ -75,3 +76,16 @@ def test_lanes_that_nobody_has_used_for_a_while_keep_nothing() -> None:
         own.give_back(own.take())
         own.housekeep()
     assert router.closed == [{1, 2}, {1, 2}]
+
+
+@pytest.mark.parametrize("is_decided", [False, True])
+def test_locks_last_while_their_coordinator_lives_and_one_lease_longer(is_decided: bool) -> None:
+    bench = LockBench()
+    bench.lock(7, "k")
+    bench.wait(3)
+    assert all(machine.holds for _, machine in bench.replicas_of(1))
+    if is_decided:
+        assert bench.results(bench.send_step("DECIDE 7 1", group=3))[0] == "+OK"
+    bench.kill(COORDINATOR)
+    bench.wait(1.0)
+    assert bench.results(bench.send("GET k")) == [b"10" if is_decided else None]

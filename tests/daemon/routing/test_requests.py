@@ -120,7 +120,7 @@ def test_an_answer_without_results_carries_what_is_known_of_the_leader() -> None
 
 
 @given(
-    st.sampled_from(ReplyStatus),
+    st.sampled_from([each for each in ReplyStatus if each < ReplyStatus.BLOCKED]),
     st.lists(st.none() | st.binary() | st.integers(-9, 9) | st.just("+OK"), max_size=5),
     words,
 )
@@ -187,3 +187,12 @@ def test_an_item_has_few_values_however_short_they_are() -> None:
     counts = [sum(map(len, item[4])) for item in items]
     assert sum(counts) == 500_000
     assert max(counts) <= 1024
+
+
+@pytest.mark.parametrize("status", [ReplyStatus.BLOCKED, ReplyStatus.RECALLED])
+def test_a_reply_about_locks_must_list_pairs_of_numbers(status: ReplyStatus) -> None:
+    assert decode_reply([1, 1, int(status), 0, [[0, 7]], True, 0, 0]).results == [[0, 7]]
+    malformed: list[object] = [[], [7], [[0]], [[-1, 7]], [[0, b"7"]]]
+    for results in malformed:
+        with pytest.raises(PayloadError):
+            decode_reply([1, 1, int(status), 0, results, True, 0, 0])

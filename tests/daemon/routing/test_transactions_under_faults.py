@@ -14,14 +14,17 @@ from tests.daemon.transaction_simulation import STEP_WAITS_MILLISECONDS, run
 SEEDS = 8
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def _short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let steps wait for half as long as routers do."""
     monkeypatch.setattr(held_keys, "WAIT_MILLISECONDS_MAX", STEP_WAITS_MILLISECONDS)
 
 
-def test_without_faults_transactions_are_executed_unless_too_many_want_the_same_keys() -> None:
-    cluster = run(6, has_faults=False)
+@pytest.mark.parametrize("seed", range(3))
+def test_without_faults_transactions_are_executed_unless_too_many_want_the_same_keys(
+    seed: int,
+) -> None:
+    cluster = run(seed, has_faults=False)
     outcomes = Counter(
         str(transaction.outcome)
         for transaction in cluster.transactions
@@ -29,8 +32,10 @@ def test_without_faults_transactions_are_executed_unless_too_many_want_the_same_
     )
     assert set(outcomes) <= {"+OK", TOO_LATE}
     assert outcomes["+OK"] > outcomes[TOO_LATE]
+    assert {each.result for each in cluster.operations if type(each.result) is str} <= {TOO_LATE}
 
 
+@pytest.mark.usefixtures("_short_waits")
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_transactions_are_strictly_serializable_whatever_fails(seed: int) -> None:
     run(seed)

@@ -16,6 +16,7 @@ class Service:
     """A group whose transactions have all grown old."""
 
     has_transactions = True
+    has_leases = False
 
     def __init__(self) -> None:
         self.holds: list[tuple[int, int]] = []
