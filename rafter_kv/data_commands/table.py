@@ -10,6 +10,7 @@ from rafter_kv.data_commands import (
     counters,
     dumping,
     event_scope,
+    evicting,
     expiry,
     field_expiry,
     geo,
@@ -173,7 +174,7 @@ DATA_COMMANDS: Final[dict[bytes, CommandSpec]] = {
     for group, rows in (
         ("string", _STRING_ROWS),
         ("generic", (*_GENERIC_ROWS, *dumping.GENERIC_ROWS)),
-        ("server", (*_SERVER_ROWS, *dumping.SERVER_ROWS, *event_scope.ROWS)),
+        ("server", (*_SERVER_ROWS, *dumping.SERVER_ROWS, *event_scope.ROWS, *evicting.ROWS)),
         ("generic", inspection.ROWS),
         ("server", (*inspection.MEMORY_ROWS, *images.ROWS, *sorted_set_encoding.ROWS)),
         ("generic", relocation.GENERIC_ROWS),

@@ -194,7 +194,7 @@ def _client_unblock(connection: ClientConnection, command: list[bytes]) -> Resul
 
 
 def _client_switch(_connection: ClientConnection, command: list[bytes]) -> Result:
-    """CLIENT NO-EVICT and NO-TOUCH: nothing is evicted here, and nothing keeps access times."""
+    """CLIENT NO-EVICT and NO-TOUCH: accepted without effect."""
     return OK if command[2].lower() in (b"on", b"off") else SYNTAX_ERROR
 
 
@@ -236,7 +236,7 @@ _CLIENT_HELP: Final = (
     "    * ID <clientid> [<clientid> ...]",
     "      Return clients with the specified ids.",
     "NO-EVICT (ON|OFF)",
-    "    Accepted; there is no eviction.",
+    "    Accepted; clients are never evicted.",
     "NO-TOUCH (ON|OFF)",
     "    Accepted; there are no access times.",
     "SETINFO <option> <value>",

@@ -4,6 +4,7 @@ from typing import Final
 
 from rafter_kv.command_spec import CommandSpec
 from rafter_kv.data_commands.event_scope import EVENTS
+from rafter_kv.data_commands.evicting import EVICT
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.server_commands import (
     cluster,
@@ -29,7 +30,9 @@ from rafter_kv.server_commands.command import declare_command
 from rafter_kv.server_commands.users import declare_users
 
 COMMANDS: Final[dict[bytes, CommandSpec]] = {
-    name: spec for name, spec in DATA_COMMANDS.items() if b"|" not in name and name != EVENTS
+    name: spec
+    for name, spec in DATA_COMMANDS.items()
+    if b"|" not in name and name not in (EVENTS, EVICT)
 }
 
 SERVER_COMMANDS: Final[dict[bytes, CommandSpec]] = {

@@ -37,9 +37,10 @@ def remove_expired_fields(keyspace: KeySpace, now_ms: int) -> None:
 
 def _remove_some(keyspace: KeySpace, key: bytes, now_ms: int, count_max: int) -> int:
     """Remove fields unobserved: the target of a migration removes the same ones by itself."""
-    moving, observer = keyspace.moving, None
+    moving = keyspace.moving
+    observer = None if moving is None else moving.observer
     if moving is not None:
-        observer, moving.observer = moving.observer, None
+        moving.observer = None
     usage, keyspace.usage = keyspace.usage, None  # this is no use of the key
     fields = keyspace.take(key, now_ms)
     keyspace.usage = usage

@@ -30,6 +30,7 @@ _TOTALS = {
     "total_net_output_bytes": Counter.CLIENT_BYTES_SENT_TOTAL,
     "rejected_connections": Counter.REJECTED_TOTAL,
     "expired_keys": Counter.EXPIRED_KEYS_TOTAL,
+    "evicted_keys": Counter.EVICTED_KEYS_TOTAL,
     "keyspace_hits": Counter.KEYSPACE_HITS_TOTAL,
     "keyspace_misses": Counter.KEYSPACE_MISSES_TOTAL,
     "total_reads_processed": Counter.CLIENT_READS_TOTAL,

@@ -465,6 +465,13 @@ class Engine(RoundScheduler):
             self.schedule()
         self._rest.add(replica)
 
+    def read_slowly(self, replica: Replica, reading: Work) -> None:
+        """Do work in slices, while a replica applies nothing. It may find an entry half applied."""
+        replica.add_slow_read(reading)
+        if replica not in self._working:
+            self._working[replica] = None
+            self.slices.begin_soon(self._continue_work(replica))
+
     def _continue_work(self, replica: Replica) -> Work:
         """Let a replica do what takes long, in slices; see `Replica.is_busy`."""
         try:

@@ -10,16 +10,19 @@ of its groups once a second. Older versions ignore this message.
 
 Caches give way to data. Log tails and unpacked collections may each take a third of the room that
 the data leaves, so they are gone before a write is refused.
+
+A node near its limit also asks the leaders of its groups to evict. A group that does so may grow.
 """
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
-from rafter_transport.payload import Channel
+from rafter_transport.payload import Channel, PayloadError
 from rafterd.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.engine.replica import Replica
 from rafterd.placement import shard_of_group
 from rafterd.routing.group_service import GroupService
+from rafterd.shard.eviction import Evictor
 from rafterd.shared import SharedState
 from rafterd.words import Counter
 
@@ -32,6 +35,11 @@ more than it has grown beyond the peak of its data: otherwise deleted data would
 FULL_SECONDS: Final = 3.0
 """How long a node counts as full after it has said so."""
 
+EVICTION_PERCENT: Final = 95
+"""Eviction aims at this share of the limit. The rest is for caches, and for writes in between."""
+
+_EXCESS: Final = "memory-excess"
+"""[name, group, applied index, bytes]"""
 _NAME: Final = "memory-full"
 _UNLIMITED: Final = 1 << 60
 
@@ -55,6 +63,7 @@ class ShardMemory:
         shard_counts: ShardCounts,
         shrink_tails: Callable[[int], int],
         now_seconds: Callable[[], float],
+        evictor: Evictor,
     ) -> None:
         """With `bytes_max` 0 this node has no limit, but those of other nodes still count."""
         self._node = node
@@ -67,11 +76,11 @@ class ShardMemory:
         self._shard_counts = shard_counts
         self._shrink_tails = shrink_tails
         self._now_seconds = now_seconds
+        self._evictor = evictor
         self._group_bytes: dict[int, int] = {}
         self._data_bytes = self._peak_bytes = 0
         self._full_until: dict[int, float] = {}
         self._full_nodes: frozenset[int] = frozenset()
-        self._told: set[int] = set()
 
     @property
     def _bytes_max(self) -> int:
@@ -86,9 +95,11 @@ class ShardMemory:
         """Return how much memory each kind of cache may take in this shard."""
         if not self._bytes_max:
             return _UNLIMITED
-        shared = self._shared
-        needed = shared.total(Counter.MEMORY_USED_BYTES) - shared.total(Counter.WAL_TAIL_BYTES)
-        return max(0, self._bytes_max - max(0, needed)) // (3 * shared.shards)
+        return max(0, self._bytes_max - self._needed_bytes()) // (3 * self._shared.shards)
+
+    def _needed_bytes(self) -> int:
+        total = self._shared.total
+        return max(0, total(Counter.MEMORY_USED_BYTES) - total(Counter.WAL_TAIL_BYTES))
 
     def publish(self) -> None:
         """Publish the memory in use, and update `may_grow` of the groups. Call it every 100 ms."""
@@ -109,12 +120,11 @@ class ShardMemory:
         full = {node for node, until in self._full_until.items() if until > now_seconds}
         if self._is_full():
             full.add(self._node)
-        # A group may also be opened while a node is full.
-        if full != self._full_nodes or (full and self._services.keys() != self._told):
-            self._told = {*self._services}
+        if full or self._full_nodes:
             self._full_nodes = frozenset(full)
             for group, service in self._services.items():
-                service.may_grow = self._full_nodes.isdisjoint(self._members(group))
+                has_room = full.isdisjoint(self._members(group))
+                service.may_grow = has_room or self._evictor.makes_room(group)
 
     def _is_full(self) -> bool:
         used_bytes = self._shared.total(Counter.MEMORY_USED_BYTES)
@@ -133,7 +143,34 @@ class ShardMemory:
         for node, shard in sorted(shards):
             self._links.post(node, shard, Channel.ADMIN, [_NAME, 1])
 
+    def ask_for_room(self, replicas: Iterable[Replica]) -> bool:
+        """Ask the leaders to evict this node's excess, in proportion to the sizes of the groups.
+
+        Call it after `publish`. Returns whether there is an excess.
+        """
+        bytes_max = self._bytes_max
+        needed_bytes = self._needed_bytes() if bytes_max else 0
+        excess_bytes = needed_bytes - bytes_max * EVICTION_PERCENT // 100
+        if excess_bytes <= bytes_max // 500:
+            return False
+        if self._shared.shards > 1:
+            excess_bytes //= 2  # the figures of the other shards may be from before their eviction
+        for replica in replicas:
+            group, leader, index = replica.group, replica.leader, replica.node.applied
+            size_bytes = self._group_bytes.get(group, 0) * excess_bytes // needed_bytes
+            if size_bytes and leader == self._node:
+                self._evictor.demand(leader, group, index, size_bytes)
+            elif size_bytes and leader and (count := self._shard_counts.shard_count(leader)):
+                item = [_EXCESS, group, index, size_bytes]
+                self._links.post(leader, shard_of_group(group, count), Channel.ADMIN, item)
+        return True
+
     def receive(self, node: int, items: list[Any]) -> None:
-        """Record that a node is full; ignore other ADMIN items. `StatusGatherer` checked them."""
-        if any(item[0] == _NAME for item in items):
-            self._full_until[node] = self._now_seconds() + FULL_SECONDS
+        """Handle the ADMIN items on memory, after `StatusGatherer`. Raises PayloadError."""
+        for item in items:
+            if item[0] == _NAME:
+                self._full_until[node] = self._now_seconds() + FULL_SECONDS
+            elif item[0] == _EXCESS:
+                if [*map(type, item[1:])] != [int, int, int]:
+                    raise PayloadError("an excess of memory is a group, an index and bytes")
+                self._evictor.demand(node, *item[1:])

@@ -42,6 +42,7 @@ from rafterd.pubsub.exchange import MessageExchange
 from rafterd.sentinel.service import SentinelService
 from rafterd.settings.service import ShardSettings
 from rafterd.shard.data_groups import DataGroups
+from rafterd.shard.eviction import Evictor
 from rafterd.shard.expiry_deadlines import GroupDeadlines
 from rafterd.shard.former_peers import FormerPeers
 from rafterd.shard.group_keeping import GroupKeeper
@@ -112,6 +113,7 @@ class ShardServices:
         slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
         self._status = self._make_status(slices)
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
+        self._evictor = Evictor(self.host, self._counters, seed=config.node.id << 16 | boot.shard)
         self._memory = self._make_memory()
         self._group_metrics = GroupMetrics(
             engine=self.engine, counters=self._counters, memory=self._memory
@@ -375,6 +377,7 @@ class ShardServices:
             links=self.exchanger,
             shard_counts=self.host.registry,
             shrink_tails=self.host.store.shrink_tails,
+            evictor=self._evictor,
             now_seconds=self._loop.time,
         )
 
@@ -577,7 +580,10 @@ class ShardServices:
         self._listeners.poll()
         self._sentinel.poll()
         self._group_metrics.publish(self._loop.time())
+        self._evictor.poll(self.front.settings, self._shared.feature_level, self._loop.time())
         self._memory.publish()
+        if self._evictor.is_on and self._memory.ask_for_room(self.engine.replicas.values()):
+            self.engine.schedule()
         self.host.publish()
         if self.host.groups.is_replayed():
             self._release_sleeping()
@@ -605,6 +611,8 @@ class ShardServices:
             present = self.exchanger.present_hellos()
             self._former.call_founder(present, self.host.registry, self._loop)
         self._memory.tell_leaders(self.engine.replicas.values())
+        if not self._evictor.is_on:  # the configuration of a leader may have a policy
+            self._memory.ask_for_room(self.engine.replicas.values())
         self._messages.housekeep()
         self._images.look()
         self.repairs.housekeep()

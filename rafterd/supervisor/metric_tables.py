@@ -91,6 +91,9 @@ SHARD_COUNTERS = (
         Counter.EXPIRED_KEYS_TOTAL,
         "Keys of groups led here that were removed for their deadline.",
     ),
+    ShardMetric(
+        "rafter_evicted_keys", Counter.EVICTED_KEYS_TOTAL, "Keys evicted from groups led here."
+    ),
     ShardMetric("rafter_raft_rounds", Counter.ROUNDS_TOTAL, "Rounds of the engine with work."),
     ShardMetric(
         "rafter_raft_proposals", Counter.PROPOSALS_TOTAL, "Entries proposed on leaders here."

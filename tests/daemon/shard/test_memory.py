@@ -5,9 +5,12 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, cast
 
-from rafter_transport.payload import Channel
+import pytest
+
+from rafter_transport.payload import Channel, PayloadError
 from rafterd.engine.replica import Replica
 from rafterd.routing.group_service import GroupService
+from rafterd.shard.eviction import Evictor
 from rafterd.shard.memory import FULL_SECONDS, SLACK_BYTES, ShardMemory
 from rafterd.shared import SharedState
 from rafterd.words import Counter
@@ -36,7 +39,16 @@ class Bench:
             shard_counts=self,
             shrink_tails=self.shrink_tails,
             now_seconds=lambda: self.now_seconds,
+            evictor=cast("Evictor", self),
         )
+        self.evicting: set[int] = set()
+        self.demands: list[tuple[int, ...]] = []
+
+    def makes_room(self, group: int) -> bool:
+        return group in self.evicting
+
+    def demand(self, *numbers: int) -> None:
+        self.demands.append(numbers)
 
     def post(self, node: int, shard: int, channel: Channel, item: Any) -> bool:
         self.sent.append((node, shard, channel, item))
@@ -144,3 +156,22 @@ def test_deleting_a_little_data_makes_room_although_the_process_keeps_its_size()
     for data_mib, growing in (188, []), (183, [1, 2]), (188, []):
         bench.memory.count(1, data_mib * MIB)
         assert bench.growing() == growing
+
+
+def test_an_excess_is_divided_by_size_and_a_group_that_evicts_may_grow() -> None:
+    bench, node = Bench(100 * MIB), SimpleNamespace(applied=7)
+    replicas: Any = [SimpleNamespace(group=n, leader=3 - n, node=node) for n in MEMBERS]
+    bench.memory.count(1, 160 * MIB)
+    bench.memory.count(2, 40 * MIB)
+    bench.grow(95 * MIB)
+    assert bench.growing() == [1, 2]
+    assert not bench.memory.ask_for_room(replicas)
+    bench.grow(190 * MIB)
+    bench.evicting = {2}
+    assert bench.growing() == [2]
+    assert bench.memory.ask_for_room(replicas)
+    ((leader, _, _, item),) = bench.sent
+    bench.memory.receive(5, [item])
+    assert (leader, bench.demands) == (2, [(1, 2, 7, 10 * MIB), (5, 1, 7, 40 * MIB)])
+    with pytest.raises(PayloadError):
+        bench.memory.receive(5, [item[:3]])

@@ -1,0 +1,37 @@
+"""RAFTER.EVICT: the deletions by which a leader makes room. Clients cannot send it."""
+
+from typing import Final
+
+from rafter_kv.command_spec import Routing
+from rafter_kv.data_commands.rows import PER_KEY, Row
+from rafter_kv.results import Arguments, Result
+from rafter_kv.state.keyspace import KeySpace
+
+EVICT: Final = b"RAFTER.EVICT"
+EVICTION_LEVEL: Final = 2
+ANY: Final = b"ANY"
+VOLATILE: Final = b"VOLATILE"
+
+
+def evict(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """RAFTER.EVICT ANY | VOLATILE key [key ...]: the number of evicted keys.
+
+    The keys may have changed since the leader chose them. One that a migration hides stays, and
+    with VOLATILE one without a deadline. One that has expired is removed as expired.
+    """
+    moving, count = keyspace.moving, 0
+    for key in arguments[2:]:
+        if moving is not None and moving.is_hidden and moving.has(key):
+            continue
+        deadline_ms = keyspace.deadline_ms(key)
+        if deadline_ms is not None and deadline_ms <= now_ms:
+            keyspace.take(key, now_ms)
+        elif deadline_ms is not None or arguments[1] == ANY:
+            count += keyspace.remove(key, b"evicted")
+    return count
+
+
+ROWS: Final = (
+    Row("RAFTER.EVICT", -3, ("write", "noscript"), evict, "7.4.0", "Evicts keys.", PER_KEY,
+        (2, -1, 1), Routing.TOGETHER, level=EVICTION_LEVEL),
+)  # fmt: skip
