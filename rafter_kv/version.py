@@ -3,7 +3,7 @@
 from importlib import metadata
 from typing import Final
 
-REDIS_VERSION: Final = "7.2.4"
+REDIS_VERSION: Final = "7.4.0"
 """The Redis whose commands, replies and error texts are spoken here."""
 
 FEATURE_LEVEL: Final = 2

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.connection.routes import Route, find_route
 from rafter_kv.data_commands.arguments import VALUE_CONDITIONS, parse_set_options
+from rafter_kv.data_commands.hashes import paired_options
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.rdb.payload import level_of
 from rafter_kv.resp.marked_values import RefusedCommand
@@ -27,6 +28,8 @@ DATABASES_LEVEL: Final = 1
 """The feature level that other databases than 0 need."""
 CONDITIONS_LEVEL: Final = 1
 """The one that SET with a condition on the value needs."""
+READ_OPTIONS_LEVEL: Final = 2
+"""For HSCAN NOVALUES and XREAD with `+`: transactions log their reads and keep the results."""
 
 _HTTP_NAMES: Final = frozenset((b"POST", b"HOST:"))
 _TRANSACTION_MARKS: Final = frozenset((b"MULTI", b"EXEC", b"DISCARD", b"RESET", b"QUIT"))
@@ -193,6 +196,10 @@ def needed_level(command: list[bytes], spec: CommandSpec) -> int:
         return level_of(command[3])
     if spec.name == b"FUNCTION" and len(command) > 2 and command[1].upper() == b"RESTORE":
         return level_of(command[2])
+    if spec.name == b"HSCAN" and len(paired_options(command)) != len(command) - 3:
+        return READ_OPTIONS_LEVEL
+    if spec.name == b"XREAD" and b"+" in command[len(command) - len(spec.keys(command)) :]:
+        return READ_OPTIONS_LEVEL
     is_other_database = spec.name == b"SELECT" and command[1].strip(b"0") != b""
     return DATABASES_LEVEL if is_other_database else spec.level
 

@@ -69,7 +69,7 @@ class ReadRequest:
         self.is_noack = False
         self.keys: Sequence[bytes] = ()
         self.ids: Sequence[bytes] = ()
-        """What follows the keys: IDs, `$` or `>`."""
+        """What follows the keys: IDs, `$`, `+` or `>`."""
         is_group_read, has_group = arguments[0] == b"XREADGROUP", False
         has_streams = False
         at = 1
@@ -139,10 +139,12 @@ def xread(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
                 "-ERR The > ID can be specified only when calling XREADGROUP using the "
                 "GROUP <group> <consumer> option."
             )
-        is_last = text == b"$"
+        is_last = text in (b"$", b"+")
         after = 0 if is_last else parse_id(text)
         if stream is not None:
             after = stream.last_id if is_last else after
+            if text == b"+" and len(stream):
+                after = stream.entries.last_id - 1
             found.append((key, stream, after))
         seen.append(id_text(after))
     result: list[Result] = []

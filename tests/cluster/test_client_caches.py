@@ -6,7 +6,10 @@ import random
 import threading
 from functools import partial
 
-from tests.cluster.kit import Cluster, wait_for
+import redis
+from redis.cache import CacheConfig
+
+from tests.cluster.kit import HOST, Cluster, wait_for
 from tests.cluster.workload import connect
 from tests.kv.raw_client import RawClient, request
 
@@ -47,6 +50,25 @@ class CachingClient:
             else:
                 self.cache.pop(fields[5], None)
         return reply
+
+
+def test_redis_py_reads_from_its_cache_until_another_node_writes(three_nodes: Cluster) -> None:
+    port = three_nodes[1].client_port
+    with (
+        redis.Redis(HOST, port, protocol=3, cache_config=CacheConfig()) as caching,
+        connect(three_nodes[2].client_port) as writer,
+        connect(port) as observer,
+    ):
+        number = caching.client_id()
+
+        def is_cached(value: bytes) -> object:
+            caching.ping()
+            is_current = caching.get("cached by redis-py") == value
+            return is_current and observer.client_list(client_id=[number])[0]["cmd"] == "ping"
+
+        for value in (b"old", b"new"):
+            writer.set("cached by redis-py", value)
+            wait_for(partial(is_cached, value), "the value is read without a command")
 
 
 def test_a_cache_never_keeps_an_old_value(cluster: Cluster) -> None:

@@ -11,6 +11,7 @@ ODD_ID = st.sampled_from(
     )
 )
 ID = st.one_of(GOOD_ID, GOOD_ID, GOOD_ID, ODD_ID)
+READ_ID = ID.filter(lambda text: text != b"+")  # 7.4: test_stream_reading.py compares it
 # No "5-*": behind 5-18446744073709551615 Redis 7.0 answers with the error of an earlier command.
 NEW_ID = st.one_of(st.sampled_from([b"4-*", b"6-*", b"8-*", b"0-*", b"x-*", b"9-9", b"10-3"]), ID)
 NUMBER = st.sampled_from(
@@ -54,8 +55,17 @@ COMMAND = st.one_of(
     ),
     st.tuples(st.just(b"XINFO"), st.just(b"STREAM"), KEY),
     st.tuples(st.just(b"XINFO"), st.just(b"STREAM"), KEY, st.sampled_from([b"FULL", b"x"])),
-    st.tuples(st.just(b"XREAD"), st.just(b"STREAMS"), KEY, ID),
-    st.tuples(st.just(b"XREAD"), st.just(b"COUNT"), NUMBER, st.just(b"STREAMS"), KEY, KEY, ID, ID),
+    st.tuples(st.just(b"XREAD"), st.just(b"STREAMS"), KEY, READ_ID),
+    st.tuples(
+        st.just(b"XREAD"),
+        st.just(b"COUNT"),
+        NUMBER,
+        st.just(b"STREAMS"),
+        KEY,
+        KEY,
+        READ_ID,
+        READ_ID,
+    ),
     st.tuples(st.just(b"SET"), st.just(b"text"), st.just(b"v")),
     st.tuples(st.just(b"DEL"), KEY),
 )

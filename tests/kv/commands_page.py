@@ -18,7 +18,7 @@ TITLES = {
 BEGIN = """\
 # Commands
 
-All commands of clients, with what differs from Redis 7.2 in *italics*. What holds for all of them
+All commands of clients, with what differs from Redis 7.4 in *italics*. What holds for all of them
 is in [protocol](protocol.md#commands) and [key-value server](kv.md#differences-from-redis).
 
 <!-- Written by `make commands` from the rows of rafter_kv/data_commands and server_commands. -->
@@ -32,13 +32,13 @@ LEFT_OUT = {
     "`MODULE LOAD`, `LOADEX`, `UNLOAD`": "There are no modules",
     "`SCRIPT DEBUG`, `PFDEBUG`, `PFSELFTEST`": "They are for developers of Redis and of scripts",
 }  # fmt: skip
-"""Commands of Redis 7.2 that are not there, and why, or what there is instead."""
+"""Commands of Redis 7.4 that are not there, and why, or what there is instead."""
 
 
 def page() -> str:
     """Return the text of the page."""
     left_out = "".join(f"| {names} | {reason} |\n" for names, reason in LEFT_OUT.items())
-    title = "\n## What is left out\n\n| Commands of Redis 7.2 | Why, or what there is instead |\n"
+    title = "\n## What is left out\n\n| Commands of Redis 7.4 | Why, or what there is instead |\n"
     return f"{BEGIN}{''.join(_sections())}{title}|---|---|\n{left_out}"
 
 

@@ -33,7 +33,7 @@ def test_redis_py_works(server: FakeServer, protocol: int) -> None:
         assert client.client_info()["lib-name"].startswith("redis-py")
         assert len(client.client_list()) == 1
         info = client.info()
-        assert info["redis_version"] == "7.2.4"
+        assert info["redis_version"] == "7.4.0"
         assert info["loading"] == 0
         assert info["raft_groups"] == 4
         assert client.info("replication")["role"] == "master"
@@ -121,13 +121,13 @@ def cli(server: FakeServer, *arguments: str, stdin: str = "") -> str:
 def test_redis_cli_works(server: FakeServer) -> None:
     assert cli(server, "set", "a", "1") == "OK\n"
     assert cli(server, "-3", "get", "a") == "1\n"
-    assert cli(server, "-3", "hello").startswith("server redis\nversion 7.2.4\nproto 3\n")
+    assert cli(server, "-3", "hello").startswith("server redis\nversion 7.4.0\nproto 3\n")
     assert cli(server, "nosuch") == ("ERR unknown command 'nosuch', with args beginning with: \n\n")
     assert cli(server, stdin="set b 2\nget b\n") == "OK\n2\n"
     assert cli(server, "--scan") in ("a\nb\n", "b\na\n")
     assert "cluster_state:ok" in cli(server, "cluster", "info")
     assert len(cli(server, "cluster", "nodes").splitlines()) == 6
-    assert "redis_version:7.2.4" in cli(server, "info", "server")
+    assert "redis_version:7.4.0" in cli(server, "info", "server")
     assert cli(server, "-c", "get", "a") == "1\n"
 
 

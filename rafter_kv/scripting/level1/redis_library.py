@@ -17,6 +17,7 @@ from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.hashes import hscan, paired_options
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
 from rafter_kv.data_commands.shared_members import MEMBER_POSITIONS, make_copies
+from rafter_kv.data_commands.stream_reading import find_keys, xread
 from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS
 from rafter_kv.results import (
     OK,
@@ -494,6 +495,8 @@ class RedisLibrary:
         operation = spec.operation if self._keeps_results else OPERATIONS[name]
         if name == b"HSCAN":
             operation = _hscan
+        elif name == b"XREAD":
+            operation = _xread
         found = Call(spec, _randomkey if name == b"RANDOMKEY" else operation)
         if b"|" not in name and len(self._calls) < 4 * len(DATA_COMMANDS):
             self._calls[command[0]] = found
@@ -543,6 +546,13 @@ def _hscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     options = paired_options(arguments)
     is_known = len(options) == len(arguments) - 3
     return hscan(keyspace, arguments if is_known else [*arguments[:3], b"?"], now_ms)
+
+
+def _xread(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """XREAD without `+`, which is an invalid ID at feature level 1."""
+    first = len(arguments) - len(find_keys(arguments))
+    ids = [b"?" if text == b"+" else text for text in arguments[first:]]
+    return xread(keyspace, [*arguments[:first], *ids], now_ms)
 
 
 def _randomkey(keyspace: KeySpace, _command: Arguments, now_ms: int) -> Result:

@@ -33,6 +33,9 @@ FUNCTIONS_MAX: Final = 1000
 _MODULES: Final = ("common", "math", "redis", "functions", "cjson", "cmsgpack", "struct", "bit")
 _ERROR: Final = b"!"
 
+_VERSION: Final = {b"REDIS_VERSION": b"7.2.4", b"REDIS_VERSION_NUM": 0x070204}
+"""Logged scripts must see the same version on every replica, and in every replay."""
+
 
 class Program:
     """A script, or with `function` one of the functions of a library.
@@ -82,7 +85,7 @@ class Interpreter:
             b"secure_varargs": partial(secure_varargs, library.spend),
             b"explain": library.explain,
             b"memory_is_short": partial(_memory_is_short, library),
-            b"constants": self._lua.table_from(CONSTANTS),
+            b"constants": self._lua.table_from(CONSTANTS | _VERSION),
         }
         entry = load_sandbox(self._lua, "level1/sandbox", _MODULES, host)
         self._run: Callable[..., LuaValue] = entry[b"run"]

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -9,6 +10,8 @@ from rafter_kv.data_commands.stream_reading import ReadRequest, find_keys
 from rafter_kv.results import CommandError
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.raw_client import RawClient, request
+from tests.kv.redis_comparison import running_redis_port
+from tests.tools import need_tool
 
 NOTHING = b"*-1\r\n"
 
@@ -34,6 +37,35 @@ def reply_of(key: bytes, entry_id: bytes) -> bytes:
 
 def add(client: RawClient, key: bytes, entry_id: bytes) -> None:
     assert client.command(b"XADD", key, entry_id, b"f", b"v").startswith(b"$")
+
+
+def test_plus_reads_the_last_entry_as_in_current_redis(server: FakeServer, tmp_path: Path) -> None:
+    reads = (b"XREAD STREAMS a +", b"XREAD COUNT 5 BLOCK 1 STREAMS a b + +")
+    with (
+        running_redis_port(tmp_path, program=need_tool("redis-server")) as port,
+        RawClient(port) as theirs,
+        RawClient(server.port) as ours,
+    ):
+        for write in b"PING,XADD a 1 f v,XADD a 2 f v,XADD b 0-1 f v,XDEL a 2,XDEL a 1".split(b","):
+            for line in (write, *reads):
+                assert ours.command(*line.split()) == theirs.command(*line.split()), (write, line)
+
+
+def test_plus_waits_for_the_first_entry_of_an_empty_stream(server: FakeServer) -> None:
+    with RawClient(server.port) as reader, RawClient(server.port) as writer:
+        reader.send(b"XREAD BLOCK 0 STREAMS a +\r\n")
+        wait_for_waiters(server, 1)
+        writer.command(b"XADD", b"a", b"7", b"f", b"v")
+        assert b"7-0" in reader.reply()
+
+
+def test_the_read_options_of_redis_7_4_need_level_2(server: FakeServer) -> None:
+    server.front_end.feature_level, server.front_end.older_nodes = 1, [2]
+    with RawClient(server.port) as client:
+        for line in (b"XREAD STREAMS a +", b"HSCAN h 0 NOVALUES"):
+            assert b"needs feature level 2" in client.command(*line.split())
+        for line in (b"XREAD STREAMS + 0", b"HSCAN h 0 MATCH NOVALUES"):
+            assert client.command(*line.split()).startswith(b"*")
 
 
 @pytest.mark.parametrize("database", [b"0", b"3"])

@@ -37,7 +37,7 @@ def test_info_has_the_fields_that_clients_and_exporters_read(
 ) -> None:
     found = sections(client.command(b"INFO"))
     flat = {name: value for fields in found.values() for name, value in fields.items()}
-    assert flat["redis_version"] == "7.2.4"
+    assert flat["redis_version"] == "7.4.0"
     assert flat["rafter_compiled"] == str(int(is_compiled()))
     assert flat["tcp_port"] == str(server.port)
     assert flat["connected_clients"] == "1"
@@ -109,4 +109,4 @@ def test_lead_answers_once_the_node_leads_the_group(client: RawClient) -> None:
 
 def test_there_are_no_modules_and_lolwut_tells_the_version(client: RawClient) -> None:
     assert client.command(b"MODULE", b"LIST") == b"*0\r\n"
-    assert b"Redis ver. 7.2.4, rafter ver. " in client.command(b"LOLWUT", b"VERSION", b"5")
+    assert b"Redis ver. 7.4.0, rafter ver. " in client.command(b"LOLWUT", b"VERSION", b"5")

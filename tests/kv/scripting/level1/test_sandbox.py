@@ -19,6 +19,11 @@ def group() -> Group:
     return Group()
 
 
+def test_logged_scripts_see_nothing_of_later_redis_versions(group: Group) -> None:
+    assert group.eval("return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM}") == [b"7.2.4", 459268]
+    assert "Invalid stream ID" in str(group.eval("return redis.pcall('XREAD','STREAMS','s','+')"))
+
+
 @pytest.mark.parametrize("name", ABSENT)
 def test_scripts_have_no_way_out(group: Group, name: str) -> None:
     expected = f"Script attempted to access nonexistent global variable '{name}'"
