@@ -7,10 +7,12 @@ handover has committed, and otherwise starts the copy again.
 from __future__ import annotations
 
 import logging
+from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.log_event import LogEvent
 from rafter_kv.evaluation.fiber import Fiber
+from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.batch import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import (
@@ -51,6 +53,7 @@ ATTEMPTS_MAX: Final = 16
 """A leader aborts the migration when it has started so many copies in vain."""
 ROUNDS_MAX: Final = 64
 """It also does when it could not hand over after so many rounds of one copy."""
+CHUNKS_IN_FLIGHT_MAX: Final = 3
 _CLOCK_GAP_MS: Final = 2 * LEAP_MILLISECONDS_MIN
 _FINAL_ERRORS: Final = {
     TRANSACTION_WITHOUT_MEMORY: "a node of the target has reached node.maxmemory; free some memory",
@@ -79,6 +82,7 @@ class Driver:
         self._term = self._replica.node.term
         self._attempt = self._term * ATTEMPTS_MAX
         self._chunks = self._polls = 0
+        self._in_flight: deque[StepResults] = deque()
         self._is_cancelled = migration.is_cancelled
         self.report = MigrationReport(migration.number)
         self._fiber = Fiber(host.engine.slices)
@@ -163,10 +167,13 @@ class Driver:
             else:
                 return epoch
 
-    def _execute(self, group: int, name: bytes, *arguments: int | bytes) -> list[Any]:
+    def _submit(self, group: int, name: bytes, *arguments: int | bytes) -> StepResults:
         number = self._migration.number
         command = words(name, number, self._attempt, *arguments)
-        result: list[Any] = self._steps.call(group, words(MIGRATE, number), command)
+        return self._steps.send(group, words(MIGRATE, number), command)
+
+    def _execute(self, group: int, name: bytes, *arguments: int | bytes) -> list[Any]:
+        result: list[Any] = self._steps.wait(group, self._submit(group, name, *arguments))
         return result
 
     def _sweep(self, group: int) -> int:
@@ -205,6 +212,7 @@ class Driver:
     def _begin_import(self, mask: bytes) -> None:
         """Prepare the target. Deadlines are moments of group time, so the clocks have to agree."""
         self._chunks, earliest_ms = 0, self._service.now_ms()
+        self._in_flight.clear()
         (target_ms,) = self._execute(self._target, IMPORT, mask)
         behind_ms = 0 if self._is_target_empty else earliest_ms - target_ms
         gap_ms = max(behind_ms, target_ms - self._service.now_ms())
@@ -235,6 +243,7 @@ class Driver:
             self._check_source()
             self._send(self._next_chunk(export), 0)
             self.report = self.report._replace(percent=99 * export.walked // BUCKET_COUNT, error="")
+        self._wait_for_chunks(0)
         return self._chunks - first
 
     def _next_chunk(self, export: Export) -> bytes:
@@ -242,9 +251,14 @@ class Driver:
         return export.next_chunk(CHUNK_BYTES // 256 if is_small else CHUNK_BYTES)
 
     def _send(self, chunk: bytes, time_ms: int) -> None:
-        self._execute(self._target, COPY, self._chunks, time_ms, chunk)
+        self._in_flight.append(self._submit(self._target, COPY, self._chunks, time_ms, chunk))
         self._chunks += 1
         self.report = self.report._replace(copied_bytes=self.report.copied_bytes + len(chunk))
+        self._wait_for_chunks(CHUNKS_IN_FLIGHT_MAX - 1)
+
+    def _wait_for_chunks(self, left: int) -> None:
+        while len(self._in_flight) > left:
+            self._steps.wait(self._target, self._in_flight.popleft())
 
     # The handover -----------------------------------------------------------------------------
 
@@ -293,6 +307,7 @@ class Driver:
         self._send(chunk + export.next_chunk(), self._service.now_ms())
         if not export.is_round_over:
             self._send_round(export)
+        self._wait_for_chunks(0)
         return True
 
     def _resolve_handover(self) -> None:

@@ -58,7 +58,10 @@ class StepSender:
 
     def call(self, group: int, *commands: list[bytes]) -> Any:  # noqa: ANN401 - by command
         """Do as `send` in the fiber, and return the last result. Raises StepError."""
-        results = self.send(group, *commands)
+        return self.wait(group, self.send(group, *commands))
+
+    def wait(self, group: int, results: StepResults) -> Any:  # noqa: ANN401 - by command
+        """Wait in the fiber for a step that was sent; return its last result. Raises StepError."""
         while results.waiting:
             self._fiber.wait()
         if is_error(results.replies[-1]):
