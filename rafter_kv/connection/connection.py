@@ -15,8 +15,12 @@ from typing import TYPE_CHECKING, Final, cast
 from mypy_extensions import mypyc_attr
 
 from rafter_kv.connection.client_watch import ClientWatch
+from rafter_kv.connection.command_order import CommandOrder, has_outage, is_ordered
+from rafter_kv.connection.deferred_messages import DeferredMessages, follows_others
+from rafter_kv.connection.endpoints import address, file_number
 from rafter_kv.connection.execution import Execution, execute_queued, run_handler
 from rafter_kv.connection.flow_control import FlowControl
+from rafter_kv.connection.gone_client import GoneClient
 from rafter_kv.connection.queueing import queue_commands
 from rafter_kv.connection.refusals import (
     answer_unroutable,
@@ -29,6 +33,7 @@ from rafter_kv.connection.refusals import (
 from rafter_kv.connection.routes import (
     ROUTES,
     Route,
+    counted_name,
     find_route,
     find_route_before_login,
     find_route_while_subscribed,
@@ -36,11 +41,12 @@ from rafter_kv.connection.routes import (
 from rafter_kv.connection.sampled_commands import sample_command
 from rafter_kv.connection.script_pipelines import submit_scripts
 from rafter_kv.connection.shown_commands import show_commands, show_waiting
+from rafter_kv.connection.slot_rules import is_barrier, is_half_sent, needs_own_slot, refuse_writes
 from rafter_kv.connection.tracked_commands import track
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.front_end.front_end import silent_slot
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot, deliver
-from rafter_kv.resp.marked_values import is_begun
+from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.resp.reply_encoding import ERRORS, encode_into
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
@@ -50,7 +56,7 @@ from rafter_kv.server_commands.authentication import user_without_login
 from rafter_kv.server_commands.transactions import TRANSACTIONS_LEVEL
 from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
 from rafter_kv.several_groups.other_database import OtherDatabase
-from rafter_kv.several_groups.scatter import is_across, scatter, submit_run
+from rafter_kv.several_groups.scatter import scatter, submit_by_keys, submit_run
 from rafter_kv.several_groups.watching import watch_keys
 from rafter_kv.slots import SLOT_COUNT, slot_of
 from rafter_kv.version import FEATURE_LEVEL
@@ -60,7 +66,7 @@ if TYPE_CHECKING:
 
     from rafter_core.slices import Work
     from rafter_kv.command_spec import CommandSpec
-    from rafter_kv.front_end.front_end import FrontEnd, Groups
+    from rafter_kv.front_end.front_end import FrontEnd
     from rafter_kv.front_end.key_waiter import KeyWaiter
     from rafter_kv.front_end.user import User
     from rafter_kv.results import Result
@@ -73,7 +79,6 @@ _LEVEL_POLL_SECONDS: Final = 0.02
 _LEVEL_POLLS_MAX: Final = 250
 """A client waits for a higher feature level for five seconds in all."""
 SLOT_MASK: Final = SLOT_COUNT - 1
-_PROTOCOL_CHANGERS: Final = frozenset((b"HELLO", b"RESET"))
 _BYTES_BEFORE_LOGIN_MAX: Final = 16 * 1024
 """Limit of an incomplete request, and of unread replies, before the first login."""
 
@@ -92,9 +97,12 @@ class RespConnection(FlowControl):
         "_get_route",
         "_held_commands",
         "_held_error",
+        "_is_at_barrier",
         "_is_going_on",
         "_key_bytes_max",
         "_level_polls",
+        "_messages",
+        "_order",
         "_parser",
         "_statistics",
         "_turn",
@@ -121,6 +129,10 @@ class RespConnection(FlowControl):
         self._block_seconds: float | None = None
         # To be called when the commands before the present one are answered.
         self._turn: Callable[[], None] | None = None
+        # While commands may go to several groups, and while a PUBLISH waits for earlier commands.
+        self._order: CommandOrder | None = None
+        self._messages: DeferredMessages | None = None
+        self._is_at_barrier = False  # the first held command waits until all slots are answered
         self.restore: Callable[[RespConnection], None] | None = None
         """For a connection that comes from another shard: restores its state and registers it."""
 
@@ -148,9 +160,9 @@ class RespConnection(FlowControl):
         stream = cast("asyncio.Transport", transport)
         self._transport = stream
         self.connected_seconds = self.last_seconds = monotonic()
-        self.file_number = _file_number(stream)
-        self.local_address = _address(stream.get_extra_info("sockname"))
-        self.peer_address = _address(stream.get_extra_info("peername")) or self.local_address
+        self.file_number = file_number(stream)
+        self.local_address = address(stream.get_extra_info("sockname"))
+        self.peer_address = address(stream.get_extra_info("peername")) or self.local_address
         self._limit_backlog(stream)
         if self.restore is not None:
             self._watch = ClientWatch(self, stream, self._loop)
@@ -173,14 +185,23 @@ class RespConnection(FlowControl):
             self.never_logged_in = True
             stream.set_write_buffer_limits(high=_BYTES_BEFORE_LOGIN_MAX)
 
-    def connection_lost(self, _error: Exception | None) -> None:
-        """Leave the registry and forget the slots; results that arrive later are dropped."""
+    def connection_lost(self, error: Exception | None) -> None:
+        """Leave the registry; if the client has closed, execute its remaining commands first."""
+        self._give_up_waiting()
+        if (error is not None or self._is_eof_received) and self._has_commands_left():
+            self._transport = GoneClient(self.connection_lost)
+            self._is_eof_received = True
+            self._release_replies()
+            if self._watch is not None:
+                self._watch.end()
+            self._read_on()
+            return
+        self._order = self._messages = None
         self._transport = None
         self._is_closing = True
         if self._watch is not None:
             self._watch.end()
             self._watch = None  # a cycle that has grown old is hardly ever collected
-        self._give_up_waiting()
         self._turn = None
         self._drop_slots()
         self.front_end.clients.remove(self.client_id)
@@ -188,6 +209,13 @@ class RespConnection(FlowControl):
             self.front_end.messages.forget(self)
         if self.tracking is not None:
             self.front_end.tracked_keys.end(self.client_id, self)
+
+    def _has_commands_left(self) -> bool:
+        if self.never_logged_in or isinstance(self._transport, GoneClient):
+            return False
+        if self._messages is not None or (self._order is not None and not self._order.is_idle):
+            return True
+        return not self._is_closing and (self.is_held or bool(self._held_data))
 
     def data_received(self, data: bytes) -> None:
         """Execute the commands that `data` completes."""
@@ -255,6 +283,13 @@ class RespConnection(FlowControl):
 
     def slot_completed(self, slot: ReplySlot) -> None:
         """Have the replies sent, if no older slot is waiting. Called by `ReplySlot.complete`."""
+        order, messages = self._order, self._messages
+        if order is not None and (self.is_held or not order.is_idle) and has_outage(slot.replies):
+            refuse_writes(self, self._held_commands)
+            order.refuse_waiting()
+        if messages is not None and messages.reopens(slot):
+            messages.send()
+            return
         self._unanswered_bytes -= slot.request_bytes
         slots = self._slots
         if slots and slots[0] is slot:
@@ -266,8 +301,17 @@ class RespConnection(FlowControl):
         if self._unread is not None:
             show_commands(self, slot, monotonic())
             self._count_unread(slot)
+        if messages is not None:
+            messages.send()
+            if messages.is_idle and self._messages is messages:
+                self._messages = None
+        if order is not None:
+            order.advance()
         if self._turn is not None:
             self._take_turn()
+        elif self._is_at_barrier and not any(each.waiting for each in slots):
+            self._is_at_barrier = False
+            self.release()
 
     def flush_replies(self) -> None:
         """Send all replies whose turn has come, in one write. Called once per `schedule_flush`."""
@@ -278,7 +322,7 @@ class RespConnection(FlowControl):
         if transport is None or self._unread is not None or not (slots or pushes is not None):
             return
         parts: list[bytes] = []
-        if pushes is not None and not (slots and _is_half_sent(slots[0])):
+        if pushes is not None and not (slots and is_half_sent(slots[0])):
             pushes.take(parts)
         statistics = self._statistics
         now_seconds = monotonic()
@@ -404,6 +448,7 @@ class RespConnection(FlowControl):
     def _give_up_waiting(self) -> None:
         waiter = self.blocked
         if waiter is not None:
+            self._is_closing = True
             self._end_waiting()
             waiter.abandon()
 
@@ -519,21 +564,61 @@ class RespConnection(FlowControl):
                 self.call_later(0.0, self.release)
 
     def _go_on(self) -> None:
-        transport = self._transport
-        if transport is not None and not (self._is_half_closed or transport.is_closing()):
-            self.release()  # otherwise nobody would get the replies
+        if not self._is_half_closed:
+            self.release()
 
     def _dispatch(self, commands: list[list[bytes]], request_bytes: int) -> None:
         """Submit each command to its group, or answer it here; in order."""
+        self.last_seconds = monotonic()
+        self.last_name = commands[-1][0]
+        if self.tracking is not None:
+            track(self, commands)
+        self._choose_order()
+        while True:
+            order = self._order
+            is_alone = self._is_barrier(commands[0])
+            if is_alone and any(slot.waiting for slot in self._slots):
+                self._unanswered_bytes -= request_bytes
+                self.hold()
+                self._held_commands, self._is_at_barrier = commands, True
+                return
+            if is_alone and order is not None:
+                order.fence()
+                order = None
+            slot = self._begin_slot(commands, request_bytes)
+            count, answered = self._fill(slot, commands, order, is_alone)
+            is_over = count == len(commands) or self.is_held or slot.is_last
+            if self.is_held:
+                self._held_commands = commands[count:]
+            self._end_slot(slot, count, answered)
+            if order is not None:
+                order.end_run(slot)
+            if is_over:
+                return
+            commands, request_bytes = commands[count:], 0
+
+    def _choose_order(self) -> None:
+        front_end = self.front_end
+        if len(front_end.groups) > 1 and is_ordered(self):
+            if self._order is None:
+                self._order = CommandOrder(self, self._slots)
+        elif not self._slots:
+            self._order = None
+
+    def _is_barrier(self, command: list[bytes]) -> bool:
+        return (self._order is not None or self._messages is not None) and is_barrier(self, command)
+
+    def _fill(
+        self,
+        slot: ReplySlot,
+        commands: list[list[bytes]],
+        order: CommandOrder | None,
+        is_alone: bool,
+    ) -> tuple[int, int]:
+        """Dispatch the commands that fit a slot; return how many, and how many are answered."""
         groups = self.groups
         submit, group_by_slot = groups.submit, groups.group_by_slot
         get_route = self._get_route
-        self.last_seconds = monotonic()
-        self.last_name = commands[-1][0]
-        remaining = len(commands)
-        if self.tracking is not None:
-            track(self, commands)
-        slot = self._begin_slot(commands, request_bytes)
         position, answered = -1, 0
         for command in commands:
             position += 1
@@ -542,7 +627,7 @@ class RespConnection(FlowControl):
                 error = answer_unroutable(command)
                 if error is None:
                     self._end_http(slot)
-                    break
+                    return position, answered
                 slot.note(position, b"")
                 slot.replies[position] = error
                 answered += 1
@@ -555,60 +640,58 @@ class RespConnection(FlowControl):
                 answered += 1
                 continue
             command[0] = name
-            sample_command(self._statistics.sampler, command)
             if key_position and (len(command) <= ARGUMENTS_PER_PART_MAX or spec.division is None):
+                sample_command(self._statistics.sampler, command)
                 if name is not slot.command:
                     slot.note(position, name)
                 key = command[key_position]
                 # The body of slot_of for keys without a hash tag, without the call.
                 number = slot_of(key) if b"{" in key else crc_hqx(key, 0) & SLOT_MASK
-                submit(group_by_slot[number], command, is_write, slot, position)
+                if order is None:
+                    submit(group_by_slot[number], command, is_write, slot, position)
+                else:
+                    order.add(group_by_slot[number], command, is_write, slot, position)
                 continue
-            if position and _needs_own_slot(groups, spec, command, position - answered):
-                # Replies before it do not wait, and keep the old protocol.
-                remaining -= position
-                self._end_slot(slot, position, answered)
-                slot = self._begin_slot(commands[-remaining:], 0)
-                position = answered = 0
+            ahead = position - answered if order is None else 0
+            if position and (
+                self._is_barrier(command) or needs_own_slot(groups, spec, command, ahead)
+            ):
+                return position, answered
+            sample_command(self._statistics.sampler, command)
             if spec.handler is None:
                 if name in RUNNING_SCRIPTS and groups.coordinator.is_needed(command):
-                    position = submit_scripts(self, slot, position)
-                    break
-                answered += self._scatter(spec, command, slot, position)
-                if not self.is_held:
-                    continue
-                position += 1
-                break
-            answered += self._answer(route, command, slot, position)
-            get_route = self._get_route  # AUTH, HELLO and RESET choose another
-            groups, submit = self.groups, self.groups.submit  # and so do SELECT and RESET
-            if self._is_closing or self.is_held:
+                    return submit_scripts(self, slot, position), answered
+                answered += self._scatter(spec, command, slot, position, order)
+            else:
+                answered += self._answer(route, command, slot, position)
+                get_route = self._get_route  # AUTH, HELLO and RESET choose another
+                groups, submit = self.groups, self.groups.submit  # and so do SELECT and RESET
                 slot.is_last = self._is_closing  # QUIT
-                position += 1
+            if is_alone or slot.is_last or self.is_held:
                 break
             if self.queued is not None:
-                queue_commands(self, commands, len(commands) - remaining + position + 1)
-        else:
-            position += 1
-        self._keep_held(commands, len(commands) - remaining + position)
-        self._end_slot(slot, position, answered)
+                queue_commands(self, commands, position + 1)
+        return position + 1, answered
 
     def _scatter(
-        self, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
+        self,
+        spec: CommandSpec,
+        command: list[bytes],
+        slot: ReplySlot,
+        position: int,
+        order: CommandOrder | None,
     ) -> int:
         """Submit a data command of any number of keys; return 1 if it is answered already."""
         groups = self.groups
         slot.note(position, spec.name)
+        if order is not None:
+            submit_by_keys(groups, order.add, spec, command, slot, position)
+            return 0
         is_only_group = spec.name in RUNNING_SCRIPTS and len(groups.groups) == 1
         if is_only_group and self.front_end.feature_level >= EFFECTS_LEVEL:
             submit_run(groups, self.user, command, slot, position)
             return 0
         return scatter(groups, spec, command, slot, position)
-
-    def _keep_held(self, commands: list[list[bytes]], first: int) -> None:
-        """Keep the commands from `first` on for `release`, if the connection is held."""
-        if self.is_held:
-            self._held_commands = commands[first:]
 
     def _begin_slot(self, requests: list[list[bytes]], request_bytes: int) -> ReplySlot:
         count = len(requests)
@@ -639,7 +722,11 @@ class RespConnection(FlowControl):
 
     def _answer(self, route: Route, command: list[bytes], slot: ReplySlot, position: int) -> int:
         """Run a server command; return 1 if it is answered, 0 if its reply is pending."""
-        slot.note(position, _full_name(route, command))
+        slot.note(position, counted_name(route, command))
+        if route[5].name in MESSAGES and (self._messages or follows_others(self._slots)):
+            self._messages = self._messages or DeferredMessages(self, self._slots)
+            self._messages.add(slot, position)
+            return 1
         result = run_handler(self, route[5], command, slot, position)
         if result is PENDING:
             return 0
@@ -655,7 +742,7 @@ class RespConnection(FlowControl):
 
     def execute_queued(self) -> Result:
         """Answer EXEC for commands that were all queued."""
-        return execute_queued(self)
+        return execute_queued(self, self._order)
 
     # -- which commands are taken
 
@@ -703,45 +790,6 @@ class RespConnection(FlowControl):
         slot.replies[0] = reply
         slot.is_last = True
         self._end_slot(slot, 1, 1)
-
-
-def _is_half_sent(slot: ReplySlot) -> bool:
-    """Tell whether a long reply has been sent in part, so that nothing may come before the rest."""
-    sent = slot.replies_sent
-    return not slot.waiting and sent < len(slot.replies) and is_begun(slot.replies[sent])
-
-
-def _needs_own_slot(
-    groups: Groups, spec: CommandSpec, command: list[bytes], unanswered: int
-) -> bool:
-    """Tell whether replies before a command must not wait for it, nor be in its new protocol.
-
-    `unanswered` commands are before it in its slot. A transaction may have to wait for them.
-    """
-    if spec.blocking is not None or spec.name in _PROTOCOL_CHANGERS:
-        return True
-    return unanswered > 0 and (spec.name == b"EXEC" or is_across(groups, spec, command))
-
-
-def _full_name(route: Route, command: list[bytes]) -> bytes:
-    """Return the name under which a command counts: that of the subcommand, if it has some."""
-    name, subcommands = route[0], route[5].subcommands
-    if not subcommands or len(command) == 1:
-        return name
-    full_name = name + b"|" + command[1].upper()
-    return next((part.name for part in subcommands if part.name == full_name), b"")
-
-
-def _file_number(transport: asyncio.Transport) -> int:
-    sock = transport.get_extra_info("socket")
-    return -1 if sock is None else int(sock.fileno())
-
-
-def _address(name: object) -> str:
-    if isinstance(name, tuple) and len(name) >= 2:
-        host, port = name[0], name[1]
-        return f"[{host}]:{port}" if ":" in str(host) else f"{host}:{port}"
-    return f"{name}:0" if name else ""  # a Unix socket
 
 
 def _piece_length(data: bytearray) -> int:

@@ -15,6 +15,7 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.connection.command_order import CommandOrder
 from rafter_kv.connection.sampled_commands import sample_transaction
 from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.connection.small_transactions import submit_small
@@ -35,10 +36,11 @@ from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.several_groups.other_database import OtherDatabase
 from rafter_kv.several_groups.recorded_groups import RecordedGroups
 from rafter_kv.several_groups.scatter import scatter, submit_run
-from rafter_kv.several_groups.transaction import execute_across, execute_in_group
+from rafter_kv.several_groups.transaction import execute_in_group
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import without_mark
+from rafter_kv.transactions.coordinator import commits_of
 
 if TYPE_CHECKING:
     from rafter_core.slices import Work
@@ -57,7 +59,7 @@ _MOVES: Final = frozenset((b"BLMOVE", b"BRPOPLPUSH"))
 """Commands that wait, and return one value: without any that is the null of a value."""
 
 
-def execute_queued(connection: FlowControl) -> Result:
+def execute_queued(connection: FlowControl, order: CommandOrder | None) -> Result:
     """Answer EXEC for a client whose commands were all queued."""
     queued, watched = connection.queued, connection.watched
     assert queued is not None, "see MULTI"
@@ -73,7 +75,7 @@ def execute_queued(connection: FlowControl) -> Result:
         if connection.tracking.has_keys:
             connection.hold_pushes()
     position = connection.current_position
-    if watched or not submit_small(connection, queued, slot, position):
+    if watched or not submit_small(connection, queued, slot, position, order):
         Execution(connection, commands, slot, position).begin(watched)
     return PENDING
 
@@ -274,6 +276,8 @@ class Execution(CommandSource):
             self._end(_ABORTED + CROSS_SLOT[1:])
         elif max(map(_size, parts.values()), default=0) >= COMMANDS_MAX:
             self._end(f"{_ABORTED}a group has more than {COMMANDS_MAX} commands to execute")
+        elif not parts and any(spec.name in MESSAGES for spec in self._specs):
+            connection.when_first(partial(self._end, OK))
         elif not parts:
             self._end(OK)
         elif len(parts) == 1:
@@ -289,7 +293,8 @@ class Execution(CommandSource):
     def _submit_across(self) -> None:
         connection = self._connection
         if connection.front_end.table is self._table:
-            execute_across(connection.front_end, self._recorded.parts, connection, self._end)
+            commits = commits_of(connection.front_end)
+            commits.submit(self._recorded.parts, connection, self._end, False)
         else:
             self._restart()
 

@@ -93,3 +93,12 @@ _ROUTES_WHILE_SUBSCRIBED: Final[dict[bytes, Route]] = {
 def find_route_while_subscribed(name: bytes) -> Route | None:
     """Return the route of a name in any case for a client of version 2 with subscriptions."""
     return _ROUTES_WHILE_SUBSCRIBED.get(name.upper())
+
+
+def counted_name(route: Route, command: list[bytes]) -> bytes:
+    """Return the name under which a command counts: that of the subcommand, if it has some."""
+    name, subcommands = route[0], route[5].subcommands
+    if not subcommands or len(command) == 1:
+        return name
+    full_name = name + b"|" + command[1].upper()
+    return next((part.name for part in subcommands if part.name == full_name), b"")

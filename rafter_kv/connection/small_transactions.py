@@ -1,7 +1,7 @@
-"""Small transactions that write to one group: they travel there among other commands.
+"""Small transactions that write: they travel to their groups among other commands.
 
-So they cost little more than the same commands without MULTI. All others have a batch of their own,
-or several groups: see `rafter_kv.connection.execution`.
+So they cost little more than the same commands without MULTI. For all others see
+`rafter_kv.connection.execution`.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import CommandSpec, Routing
+from rafter_kv.connection.command_order import CommandOrder
 from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.reply_slot import ReplySlot, deliver
@@ -46,36 +47,46 @@ _FITTING: Final[dict[bytes, tuple[int, int, bool]]] = {
 """By name the position of the key, how many arguments there may be, and whether it writes."""
 
 
+def is_small(queued: QueuedCommands) -> bool:
+    """Tell whether a transaction is one of these, whatever the groups of its keys."""
+    if len(queued.commands) > TRANSACTION_COMMANDS_MAX or queued.size_bytes > _BYTES_MAX:
+        return False
+    has_writes = False
+    for command in queued.commands:
+        fitting = _FITTING.get(command[0])
+        if fitting is None or len(command) > fitting[1]:
+            return False
+        has_writes = has_writes or fitting[2]
+    return has_writes
+
+
 def submit_small(
-    connection: ClientConnection, queued: QueuedCommands, slot: ReplySlot, position: int
+    connection: ClientConnection,
+    queued: QueuedCommands,
+    slot: ReplySlot,
+    position: int,
+    order: CommandOrder | None,
 ) -> bool:
-    """Submit a transaction if it is one of these; tell whether it is.
+    """Submit a transaction if it `is_small`, and has one group or joins a run; tell if so.
 
     The reply of EXEC goes into `slot` later.
     """
-    commands = queued.commands
-    if not 0 < len(commands) <= TRANSACTION_COMMANDS_MAX or queued.size_bytes > _BYTES_MAX:
+    if not is_small(queued):
         return False
-    group_by_slot = connection.front_end.group_by_slot
-    group, has_writes = 0, False
-    for command in commands:
-        fitting = _FITTING.get(command[0])
-        if fitting is None:
-            return False
-        key_position, most, is_write = fitting
-        if len(command) > most:
-            return False
-        group_of_key = group_by_slot[slot_of(command[key_position])]
-        if group_of_key != group and group:
-            return False
-        group = group_of_key
-        has_writes = has_writes or is_write
-    if not has_writes:
+    commands, group_by_slot = queued.commands, connection.front_end.group_by_slot
+    groups = [group_by_slot[slot_of(command[_FITTING[command[0]][0]])] for command in commands]
+    group = groups[0]
+    if order is None and any(other != group for other in groups):
         return False
     replies = _Replies(connection, len(commands), slot, position)
     replies.requests = commands
     for at, command in enumerate(commands):
         replies.note(at, command[0])
+    if order is not None:
+        order.add_header(group, len(commands), replies)
+        for at, command in enumerate(commands):
+            order.add(groups[at], command, True, replies, at)
+        return True
     if connection.database:
         commands = [with_mark(connection.database, command) for command in commands]
     execute_among_others(connection.front_end, group, commands, replies)

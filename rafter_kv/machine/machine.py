@@ -37,6 +37,7 @@ from rafter_kv.machine.steps import (
     HOLD,
     TOGETHER,
     TRANSACTION,
+    VERSION,
     WATCH,
     begin_batch,
     fit_results,
@@ -408,7 +409,7 @@ class KeyValueMachine(MachineState):
         name = marked[0]
         if name == EFFECTS:
             return self._replay(command)
-        if command[0] in (WATCH, RUN):  # a read of the leader, between writes
+        if command[0] in (WATCH, VERSION, RUN):  # a read of the leader, between writes
             return self._read_for_router(marked, self._stamp_ms)
         if name not in MIGRATION_COMMANDS:
             raise PayloadError(f"an entry holds {name!r}, unknown to this version")

@@ -15,7 +15,7 @@ from rafter_kv.data_commands.long_strings import whole_text
 from rafter_kv.data_commands.table import READ_OPERATIONS
 from rafter_kv.machine.batch import REFUSED
 from rafter_kv.machine.served_machine import ServedMachine
-from rafter_kv.machine.steps import TOGETHER, WATCH
+from rafter_kv.machine.steps import TOGETHER, VERSION, WATCH
 from rafter_kv.results import (
     CHANGED,
     OK,
@@ -295,6 +295,8 @@ class MachineState(ServedMachine):
             return OK if self.are_unchanged(rest, now_ms) else CHANGED
         if name == WATCH:
             return [*self._watched_keys.watch(self._databases.open(database), rest)]
+        if name == VERSION:
+            return self._watched_keys.answer_version(self._databases.open(database), rest, now_ms)
         if name == RUN and self.run_read_only is not None:
             return self.run_read_only(database, command, now_ms)
         if name == REFUSED:

@@ -77,7 +77,7 @@ def _divide(
         return
     if len(command) % step != spec.first_key % step:
         deliver((slot,), (position,), (wrong_arity(name),))
-    elif spec.routing is Routing.SAME_GROUP and len(parts) > 1 and not _is_divisible(slot, name):
+    elif len(parts) > 1 and not _is_divisible(slot, spec):
         slot.connection.execute_alone(slot, position, command)  # which holds the connection on
         return
     else:
@@ -107,9 +107,11 @@ def _emptying(command: list[bytes]) -> Work:
         yield STEPS_PER_SLICE
 
 
-def _is_divisible(slot: Replies, name: bytes) -> bool:
-    """Tell whether the groups may each set their keys: only if they do it at one moment."""
-    return slot.connection.is_transaction and name == b"MSET"
+def _is_divisible(slot: Replies, spec: CommandSpec) -> bool:
+    """Tell whether each group may do its part: in a transaction, or where there are none yet."""
+    if spec.routing is Routing.SAME_GROUP:
+        return slot.connection.is_transaction and spec.name == b"MSET"
+    return not slot.connection.can_execute_alone()
 
 
 class PartsOfCommand(Gather):

@@ -1,16 +1,16 @@
 """Divide a command of several keys among their groups, and join the results.
 
-Most commands that can be divided are not atomic across groups: each group takes its part in its own
-log. The others become transactions, see `rafter_kv.several_groups.transaction`.
+Outside a transaction, a command whose keys are in several groups becomes one.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.front_end.reply_slot import Combine, Gather, combine_ok, combine_sum
+from rafter_kv.front_end.reply_slot import Combine, Gather, Replies, combine_ok, combine_sum
 from rafter_kv.front_end.user import User
 from rafter_kv.results import Result
 from rafter_kv.script_requests import RUN, is_logged
@@ -26,6 +26,10 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.reply_slot import ReplySlot
 
 
+_Submit: TypeAlias = Callable[[int, list[bytes], bool, Replies, int], None]
+
+BY_KEYS: Final = (Routing.SPLIT_SUM, Routing.SPLIT_ARRAY, Routing.SAME_GROUP, Routing.TOGETHER)
+"""The routings of commands that name several keys, and do not block."""
 _IN_ONE_GROUP: Final = (Routing.SAME_GROUP, Routing.TOGETHER)
 _COMBINE: Final[dict[Routing, Combine]] = {
     Routing.SPLIT_SUM: combine_sum,
@@ -56,19 +60,35 @@ def scatter(
         return 0
     parts = _keys_by_group(front_end, spec, command)
     is_wide = spec.find_patterns is not None and front_end.coordinator.is_needed(command)
-    if not parts:  # the operation says what is wrong with the command
-        parts = {front_end.groups[0]: []}
     if len(parts) == 1 and not is_wide:
         (group,) = parts
         if spec.name == b"SORT_RO":
             sort_read_only(front_end, group, command, slot, position)
         else:
             front_end.submit(group, command, spec.is_write, slot, position)
-    elif routing in _IN_ONE_GROUP and not slot.connection.is_transaction:
+    elif slot.connection.can_execute_alone() or (
+        routing in _IN_ONE_GROUP and not slot.connection.is_transaction
+    ):
         slot.connection.execute_alone(slot, position, command)
     else:
-        _split(front_end, spec, command, slot, position, parts)
+        _split(front_end.submit, spec, command, slot, position, parts)
     return 0
+
+
+def submit_by_keys(
+    front_end: Groups,
+    submit: _Submit,
+    spec: CommandSpec,
+    command: list[bytes],
+    slot: ReplySlot,
+    position: int,
+) -> None:
+    """Pass a small command to `submit`, in one part per group. The caller makes them atomic."""
+    parts = _keys_by_group(front_end, spec, command)
+    if len(parts) == 1:
+        submit(min(parts), command, spec.is_write, slot, position)
+    else:
+        _split(submit, spec, command, slot, position, parts)
 
 
 def submit_run(
@@ -80,7 +100,7 @@ def submit_run(
 
 
 def _split(
-    front_end: Groups,
+    submit: _Submit,
     spec: CommandSpec,
     command: list[bytes],
     slot: ReplySlot,
@@ -93,12 +113,12 @@ def _split(
     step = spec.key_step
     for part, (group, arguments) in enumerate(parts.items()):
         words = [word for argument in arguments for word in command[argument : argument + step]]
-        front_end.submit(group, [spec.name, *words], spec.is_write, gather, part)
+        submit(group, [spec.name, *words], spec.is_write, gather, part)
 
 
 def is_across(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> bool:
     """Tell whether a command may become a transaction: it then has to wait for those before it."""
-    if spec.routing not in _IN_ONE_GROUP:
+    if spec.routing not in BY_KEYS:
         return spec.name == b"FUNCTION" or (spec.is_write and spec.is_keyless)
     if len(command) > ARGUMENTS_PER_PART_MAX:
         return True  # also with one group, which may split while the command is divided
@@ -113,15 +133,15 @@ def _keys_by_group(
 ) -> dict[int, list[int]]:
     """Return the positions of the keys by group, groups in the order they are first met.
 
-    There are none if the last key lacks its value.
+    A malformed command goes to the first group, where the operation says what is wrong.
     """
     group_by_slot = front_end.group_by_slot
     parts: dict[int, list[int]] = {}
     if spec.key_step > 1 and (len(command) - spec.first_key) % spec.key_step:
-        return parts
+        return {front_end.groups[0]: []}
     for argument in spec.key_positions(command):
         parts.setdefault(group_by_slot[slot_of(command[argument])], []).append(argument)
-    return parts
+    return parts or {front_end.groups[0]: []}
 
 
 class _ByKeyOrder:

@@ -16,16 +16,23 @@ if TYPE_CHECKING:
 
 KEYS_MAX: Final = 16384
 """Keys that one connection may watch."""
+_NO_TOKEN: Final = b"0"
+"""Of a key whose WATCH has failed. It counts as changed, unless a later WATCH succeeds."""
 
 
 def watch_keys(connection: ClientConnection, keys: list[bytes]) -> Result:
     """Answer WATCH. The connection is held until the tokens are there."""
-    watched = connection.watched
-    keys = [key for key in dict.fromkeys(keys) if (connection.database, key) not in watched]
-    if len(watched) + len(keys) > KEYS_MAX:
+    watched, database = connection.watched, connection.database
+    keys = [
+        key for key in dict.fromkeys(keys) if watched.get((database, key), _NO_TOKEN) == _NO_TOKEN
+    ]
+    if len(watched) + sum([(database, key) not in watched for key in keys]) > KEYS_MAX:
+        watched[0, b""] = _NO_TOKEN
         return f"-ERR too many watched keys: the limit is {KEYS_MAX}"
     if not keys:
         return OK
+    for key in keys:
+        watched[database, key] = _NO_TOKEN
     connection.hold()
     _ask(connection, keys, connection.own_slot(), connection.current_position)
     return PENDING

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.results import CHANGED, OK, Result
+from rafter_kv.state.change_journal import ChangeJournal
 from rafter_kv.state.databases import DATABASE_NUMBERS
 
 if TYPE_CHECKING:
@@ -54,10 +56,32 @@ class WatchedKeys:
             number = keyspace.watched.get(key)
             if number is None or self._token(number) != watched[at + 2]:
                 return False
-            deadline_ms = keyspace.deadline_ms(key)
+            deadline_ms = keyspace.next_change_ms(key)
             if deadline_ms is not None and deadline_ms <= now_ms:
                 return False
         return True
+
+    def answer_version(self, keyspace: KeySpace, words: list[bytes], now_ms: int) -> Result:
+        """Answer RAFTER.VERSION, given its arguments: a version and keys.
+
+        For an empty version, return the current one. Otherwise return OK if no key has changed or
+        expired since, and else CHANGED.
+        """
+        journal = keyspace.journal
+        if journal is None:
+            self._number += 1
+            journal = keyspace.journal = ChangeJournal(self._token(self._number))
+        if not words[0]:
+            return b"%b %d %d" % (journal.name, journal.version(), now_ms)
+        fields, keys = words[0].split(), words[1:]
+        if len(fields) != 3 or fields[0] != journal.name or not (fields[1] + fields[2]).isdigit():
+            return CHANGED
+        due_ms = keyspace.next_deadline_ms()
+        if due_ms is not None and due_ms <= now_ms:
+            read_ms = int(fields[2])
+            if any(read_ms < (keyspace.next_change_ms(key) or 0) <= now_ms for key in keys):
+                return CHANGED
+        return CHANGED if journal.has_changed(keys, int(fields[1])) else OK
 
     def _token(self, number: int) -> bytes:
         return b"%016x.%d" % (self._identity, number)

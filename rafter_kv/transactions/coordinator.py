@@ -15,6 +15,7 @@ from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.evaluation.script_run import ScriptEnvironment
+from rafter_kv.front_end.front_end import Groups
 from rafter_kv.front_end.jobs import Job
 from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.batch import TRANSACTION_WITHOUT_MEMORY
@@ -25,6 +26,7 @@ from rafter_kv.server_commands.scripts import changes_functions
 from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
 from rafter_kv.state.databases import with_mark
 from rafter_kv.transactions.dispatch import groups_of
+from rafter_kv.transactions.group_commit import GroupCommit
 from rafter_kv.transactions.interactive import InteractiveTransaction, end_job
 from rafter_kv.transactions.level1 import runs_in_log
 
@@ -50,6 +52,7 @@ class Coordinator:
     def __init__(self, environment: ScriptEnvironment) -> None:
         self.environment = environment
         self._front_end = environment.front_end
+        self.commits = GroupCommit(environment.front_end)
         self._queues: list[_Queue] = []
         self._by_key: dict[bytes, tuple[_Queue, InteractiveTransaction]] = {}
 
@@ -97,6 +100,7 @@ class Coordinator:
 
     def tick(self) -> None:
         """Renew the leases of the transactions in flight. Call it about every 0.1 s."""
+        self.commits.tick()
         for queue in self._queues:
             queue.transactions[0].tick()
 
@@ -167,6 +171,13 @@ class Coordinator:
             queue.transactions[0].fiber.start_soon(partial(self._run, queue))
         else:
             self._queues.remove(queue)
+
+
+def commits_of(groups: Groups) -> GroupCommit:
+    """Return what executes a shard's cross-group transactions that are not interactive."""
+    coordinator = groups.coordinator
+    assert isinstance(coordinator, Coordinator), "there is no other JobRunner"
+    return coordinator.commits
 
 
 def _is_pipeline(job: Job) -> bool:

@@ -35,7 +35,7 @@ from rafter_kv.front_end.topology import ClusterView, GroupView, NodeView
 from rafter_kv.front_end.tracked_keys import TrackedKeys
 from rafter_kv.machine.batch import REFUSED, Batch, check_commands, without_growth
 from rafter_kv.machine.effects import EFFECTS, MESSAGES, begin_command, replay
-from rafter_kv.machine.steps import TOGETHER, TRANSACTION, WATCH
+from rafter_kv.machine.steps import TOGETHER, TRANSACTION, VERSION, WATCH
 from rafter_kv.password import Password
 from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.results import CHANGED, OK, Arguments, Portions, finish
@@ -326,10 +326,12 @@ class FakeFrontEnd:
         databases = self.databases[group]
         if self._refused is slot:
             return CHANGED
-        if self.failure is not None:
+        if self.failure_of(group) is not None:
             return None
         if name == WATCH:
             return [*self.watched_keys.watch(databases.open(number), rest)]
+        if name == VERSION:
+            return self.watched_keys.answer_version(databases.open(number), rest, now_ms)
         if name == TRANSACTION:
             return OK
         if name == TOGETHER:

@@ -63,7 +63,7 @@ def test_pipelined_commands_are_answered_in_order_across_groups(server: FakeServ
             assert client.reply() == b"+OK\r\n"
             assert client.reply() == b"$%d\r\n%d\r\n" % (len(str(i)), i)
             assert client.reply() == b"$%d\r\nv%d\r\n" % (len(str(i)) + 1, i)
-    assert {group for group, _, _ in server.front_end.submitted} == {1, 2, 3, 4}
+    assert all(keyspace.key_count for keyspace in server.front_end.keyspaces.values())
 
 
 def test_a_reply_never_overtakes_an_earlier_one(server: FakeServer) -> None:
@@ -198,8 +198,8 @@ def test_a_half_closed_client_gets_its_replies_and_is_forgotten_at_once(server: 
 def test_results_for_a_client_that_went_away_are_dropped(server: FakeServer) -> None:
     server.call(server.front_end.hold)
     with RawClient(server.port) as client:
-        client.send(request(b"MGET", *(b"k%d" % i for i in range(50))) + request(b"INCR", b"n"))
-        until(lambda: server.front_end.pending_count == 5)
+        client.send(request(b"MGET", *(b"{n}%d" % i for i in range(50))) + request(b"INCR", b"n"))
+        until(lambda: server.front_end.pending_count == 2)
         client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     until(lambda: client_count(server) == 0)
     server.call(server.front_end.release)

@@ -31,6 +31,8 @@ def message(channel: bytes, text: bytes, sign: bytes = b"*") -> bytes:
 def test_no_message_comes_before_the_confirmation_or_after_that_of_the_end(
     server: FakeServer,
 ) -> None:
+    # Otherwise SUBSCRIBE would wait for the GET.
+    server.front_end.limits = server.front_end.limits._replace(orders_across_groups=False)
     with RawClient(server.port) as client, RawClient(server.port) as other:
         server.call(server.front_end.hold)
         client.send(request(b"GET", b"x"))

@@ -45,8 +45,10 @@ def test_the_parts_of_one_group_are_executed_together() -> None:
     front_end = FakeFrontEnd(GROUPS)
     with serving(front_end) as server, RawClient(server.port) as client:
         client.command(b"DEL", *KEYS)
-        assert len(front_end.together) == GROUPS
-        for group, commands in front_end.together:
+        traffic = front_end.lanes.traffic
+        parts = [(group, sent[2:]) for group, sent, _ in traffic if sent[-1][0] == b"DEL"]
+        assert len(parts) == GROUPS
+        for group, commands in parts:
             keys = [key for command in commands for key in command[1:]]
             assert keys == [key for key in KEYS if _table[slot_of(key)] == group]
 

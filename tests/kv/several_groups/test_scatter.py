@@ -27,7 +27,7 @@ def test_commands_of_many_keys_are_split_by_group_and_joined_again() -> None:
         front_end.submitted.clear()
         expected = [b"value of " + key if key in KEYS else None for key in mixed]
         assert client.mget(mixed) == expected
-        parts = list(front_end.submitted)
+        parts = [each for each in front_end.submitted if each[1][0] != b"RAFTER.VERSION"]
         assert len(parts) == len({group_of(key) for key in mixed})
         for group, command, is_write in parts:
             assert not is_write

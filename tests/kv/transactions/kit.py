@@ -1,5 +1,6 @@
 """A client of a fake cluster. Of four groups, each of the keys a, b and c is in another."""
 
+import socket
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
@@ -24,9 +25,25 @@ class Client(RawClient):
         self.lanes = server.front_end.lanes
 
     def pipeline(self, *lines: Line) -> list[Any]:
+        self._send_lines(lines)
+        return self.replies(len(lines))
+
+    def post(self, *lines: Line) -> None:
+        """Send commands, and let the server get as far with them as it can."""
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._send_lines(lines)
+        self.settle()
+
+    def settle(self) -> None:
+        for _ in range(10):
+            self.server.call(lambda: None)
+
+    def _send_lines(self, lines: Sequence[Line]) -> None:
         commands = [line.encode().split() if isinstance(line, str) else line for line in lines]
         self.send(b"".join(request(*command) for command in commands))
-        return [_result(parse(self.reply())) for _ in lines]
+
+    def replies(self, count: int) -> list[Any]:
+        return [_result(parse(self.reply())) for _ in range(count)]
 
     def run(self, line: Line) -> Any:
         return self.pipeline(line)[0]

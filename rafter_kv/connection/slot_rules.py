@@ -1,0 +1,76 @@
+"""Which commands of a read may share a reply slot, and which wait for the earlier ones."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from rafter_kv.command_spec import CommandSpec
+from rafter_kv.connection.command_order import AFTER_FAILURE
+from rafter_kv.connection.routes import ROUTES, find_route
+from rafter_kv.connection.small_transactions import is_small
+from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.machine.effects import MESSAGES
+from rafter_kv.resp.marked_values import RefusedCommand, is_begun
+from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
+from rafter_kv.several_groups.scatter import BY_KEYS, is_across
+
+if TYPE_CHECKING:
+    from rafter_kv.front_end.front_end import ClientConnection, Groups
+
+_PROTOCOL_CHANGERS: Final = frozenset((b"HELLO", b"RESET"))
+_INDEPENDENT: Final = frozenset((b"MULTI", b"DISCARD", b"UNWATCH", *MESSAGES))
+
+
+def needs_own_slot(
+    groups: Groups, spec: CommandSpec, command: list[bytes], unanswered: int
+) -> bool:
+    """Tell whether replies before a command must not wait for it, nor be in its new protocol.
+
+    `unanswered` commands are before it in its slot. A transaction may have to wait for them.
+    """
+    if spec.blocking is not None or spec.name in _PROTOCOL_CHANGERS:
+        return True
+    return unanswered > 0 and (spec.name == b"EXEC" or is_across(groups, spec, command))
+
+
+def is_barrier(connection: ClientConnection, command: list[bytes]) -> bool:
+    """Tell whether a command must wait for the runs and the deferred messages before it.
+
+    That is all but what fits a run (see `command_order`), and commands on the connection itself.
+    """
+    route = ROUTES.get(command[0]) or find_route(command[0])
+    if route is None or not route[1] <= len(command) <= route[2]:
+        return False
+    spec = route[5]
+    if route[3]:
+        return len(command) > ARGUMENTS_PER_PART_MAX and spec.division is not None
+    if spec.name == b"EXEC":
+        queued = connection.queued
+        return queued is not None and bool(connection.watched or not is_small(queued))
+    if spec.handler is not None:
+        return spec.group != "connection" and spec.name not in _INDEPENDENT
+    command[0] = spec.name
+    return (
+        spec.routing not in BY_KEYS
+        or spec.group == "scripting"
+        or spec.find_patterns is not None
+        or len(command) > ARGUMENTS_PER_PART_MAX
+        or connection.groups.coordinator.is_needed(command)
+    )
+
+
+def refuse_writes(connection: ClientConnection, commands: list[list[bytes]]) -> None:
+    """Replace the writes and messages among commands that waited for one that has failed."""
+    if commands and connection.queued is not None:
+        connection.queued.refuse()
+    for position, command in enumerate(commands):
+        route = find_route(command[0])
+        if route is not None and (route[4] or route[0] in MESSAGES or route[0] in RUNNING_SCRIPTS):
+            commands[position] = RefusedCommand(AFTER_FAILURE)
+
+
+def is_half_sent(slot: ReplySlot) -> bool:
+    """Tell whether a long reply has been sent in part, so that nothing may come before the rest."""
+    sent = slot.replies_sent
+    return not slot.waiting and sent < len(slot.replies) and is_begun(slot.replies[sent])

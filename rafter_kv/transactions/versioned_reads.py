@@ -1,0 +1,140 @@
+"""Atomic reads of several groups, without locks or log entries.
+
+The first round reads the keys and their versions. When all groups have answered, the second round
+asks whether any key has changed. If none has, all values were current between the two rounds. Both
+rounds wait for locked keys, so a transaction is never seen in part.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from rafter_core.slices import Work
+from rafter_kv.front_end.reply_slot import CommandSource, Replies
+from rafter_kv.machine.steps import VERSION, keys_of
+from rafter_kv.results import CHANGED, OK, Result, is_error
+from rafter_kv.several_groups.transaction import End, GroupPart
+from rafter_kv.slot_table import MOVED
+from rafter_kv.state.databases import with_mark, without_mark
+
+if TYPE_CHECKING:
+    from rafter_kv.front_end.front_end import Groups
+
+_PAGE_ARGUMENTS: Final = 250
+"""A page ends with the command that brings it to so many arguments; also the keys of a VERSION."""
+
+
+class Answers(Replies):
+    """Results of reads that are not rerouted. `take` gets them, with MOVED if slots have moved."""
+
+    __slots__ = ("_take",)
+
+    def __init__(
+        self, source: CommandSource, count: int, take: Callable[[list[Result]], None]
+    ) -> None:
+        super().__init__(source, count)
+        self._take = take
+
+    def replans(self) -> bool:
+        """See `Replies`."""
+        return True
+
+    def complete(self) -> None:
+        """See `Replies`."""
+        self._take(self.replies)
+
+
+class VersionedRead:
+    """Executes parts that only read. It ends with CHANGED if they have to be read under locks."""
+
+    def __init__(
+        self, groups: Groups, parts: Mapping[int, GroupPart], source: CommandSource, end: End
+    ) -> None:
+        self._groups = groups
+        self._table = groups.table
+        self._parts = parts
+        self._source = source
+        self._end = end
+        # Of each page: group, database, keys, and the version followed by the results.
+        self._pages: list[tuple[int, int, list[bytes], list[Result]]] = []
+        self._waiting = 1
+        self._is_validating = False
+        self._outcome: Result = OK
+
+    def begin(self) -> None:
+        """Send the first round."""
+        self._groups.slices.begin(self._read())
+
+    def _read(self) -> Work:
+        cost = 0
+        for group, part in self._parts.items():
+            for database, commands in _pages(part.commands):
+                keys = keys_of(commands)
+                if keys is None:
+                    self._outcome = CHANGED
+                    break
+                request = with_mark(database, [VERSION, b"", *islice(keys, _PAGE_ARGUMENTS)])
+                replies = self._send(group, [request, *commands])
+                self._pages.append((group, database, [*keys], replies))
+                cost += len(keys)
+                if cost >= _PAGE_ARGUMENTS:
+                    yield cost
+                    cost = 0
+        self._answered([OK])
+
+    def _validate(self) -> Work:
+        for group, database, keys, replies in self._pages:
+            version = replies[0]
+            assert isinstance(version, bytes), "an error would have ended the read"
+            for at in range(0, len(keys), _PAGE_ARGUMENTS):
+                request = [VERSION, version, *keys[at : at + _PAGE_ARGUMENTS]]
+                self._send(group, [with_mark(database, request)])
+            if 4 * len(keys) >= _PAGE_ARGUMENTS:
+                yield len(keys)
+        self._answered([OK])
+
+    def _send(self, group: int, commands: list[list[bytes]]) -> list[Result]:
+        """Submit reads, and return the list that their results will fill."""
+        if self._groups.table is not self._table:
+            self._outcome = MOVED
+            return []
+        self._waiting += 1
+        answers, submit = Answers(self._source, len(commands), self._answered), self._groups.submit
+        for position, command in enumerate(commands):
+            submit(group, command, False, answers, position)
+        return answers.replies
+
+    def _answered(self, replies: list[Result]) -> None:
+        if MOVED in replies:
+            self._outcome = MOVED
+        elif is_error(replies[0]):
+            self._outcome = replies[0]
+        self._waiting -= 1
+        if self._waiting:
+            return
+        if self._outcome == OK and not self._is_validating:
+            self._is_validating, self._waiting = True, 1
+            self._groups.slices.begin(self._validate())
+            return
+        if self._outcome == OK:
+            results: dict[int, list[Result]] = {group: [] for group in self._parts}
+            for group, _, _, of_page in self._pages:
+                results[group] += of_page[1:]
+            for group, part in self._parts.items():
+                part.deliver(results[group])
+        self._end(self._outcome)
+
+
+def _pages(commands: list[list[bytes]]) -> Iterator[tuple[int, list[list[bytes]]]]:
+    """Yield consecutive commands of one database, with its number."""
+    first = size = current = 0
+    for at, command in enumerate(commands):
+        database = without_mark(command)[0]
+        if at and (database != current or size >= _PAGE_ARGUMENTS):
+            yield current, commands[first:at]
+            first, size = at, 0
+        current = database
+        size += len(command)
+    yield current, commands[first:]
