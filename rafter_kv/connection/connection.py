@@ -398,9 +398,8 @@ class RespConnection(FlowControl):
         self.blocked = waiter
         self._block_seconds = timeout_seconds
         if (self._is_eof_received or self._is_closing) and self._transport is not None:
-            # The client went away while the command was held back.
-            self._give_up_waiting()
-            self._transport.close()
+            # The connection began to close while the command was held back.
+            self.call_later(0.0, self.close_after_replies)
             return
         if len(self._held_data) <= _PIECE_BYTES:
             self._resume_transport()  # to see the client go, also after commands that were held
@@ -458,13 +457,6 @@ class RespConnection(FlowControl):
         if self._block_timer is not None:
             self._block_timer.cancel()
             self._block_timer = None
-
-    def close_after_replies(self) -> None:
-        """Close the connection behind its replies; a command that waits is given up."""
-        if self.blocked is not None and self._transport is not None:
-            self._transport.close()
-            return
-        super().close_after_replies()
 
     def release(self) -> None:
         """Go on with the commands and the data that have waited, in their order."""

@@ -132,6 +132,8 @@ class Coordinator:
         for _, first, _ in job.steps[:1]:
             positions = DATA_COMMANDS[first[0]].key_positions(first)
             keys = [first[at] for at in positions[:_COMPARED_KEYS_MAX]]
+        if job.slot.needs_outcome():  # its commit outwaits an outage: others must not queue behind
+            keys = [b"\0blocked " + key for key in keys]
         queue = self._queue_for(keys, job)
         last = queue.transactions[-1] if queue.transactions else None
         if last is None or not _may_join(last, job):

@@ -205,3 +205,20 @@ def test_each_job_is_delivered_once_while_slots_move_and_nodes_stall(cluster: Cl
     assert added <= {*taken}
     assert "TIMEOUT" not in str([each.replies for each in workers])
     assert cluster.nodes[1].shards[0].services.front.table.epoch
+
+
+def test_a_stopping_node_delivers_what_its_clients_have_taken(cluster: Cluster) -> None:
+    key = keys_led_by(cluster, 1)[0]
+    other = Client(cluster, 1, f"RPUSH {key} {' '.join(map(str, range(100)))}")
+    workers = [Client(cluster, 2) for _ in range(12)]
+    idle = Client(cluster, 2, "BLPOP empty 0")
+    for worker in workers:
+        worker.send(f"LPOP {key}", *[f"BLMOVE {key} {{{key}}}taken LEFT LEFT 0"] * 5)
+        let_pass(cluster, 0.002)
+    for shard in cluster.nodes[2].shards.values():
+        shard.loop.call_soon(shard.services.begin_drain)
+    let_pass(cluster, 1)
+    taken = [reply for each in workers for reply in each.replies]
+    assert sorted(map(int, taken + other.ask(f"LRANGE {key} 0 -1"))) == [*range(100)]
+    assert all(each.is_closed for each in (idle, *workers))
+    assert not idle.replies
