@@ -64,6 +64,10 @@ class TransactionLanes:
         """Return the time of day."""
         raise NotImplementedError
 
+    def has_timing(self) -> bool:
+        """Tell whether all groups accept TIMING: from feature level 2 on."""
+        return False
+
     def submit(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
         """Have a group execute a step; the results fill `slot` from the beginning.
 

@@ -194,7 +194,7 @@ class KeyValueMachine(MachineState):
                 yield 1
                 continue
             results: list[Result] = []
-            self._begin_budgets(batch)
+            self._begin_batch(batch)
             if batch is not None:
                 yield from self._run_in_slices(batch.commands, results)
             elif isinstance(blob, bytes) and TOGETHER not in blob[:_HEAD_BYTES]:
@@ -258,7 +258,7 @@ class KeyValueMachine(MachineState):
             return BatchOutcome(status, self._answer_again(batch, positions, written))
         commands = _commands(blob) if batch is None else batch.commands
         is_together = len(commands) > 0 and commands[0][0] == TOGETHER
-        self._begin_budgets(batch)
+        self._begin_batch(batch)
         results = self._run_together(commands) if is_together else self._run(commands)
         if self._long_command is not None:
             count = len(commands) if is_together else 0
@@ -267,9 +267,10 @@ class KeyValueMachine(MachineState):
             session.record(sequence, _of_writes(results, positions))
         return new_tuple(BatchOutcome, (status, results))
 
-    def _begin_budgets(self, batch: Batch | None) -> None:
+    def _begin_batch(self, batch: Batch | None) -> None:
         self._replies.begin(_logged_positions(batch))
         self._stores.begin()
+        self._transactions.timestamp_ms = 0
 
     def _written(self, results: list[Result]) -> list[Result]:
         """Return the results that a session has kept, to be sent once more."""
@@ -298,7 +299,7 @@ class KeyValueMachine(MachineState):
     ) -> tuple[list[Result], Sequence[Arguments]]:
         if step_of(commands)[0] == HOLD:
             self._replies.begin([])  # a coordinator would take a dropped value for a missing key
-        return begin_batch(self._transactions, commands, self._stamp_ms)
+        return begin_batch(self._transactions, commands, self._stamp_ms, self._databases)
 
     def _run_together(self, commands: Sequence[Arguments]) -> list[Result]:
         """Run a transaction, or a step of one."""
@@ -365,7 +366,7 @@ class KeyValueMachine(MachineState):
 
     def _execute(self, commands: Sequence[Arguments]) -> list[Result]:
         """Run commands, up to one that takes long. A plain SET looks nothing up: this is hot."""
-        databases, now_ms = self._databases, self._stamp_ms
+        databases, now_ms = self._databases, self._transactions.timestamp_ms or self._stamp_ms
         results: list[Result] = []
         for marked in commands:
             keyspace = databases.first

@@ -22,6 +22,14 @@ FORGET number…, at home
     forgets transactions that all others have finished.
 MIGRATE number
     executes commands of `rafter_kv.migration.commands`, whatever is locked.
+
+From feature level 2 on, `TIMING time wait` may directly follow the command of a step. `wait` limits
+the wait for locks, in milliseconds; 0 stands for none given, also in `time`.
+
+- With HOLD it returns when the first watched key expires, or -1.
+- With DECIDE it brings the earliest of these times: if that has come, all results are CHANGED.
+  Otherwise it returns the *timestamp* of the transaction, as it does with RESOLVE.
+- With FINISH it brings the timestamp, at which the commands are then executed.
 """
 
 from __future__ import annotations
@@ -33,10 +41,10 @@ from rafter_kv.data_commands.scripts import LOW_MEMORY, WITHOUT_KEYS
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.effects import EFFECTS, locked_keys
 from rafter_kv.migration.commands import HANDOVER
-from rafter_kv.results import OK, Result
+from rafter_kv.results import CHANGED, OK, Result
 from rafter_kv.script_requests import PREPARED, RUN
 from rafter_kv.scripting.level1.script_reach import touches_only_keys
-from rafter_kv.state.databases import without_mark
+from rafter_kv.state.databases import DATABASE_NUMBERS, Databases, without_mark
 from rafter_kv.state.transactions import Hold, Outcome, Transactions
 
 if TYPE_CHECKING:
@@ -68,10 +76,11 @@ RESULT: Final = b"RAFTER.RESULT"
 RESOLVE: Final = b"RAFTER.RESOLVE"
 FORGET: Final = b"RAFTER.FORGET"
 MIGRATE: Final = b"RAFTER.MIGRATE"
+TIMING: Final = b"RAFTER.TIMING"
 
 LEAST_ARGUMENTS: Final = {HOLD: 5, DECIDE: 2, FINISH: 3, RESOLVE: 3, FORGET: 2, MIGRATE: 2}
 """Of each step how many there are at least, with the name; all but the name are numbers."""
-_PARTS: Final = {OTHER: 2, RESULT: 1, PREPARED: 2}
+_PARTS: Final = {OTHER: 2, RESULT: 1, PREPARED: 2, TIMING: 3}
 
 ABORTED: Final = "-RAFTER.ABORTED"
 """Instead of each result of a DECIDE: the transaction was given up before, nothing was executed."""
@@ -94,16 +103,20 @@ ONLY_KEY: Final[dict[bytes, int]] = {
 
 
 def begin_batch(
-    transactions: Transactions, commands: Sequence[Arguments], now_ms: int
+    transactions: Transactions, commands: Sequence[Arguments], now_ms: int, databases: Databases
 ) -> tuple[list[Result], Sequence[Arguments]]:
     """Begin with a batch that has TOGETHER at its head, and take the step if there is one.
 
     Returns the results that are known now, and the commands to be executed now: their results
-    stand behind these, as far as the batch has places. Places that are left get OK.
+    stand behind these, as far as the batch has places. Places that are left get OK. Sets
+    `transactions.timestamp_ms` if they are to be executed at another time than `now_ms`.
     """
     if len(commands) == 1 or commands[1][0] not in LEAST_ARGUMENTS:
         return [OK], commands[1:]
-    following = commands[2:]
+    is_timed = len(commands) > 2 and commands[2][0] == TIMING
+    following = commands[3:] if is_timed else commands[2:]
+    given_ms = int(commands[2][1]) if is_timed else 0
+    told_ms = now_ms
     name, *words = commands[1]
     number, *others = map(int, words)
     results: list[Result] = [OK, OK]
@@ -115,9 +128,12 @@ def begin_batch(
         taken = None if keys is None else tuple(keys)
         transactions.holds[number] = Hold(home, now_ms, kept, watched, taken)
         waiting = following[:count]
+        told_ms = _first_expiry_ms(databases, watched)
     elif name == DECIDE:
         if number in transactions.aborted:
             return [ABORTED] * len(commands), ()
+        if 0 < given_ms <= now_ms:
+            return [CHANGED] * len(commands), ()
         own, of_others = _divide(following)
         transactions.outcomes[number] = Outcome(now_ms, others, of_others)
         waiting = _with_held(transactions.holds.pop(number, None), own)
@@ -127,10 +143,12 @@ def begin_batch(
             return [UNKNOWN] * len(commands), ()
         if others[0]:
             waiting = _with_held(hold, following)
+            transactions.timestamp_ms = _timestamp_ms(hold, min(given_ms, now_ms), databases)
     elif name == RESOLVE:
         outcome = transactions.outcomes.get(number)
         if outcome is not None:
             results[1] = [1, [[*command] for command in outcome.commands.get(others[0], ())]]
+            told_ms = outcome.stamp_ms
         elif not transactions.abort(number, now_ms):
             results[1] = NO_ROOM
         else:
@@ -139,7 +157,38 @@ def begin_batch(
         transactions.forget([number, *others])
     else:
         waiting = following
-    return results, waiting
+    return [*results, told_ms] if is_timed else results, waiting
+
+
+def timing(time_ms: int = 0, wait_ms: int = 0) -> list[bytes]:
+    """Return a TIMING command."""
+    return [TIMING, b"%d" % time_ms, b"%d" % wait_ms]
+
+
+def wait_limit_ms(step: Sequence[Arguments]) -> int:
+    """Return how long a step wants to wait for locks at most; 0 if it does not say."""
+    return int(step[2][2]) if len(step) > 2 and step[2][0] == TIMING else 0
+
+
+def _first_expiry_ms(databases: Databases, watched: Arguments) -> int:
+    """Return when the first of some watched keys, or of their fields, expires; -1 for never."""
+    first_ms = -1
+    for at in range(0, len(watched), 3):
+        due_ms = databases.find(DATABASE_NUMBERS[watched[at]]).next_change_ms(watched[at + 1])
+        if due_ms is not None and not 0 <= first_ms <= due_ms:
+            first_ms = due_ms
+    return first_ms
+
+
+def _timestamp_ms(hold: Hold, given_ms: int, databases: Databases) -> int:
+    """Return the nearest time at which the keys were locked and no watched key had expired.
+
+    That is `given_ms` itself, unless the clocks of the groups disagree. 0 stays 0.
+    """
+    if not given_ms:
+        return 0
+    due_ms = _first_expiry_ms(databases, hold.watched)
+    return max(hold.stamp_ms, given_ms if due_ms < 0 else min(given_ms, due_ms - 1))
 
 
 def fit_results(results: list[Result], count: int) -> list[Result]:

@@ -11,7 +11,7 @@ from rafter_kv.data_commands.arguments import INTEGER_MAX, VALUE_CONDITIONS, par
 from rafter_kv.data_commands.dumped_deadlines import AHEAD, has_field_deadlines, moved_payload
 from rafter_kv.data_commands.field_arguments import parse_fields
 from rafter_kv.machine.batch import Batch
-from rafter_kv.machine.steps import OTHER, RESULT
+from rafter_kv.machine.steps import OTHER, RESULT, TIMING
 from rafter_kv.results import CommandError, Result
 from rafter_kv.state.databases import MARKS, without_mark
 
@@ -30,6 +30,7 @@ _RESULT_UNITS = {
     b"HPEXPIRETIME": 1,
     b"DUMP": 1,
     b"RAFTER.DUMP": 1,
+    TIMING: 1,
 }
 _OF_FIELDS = (b"HEXPIREAT", b"HPEXPIREAT", b"HGETEX", b"HSETEX")
 _RESTORE = (b"RESTORE", b"RESTORE-ASKING")
@@ -90,6 +91,8 @@ def in_group_time(command: Sequence[bytes], ahead_ms: int) -> Sequence[bytes]:
     name = command[0]
     if name in (b"EXPIREAT", b"PEXPIREAT"):
         return [*command[:2], _moved_time(name, command[2], ahead_ms), *command[3:]]
+    if name == TIMING:
+        return [name, _moved_time(b"PXAT", command[1], ahead_ms), *command[2:]]
     if name in _OF_FIELDS:
         return _with_moved_field_time(command, ahead_ms)
     if name in _RESTORE and has_field_deadlines(command[3]):

@@ -22,6 +22,7 @@ from rafter_kv.machine.steps import (
     RESULT,
     TOGETHER,
     TRANSACTION,
+    timing,
 )
 from rafter_kv.machine.wall_times import unit_of_result
 from rafter_kv.results import OK, Result
@@ -39,6 +40,7 @@ the results of all parts were delivered."""
 _LIFETIME_MAX: Final = 1 << 32
 """Seconds, or milliseconds, that certainly make a valid deadline."""
 _TRIES_MAX: Final = 16
+SHARED_WAIT_MILLISECONDS: Final = 250
 _SOUGHT_MILLISECONDS: Final = 1000
 """How long others begin at a group that has refused: to take what is behind it is in vain."""
 TOO_MANY: Final = "-BUSY Too many transactions over several groups; nothing was executed"
@@ -123,6 +125,7 @@ def execute_across(
     parts: Mapping[int, GroupPart],
     source: CommandSource,
     end: End,
+    is_shared: bool = False,
 ) -> None:
     """Execute a transaction of several groups; `parts` are by group.
 
@@ -130,10 +133,12 @@ def execute_across(
 
     `groups` are those of database 0, and take commands as they are in the parts. `source` is the
     connection, which executes nothing else until `end` is called.
+
+    One that `is_shared` by unrelated clients soon gives up waiting for locks, and ends with -BUSY.
     """
     lane = groups.lanes.take()
     if lane:
-        _Across(groups, lane, dict(parts), source, end).begin()
+        _Across(groups, lane, dict(parts), source, end, is_shared).begin()
     else:
         end(TOO_MANY)
 
@@ -149,10 +154,13 @@ class _Across:
 
     __slots__ = (
         "_end",
+        "_expiry_ms",
         "_failure",
         "_freeing",
         "_holding",
         "_home",
+        "_is_shared",
+        "_is_timed",
         "_lane",
         "_lanes",
         "_number",
@@ -171,8 +179,13 @@ class _Across:
         parts: dict[int, GroupPart],
         source: CommandSource,
         end: End,
+        is_shared: bool,
     ) -> None:
         self._lanes = groups.lanes
+        self._is_shared = is_shared
+        self._is_timed = self._lanes.has_timing()
+        self._expiry_ms = 0
+        """When the first watched key of the other groups expires; 0 for never."""
         self._lane = lane
         self._parts = parts
         self._source = source
@@ -228,6 +241,8 @@ class _Across:
                 self._failure = outcome
             if not is_unknown(outcome):
                 self._holding.remove(group)
+        elif due_ms := self._time_in(results):
+            self._expiry_ms = min(self._expiry_ms or due_ms, due_ms)
         if self._waiting:
             return
         refused, self._refused = self._refused, []
@@ -254,7 +269,7 @@ class _Across:
 
     def _decide(self, commands: list[list[bytes]]) -> None:
         words = [DECIDE, *[b"%d" % number for number in (self._number, *self._others)]]
-        self._submit(self._home, words, commands, self._decided)
+        self._submit(self._home, words, commands, self._decided, self._expiry_ms)
 
     def _decided(self, home: int, results: list[Result]) -> None:
         outcome = results[0]
@@ -265,12 +280,13 @@ class _Across:
             self._give_up(outcome)
         else:
             part = self._parts[home]
-            part.deliver(results[2 : 2 + len(part.commands)])
+            part.deliver(results[len(results) - len(part.commands) :])
             is_foreseen = all(self._parts[group].is_foreseen for group in self._others)
             for group in self._others:
                 self._waiting += 1
                 words = [FINISH, b"%d" % self._number, b"2" if is_foreseen else b"1"]
-                self._submit(group, words, self._places_for_results(group), self._finished)
+                places = self._places_for_results(group)
+                self._submit(group, words, places, self._finished, self._time_in(results))
             if is_foreseen:
                 # It is executed, and nobody sees the keys of the others before they have finished.
                 for group in self._others:
@@ -285,7 +301,7 @@ class _Across:
         if self._end is not None:
             is_told = outcome == OK
             count = len(part.commands)
-            part.deliver(results[2 : 2 + count] if is_told else [_REPLY_LOST] * count)
+            part.deliver(results[len(results) - count :] if is_told else [_REPLY_LOST] * count)
         if not self._waiting:
             if self._failure is None:
                 self._lanes.forget(self._home, self._number)
@@ -299,7 +315,7 @@ class _Across:
         for group in self._holding:
             self._free(group)
         if outcome == BEHIND_SCRIPT:
-            self._tries = 0
+            self._tries = _TRIES_MAX if self._is_shared else 0
         if outcome in (ABORTED, BEHIND_SCRIPT) and self._tries < _TRIES_MAX:
             self.begin()
         elif is_unknown(outcome):  # of a HOLD: it may hold keys for a while, and no more
@@ -326,12 +342,25 @@ class _Across:
         if self._end is None and not (self._waiting or self._freeing):
             self._lanes.give_back(self._lane)
 
+    def _time_in(self, results: list[Result]) -> int:
+        """Return the time that a step has returned, or 0."""
+        time_ms = results[2] if self._is_timed else None
+        return max(0, time_ms) if isinstance(time_ms, int) else 0
+
     def _submit(
-        self, group: int, step: list[bytes], commands: list[list[bytes]], then: TakeResults
+        self,
+        group: int,
+        step: list[bytes],
+        commands: list[list[bytes]],
+        then: TakeResults,
+        time_ms: int = 0,
     ) -> None:
         watched = [] if step[0] == FINISH else self._parts[group].watched
-        slot = StepResults(self._source, group, 2 + len(commands), then)
-        self._lanes.submit(self._lane, group, [[TOGETHER, *watched], step, *commands], slot)
+        head = [[TOGETHER, *watched], step]
+        if self._is_timed:
+            head.append(timing(time_ms, SHARED_WAIT_MILLISECONDS if self._is_shared else 0))
+        slot = StepResults(self._source, group, len(head) + len(commands), then)
+        self._lanes.submit(self._lane, group, head + commands, slot)
 
 
 def _returns_ok(marked: list[bytes]) -> bool:

@@ -79,13 +79,15 @@ class Outcome:
 class Transactions:
     """The holds and outcomes of one group, by the number of the transaction."""
 
-    __slots__ = ("aborted", "holds", "outcomes")
+    __slots__ = ("aborted", "holds", "outcomes", "timestamp_ms")
 
     def __init__(self) -> None:
         self.holds: dict[int, Hold] = {}
         self.outcomes: dict[int, Outcome] = {}
         self.aborted: dict[int, int] = {}
         """By transaction, when this group, which is its home, decided against it."""
+        self.timestamp_ms = 0
+        """While a batch is applied: the time for its commands, or 0 for that of the entry."""
 
     def __bool__(self) -> bool:
         return bool(self.holds or self.outcomes or self.aborted)

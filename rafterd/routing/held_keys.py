@@ -14,10 +14,12 @@ from rafter_kv.machine.steps import (
     TOO_LATE,
     keys_of,
     step_of,
+    wait_limit_ms,
 )
+from rafter_kv.state.databases import Databases
 from rafter_kv.state.transactions import hold_seconds
 from rafterd.routing.batch_forming import BATCH_COMMANDS_MAX
-from rafterd.routing.key_locks import Claim, KeyLocks
+from rafterd.routing.key_locks import STALE_MILLISECONDS, Claim, KeyLocks
 from rafterd.routing.requests import BRIEF_LOCK, Request
 
 WAIT_MILLISECONDS_MAX = 2000
@@ -84,7 +86,8 @@ class HeldKeys:
         name, number = step_of(commands)
         request.waits_since_ms = now_ms
         if name:
-            request.waits_until_ms = now_ms + self._wait_ms
+            wait_ms = min(self._wait_ms, wait_limit_ms(commands) or self._wait_ms)
+            request.waits_until_ms = now_ms + wait_ms
         if name == HOLD:
             # It may hold some of the keys, or all if an earlier attempt is in the log already.
             is_known = locks.is_held(number)
@@ -218,6 +221,20 @@ class HeldKeys:
             if self._renewed_ms.get(number, hold.stamp_ms) + 1000 * hold_seconds(number) < now_ms
         ]
 
+    def expiry_ms(self, databases: Databases, now_ms: int) -> int:
+        """Return up to which time expired keys may be removed.
+
+        A transaction's timestamp may be as early as its locks, and it must find its keys then.
+        A stale lock delays the removal only from the first deadline among its own keys on.
+        """
+        expiry_ms = now_ms
+        for number, lock in self._locks.held.items():
+            is_stale = lock.locked_ms + STALE_MILLISECONDS < now_ms
+            if is_stale and not lock.expiry_ms and number in self._machine.holds:
+                lock.expiry_ms = _unexpired_until_ms(lock, databases)
+            expiry_ms = min(expiry_ms, max(lock.locked_ms, lock.expiry_ms))
+        return expiry_ms
+
     def applied(self, requests: list[Request], now_ms: int) -> list[Request]:
         """Return the requests whose wait has ended, since these were applied or came to nothing."""
         ready: list[Request] = []
@@ -272,3 +289,10 @@ class HeldKeys:
 def _label(request: Request, lock: Claim, now_ms: int) -> int:
     is_brief = now_ms - min(lock.locked_ms, request.waits_since_ms) < BRIEF_MILLISECONDS
     return BRIEF_LOCK if is_brief else lock.number
+
+
+def _unexpired_until_ms(lock: Claim, databases: Databases) -> int:
+    if lock.keys is None:
+        return lock.locked_ms
+    times = [keyspace.next_change_ms(key) for keyspace in databases.used() for key in lock.keys]
+    return min([due_ms - 1 for due_ms in times if due_ms is not None], default=1 << 61)

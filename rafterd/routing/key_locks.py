@@ -36,6 +36,8 @@ class Claim:
         self.arrival = 0
         self.locked_ms = 0
         self.is_locked = False
+        self.expiry_ms = 0
+        """Keys that expire up to this time may be removed while it is locked; 0 if not known."""
         self.blocker: Claim | None = None
         self.parked: dict[Claim, None] = {}
         self.yields_to: Claim | None = None

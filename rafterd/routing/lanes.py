@@ -91,6 +91,10 @@ class RouterLanes(TransactionLanes):
         """See `TransactionLanes`."""
         return self._clock.elapsed_ms() + self._clock.epoch_ms
 
+    def has_timing(self) -> bool:
+        """See `TransactionLanes`."""
+        return self._router.feature_level >= EFFECTS_LEVEL
+
     def submit(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
         """See `TransactionLanes`."""
         name, number = step_of(commands)
@@ -111,7 +115,7 @@ class RouterLanes(TransactionLanes):
 
     def tick(self) -> None:
         """Renew leases, and tell the groups which of their transactions are finished."""
-        if self._leases and self._router.feature_level >= EFFECTS_LEVEL:
+        if self._leases and self.has_timing():
             self._renew(self._clock.elapsed_ms())
         for home in [*self._finished]:
             lane = self.take()

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, cast
 
 from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults, TransactionLanes
-from rafter_kv.machine.steps import FINISH, RESOLVE, TOGETHER, UNKNOWN
+from rafter_kv.machine.steps import FINISH, RESOLVE, TOGETHER, UNKNOWN, timing
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.state.transactions import Outcome
 from rafterd.routing.group_service import GroupService
@@ -51,7 +51,8 @@ class UnfinishedTransactions:
                 self._resolve_expired(group, service, executed)
                 for number, outcome in service.old_outcomes(OUTCOME_MILLISECONDS):
                     if self._may_begin(group, number):
-                        _Ending(self._lanes, group, number, self._ended).finish(outcome)
+                        ending = _Ending(self._lanes, group, number, self._ended)
+                        ending.finish(outcome, outcome.stamp_ms - service.time.ahead_ms)
 
     def tick(self) -> None:
         """Begin to end the holds whose leases have expired since the last look."""
@@ -94,6 +95,7 @@ class _Ending:
         "_lanes",
         "_number",
         "_others",
+        "_timestamp_ms",
     )
 
     def __init__(
@@ -109,6 +111,7 @@ class _Ending:
         self._number = number
         self._end = end
         self._found_executed: Callable[[int, int], None] | None = None
+        self._timestamp_ms = 0
         self._others: list[int] = []
         self._commands: Mapping[int, Sequence[Arguments]] = {}
 
@@ -122,7 +125,8 @@ class _Ending:
         self._submit(home, words, self._resolved)
 
     def _resolved(self, _home: int, results: list[Result]) -> None:
-        answer = results[1]
+        answer, timestamp_ms = results[1], results[-1]
+        self._timestamp_ms = timestamp_ms if isinstance(timestamp_ms, int) else 0
         if isinstance(answer, list) and answer[0] and self._found_executed is not None:
             self._found_executed(self._group, self._number)
             self._leave()
@@ -136,8 +140,9 @@ class _Ending:
     def _freed(self, _group: int, _results: list[Result]) -> None:
         self._leave()
 
-    def finish(self, outcome: Outcome) -> None:
+    def finish(self, outcome: Outcome, timestamp_ms: int) -> None:
         """Tell the other groups that the transaction was executed, and forget it."""
+        self._timestamp_ms = timestamp_ms
         self._others = [*outcome.groups]
         self._commands = outcome.commands
         self._finish_next()
@@ -167,6 +172,8 @@ class _Ending:
         commands: Sequence[list[bytes]] = (),
     ) -> None:
         if self._lane:
+            if self._lanes.has_timing():
+                commands = [timing(self._timestamp_ms), *commands]
             slot = StepResults(NO_CLIENT, group, 2 + len(commands), take)
             self._lanes.submit(self._lane, group, [[TOGETHER], step, *commands], slot)
         else:

@@ -348,6 +348,8 @@ class Workspaces(LocalWorkspaces):
         if self._held.is_idle:
             return now_ms
         times = [now_ms, *self._prepared.values(), *[each.now_ms for each in self._open.values()]]
+        if self._service.has_leases:
+            times.append(self._held.expiry_ms(self._machine.databases, now_ms))
         kept = [hold.commands[0] for hold in self._machine.holds.values() if hold.commands]
         return min(times + [time_of(command) for command in kept if command[0] == EFFECTS])
 

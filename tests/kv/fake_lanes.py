@@ -107,7 +107,9 @@ class FakeLanes(TransactionLanes):
             commands = [*commands[:-1], effects]
         if not front.watched_keys.are_unchanged(front.databases[group], commands[0][1:], now_ms):
             return [CHANGED] * len(commands)
-        results, waiting = begin_batch(self.transactions[group], commands, now_ms)
+        results, waiting = begin_batch(
+            self.transactions[group], commands, now_ms, front.databases[group]
+        )
         return results + [front.execute(group, [*command], now_ms) for command in waiting]
 
     def _close(self, group: int, number: int) -> Evaluator | None:

@@ -9,6 +9,9 @@ from tests.sim.plans import quick_with_transactions
 STEPS = "tests/kv/machine/test_steps.py::"
 ACROSS = "tests/kv/several_groups/test_transaction.py::"
 HELD_KEYS = "tests/daemon/routing/test_held_keys.py::"
+DETOURS = "tests/daemon/routing/test_detours.py::"
+REPORTS = "tests/daemon/routing/test_lock_reports.py::"
+TIMES = "tests/daemon/routing/test_transaction_times.py::"
 CRASHES = Sim(("node crash", "snapshot storm"), change=quick_with_transactions)
 
 MUTANTS = (
@@ -169,5 +172,83 @@ MUTANTS = (
             ),
         ),
         CRASHES,
+    ),
+    Mutant(
+        "recall-overtaken",
+        "a batch is sent behind those that the leader is handing back",
+        (
+            Change(
+                "rafterd.routing.outbound:Route.is_being_recalled",
+                "last.wanted_attempt == last.attempt",
+                "False",
+            ),
+        ),
+        Script((DETOURS + "test_nothing_follows_a_batch_that_is_being_recalled",)),
+    ),
+    Mutant(
+        "doubtful-batch-divided",
+        "a batch that may have been executed is sent again under another session",
+        (
+            Change(
+                "rafterd.routing.detours:_is_divisible",
+                "return False",
+                "pass",
+            ),
+        ),
+        Script(
+            (DETOURS + "test_a_batch_that_may_have_been_executed_keeps_its_session_and_sequence",)
+        ),
+    ),
+    Mutant(
+        "detour-left-in-doubt",
+        "a command passes a timed-out write of its connection that waits on a detour",
+        (
+            Change(
+                "rafterd.routing.detours:note_timeout",
+                "IDLE_MILLISECONDS_MAX / 1000",
+                "0",
+            ),
+        ),
+        Script(
+            (DETOURS + "test_a_connection_stays_behind_its_write_that_has_timed_out_on_a_detour",)
+        ),
+    ),
+    Mutant(
+        "repeated-write-passed",
+        "a read passes the waiting write before it when that is sent again",
+        (
+            Change(
+                "rafterd.routing.held_keys:HeldKeys.withdraw",
+                "each.ticket >= request.ticket",
+                "each is request",
+            ),
+        ),
+        Script((REPORTS + "test_a_read_does_not_pass_a_waiting_write_that_is_sent_again",)),
+    ),
+    Mutant(
+        "locked-keys-expire",
+        "a locked key is removed although it outlives the timestamp of its transaction",
+        (
+            Change(
+                "rafterd.routing.held_keys:HeldKeys.expiry_ms",
+                "return expiry_ms",
+                "return now_ms",
+            ),
+        ),
+        Script((TIMES + "test_a_key_that_expires_after_the_decision_is_found_by_the_transaction",)),
+    ),
+    Mutant(
+        "watched-expiry-ignored",
+        "home commits although a watched key of another group has expired",
+        (
+            Change(
+                "rafter_kv.machine.steps:begin_batch",
+                "0 < given_ms <= now_ms",
+                "False",
+            ),
+        ),
+        Script(
+            (TIMES + "test_a_watched_key_that_expires_before_the_decision_aborts_the_transaction",)
+        ),
     ),
 )

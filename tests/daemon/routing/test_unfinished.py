@@ -8,6 +8,8 @@ from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.machine.steps import FINISH, NO_ROOM, RESOLVE, UNKNOWN
 from rafter_kv.results import OK, Result
 from rafter_kv.state.transactions import Outcome
+from rafterd.routing.clock import Clock
+from rafterd.routing.group_time import GroupTime
 from rafterd.routing.lanes import LANES_MAX, RouterLanes
 from rafterd.routing.unfinished import UnfinishedTransactions
 
@@ -17,6 +19,7 @@ class Service:
 
     has_transactions = True
     has_leases = False
+    time = GroupTime(Clock(lambda: 7.0, lambda: 5.0))
 
     def __init__(self) -> None:
         self.holds: list[tuple[int, int]] = []
@@ -36,6 +39,8 @@ class Service:
 
 class Shard:
     """The leader of group 1, and the steps that it sends."""
+
+    feature_level = 1
 
     def __init__(self) -> None:
         self.steps: list[tuple[int, list[list[bytes]], Replies]] = []
