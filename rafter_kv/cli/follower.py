@@ -25,7 +25,7 @@ from rafter_kv.cli.import_commands import (
     commands_of,
 )
 from rafter_kv.cli.importer import PATIENCE_SECONDS
-from rafter_kv.cli.key_copies import Copy, are_equal, ask, read_source, read_target
+from rafter_kv.cli.key_copies import Copy, are_equal, ask, expiry_command, read_source, read_target
 from rafter_kv.cli.propagated import spec_of, translated
 from rafter_kv.cli.replica_link import History
 from rafter_kv.client.client import Client
@@ -68,6 +68,7 @@ class Follower:
         self._history = history
         self._database = database
         self._source = source
+        self._expiry = expiry_command(source)
         self._target = target
         self._tick = tick
         self._writer = ExactWriter(target)
@@ -200,7 +201,7 @@ class Follower:
 
     def _read(self, database: int, keys: list[bytes]) -> tuple[int, list[Copy]]:
         self._tick()
-        identity, offset, copies = read_source(self._source, database, keys)
+        identity, offset, copies = read_source(self._source, database, keys, self._expiry)
         if identity != self._history.identity:
             raise Unavailable("the source has another replication history")
         return offset, copies

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from rafter_kv.cli.all_groups import milliseconds
 from rafter_kv.cli.exact_writer import checked, patiently
 from rafter_kv.cli.import_commands import Command
 from rafter_kv.client.client import Client
@@ -32,21 +33,22 @@ def info_fields(text: bytes) -> dict[bytes, bytes]:
     return dict(line.partition(b":")[::2] for line in text.splitlines())
 
 
+def expiry_command(client: Client) -> bytes:
+    """Return the most exact command for deadlines that a server has."""
+    version = info_fields(ask(client, [b"INFO", b"server"])[0])[b"redis_version"]
+    return b"PEXPIRETIME" if int(version.partition(b".")[0]) >= 7 else b"PTTL"
+
+
 def read_source(
-    client: Client, database: int, keys: Sequence[bytes]
+    client: Client, database: int, keys: Sequence[bytes], expiry: bytes
 ) -> tuple[bytes, int, list[Copy]]:
     """Return a replication ID, an offset, and the keys as they are at exactly that offset."""
-    reads: list[Command] = [[b"INFO", b"replication"], [b"TIME"], *_reads(keys, b"PTTL")]
-    replies: list[Any] = checked(
-        ask(client, [b"SELECT", database], [b"MULTI"], *reads, [b"EXEC"])[-1]
-    )
-    fields, (seconds, microseconds) = info_fields(replies[0]), replies[1]
-    now_ms = int(seconds) * 1000 + int(microseconds) // 1000  # Redis 6 has no PEXPIRETIME
-    return (
-        fields[b"master_replid"],
-        int(fields[b"master_repl_offset"]),
-        _copies(replies[2:], now_ms),
-    )
+    reads: list[Command] = [[b"INFO", b"replication"], [b"TIME"], *_reads(keys, expiry)]
+    replies = ask(client, [b"SELECT", database], [b"MULTI"], *reads, [b"EXEC"])[-1]
+    checked(replies)
+    fields = info_fields(replies[0])
+    copies = _copies(replies[2:], milliseconds(*replies[1]) if expiry == b"PTTL" else 0)
+    return fields[b"master_replid"], int(fields[b"master_repl_offset"]), copies
 
 
 def read_target(client: Client, database: int, keys: Sequence[bytes]) -> list[Copy]:
@@ -68,7 +70,8 @@ def _copies(replies: list[Any], base_ms: int) -> list[Copy]:
 def are_equal(one: Copy, other: Copy, now_ms: int) -> bool:
     """Tell whether two copies are the same to an application. Raises RdbError.
 
-    Of consumer groups, the position and the pending entries count, but no idle times.
+    Of consumer groups, only the position and the pending entries count: Redis does not propagate
+    all else, and large streams would be copied again at the cutover.
     """
     is_timely = abs((one.expires_ms or 0) - (other.expires_ms or 0)) <= TOLERANCE_MS
     if is_timely and (one.payload or b"")[:-10] == (other.payload or b"")[:-10]:

@@ -1,8 +1,14 @@
+from pathlib import Path
+
 import pytest
 
-from rafter_kv.cli.key_copies import Copy, are_equal
+from rafter_kv.cli.key_copies import Copy, are_equal, expiry_command, read_source
 from rafter_kv.rdb.payload import dump
 from rafter_kv.rdb.values import ConsumerGroup, HashData, ListData, SetData, StreamData, Value
+from tests.kv.cli.test_replica_link import client_of
+from tests.kv.rdb.contents import LATER
+from tests.kv.rdb.test_payload import with_redis
+from tests.kv.redis_comparison import running_redis_port
 
 NOW = 100_000
 MISSING = Copy(None, None)
@@ -31,3 +37,14 @@ def test_copies_are_compared_by_what_applications_see(
     one: Copy, other: Copy, expected: bool
 ) -> None:
     assert are_equal(one, other, NOW) == are_equal(other, one, NOW) == expected
+
+
+@with_redis
+def test_deadlines_are_read_exactly_where_the_server_allows_it(tmp_path: Path) -> None:
+    with running_redis_port(tmp_path) as port, client_of(port) as client:
+        client.call("SET", "k", "v", "PXAT", LATER)
+        assert expiry_command(client) == b"PEXPIRETIME"
+        for expiry, error_ms in ((b"PEXPIRETIME", 0), (b"PTTL", 1000)):
+            found, missing = read_source(client, 0, [b"k", b"none"], expiry)[2]
+            assert abs((found.expires_ms or 0) - LATER) <= error_ms
+            assert missing == MISSING
