@@ -45,6 +45,7 @@ class _Commands:
             part = by_detour.get(number)
             if part is None:
                 part = by_detour[number] = _Commands(self.since_seconds)
+            part.since_seconds = min(part.since_seconds, self.since_seconds)
             if at in sizes:
                 part.units.append((len(part.commands), sizes[at]))
             part.commands.append(self.commands[at])
@@ -91,7 +92,7 @@ class Detours:
         numbers: dict[CommandSource, int] = {}
         _choose(outbound, locks, numbers)
         is_mixed = len({numbers.get(each, 0) for each in _connections_on(route)}) > 1
-        return is_mixed or self._is_late(outbound, now_seconds)
+        return is_mixed or any(self._is_late(each, now_seconds) for each in route.outstanding)
 
     def divert(self, route: Route, tickets: dict[int, OutboundBatch], now_seconds: float) -> None:
         """Redistribute the commands of a route whose batches were all handed back.

@@ -762,3 +762,14 @@ def test_small_batches_behind_a_shared_entry_wait_for_it_and_large_ones_do_not()
         bench.submit("a", *["SET k 1"] * count)
         bench.turn()
         assert bench.entry_sizes() == sizes
+
+
+def test_a_backlog_of_expired_keys_is_removed_without_further_ticks() -> None:
+    bench = Bench().lead()
+    bench.write(*[f"SET {number} v PX 10" for number in range(200)])
+    bench.now_seconds += 1
+    bench.service.expire_due_keys()
+    for _ in range(5):
+        bench.turn()
+        bench.acknowledge()
+    assert (bench.machine.key_count, len(bench.service.in_flight)) == (0, 0)

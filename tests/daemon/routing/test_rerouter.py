@@ -80,3 +80,21 @@ def test_nothing_reaches_the_new_owner_before_the_old_one_has_answered_all() -> 
     again = only(advance())
     assert [b" ".join(each) for each in again.commands] == [b"SET a 1", b"GET a", b"SET a 2"]
     assert (again.to, again.request.epoch, slot.replies[0]) == ((3, 0), 1, "+OK")
+
+
+def test_the_refused_commands_of_a_connection_go_to_one_group_at_a_time() -> None:
+    bench, table = leading(), founding_table(1).with_moved(1, UPPER, 2)
+    bench.shared.set_route(2, 3, 1)
+    rerouter = Rerouter(bench.router, founding_table(1))
+    bench.send("SET b 1", "SET a 1")
+    ticket = only(bench.taken()).request.ticket
+    bench.router.receive_reply(
+        Reply(ticket, 1, ReplyStatus.DONE, 0, [MOVED] * 2, True, 2, 5, table.pack())
+    )
+    for group in (1, 2, 1):
+        rerouter.advance()
+        if group == 2:
+            rerouter.submit(1, [b"GET", b"b"], False, bench.connection.slot(1), 0)
+        request = only(bench.round()).request
+        assert request.batch.group == group
+        bench.reply(request)
