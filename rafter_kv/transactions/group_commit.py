@@ -204,7 +204,7 @@ class GroupCommit:
             if members:
                 parts = _merged(members) if len(members) > 1 else members[0].parts
                 end = partial(self._ended, commit)
-                execute_across(self._front_end, parts, members[0].source, end)
+                execute_across(self._front_end, parts, members[0].source, end, len(members) > 1)
             else:
                 self._release(commit)
             yield commit.size_bytes // (4 * _ARGUMENT_BYTES)
