@@ -30,6 +30,14 @@ def test_entries_remove_expired_fields_incrementally_on_all_replicas_alike() -> 
     assert (len(stored[b"h"]), group.run("DBSIZE"), group.machine.next_deadline_ms) == (1, 1, None)
 
 
+def test_a_watched_hash_changes_when_a_field_is_due_even_before_its_removal() -> None:
+    group = Group()
+    group.run(setting("h", 1, 10), "HSET h stays 1")
+    tokens: Any = group.machine.lookup(([[b"RAFTER.WATCH", b"h"]], group.now_ms))[0]
+    assert group.machine.are_unchanged([b"0", b"h", *tokens], group.now_ms + 9)
+    assert not group.machine.are_unchanged([b"0", b"h", *tokens], group.now_ms + 10)
+
+
 def test_expiry_emits_the_events_of_redis() -> None:
     group = Group()
     group.run(setting("h", 2, 10), "HPEXPIRE h 20 FIELDS 1 f0")
