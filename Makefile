@@ -201,6 +201,7 @@ bench: $(STAMP) ## Measure core, log, transport, snapshots, idle nodes and trans
 	$(BIN)/python -m bench.transport
 	$(BIN)/python -m bench.snapshots
 	$(BIN)/python -m bench.idle
+	$(BIN)/python -m bench.waiting_clients
 	$(BIN)/python -m bench.transactions
 	$(BIN)/python -m bench.scripts
 	$(BIN)/python -m bench $(ARGS)

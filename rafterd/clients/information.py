@@ -58,6 +58,7 @@ def node_information(
         "Clients": {
             "connected_clients": shared.total(Counter.CLIENTS),
             "blocked_clients": shared.total(Counter.CLIENTS_BLOCKED),
+            "total_blocking_keys": shared.total(Counter.BLOCKING_KEYS),
             "maxclients": config.client.connections_max * shared.shards,
             "tracking_clients": shared.total(Counter.TRACKING_CLIENTS),
         },

@@ -346,6 +346,7 @@ class GroupHost(EngineOwner):
     def publish(self) -> None:
         """Store counters, and see what has changed and which snapshots are due. Every 0.1 s."""
         counters, transport = self._counters, self.exchanger.counters
+        counters[Counter.BLOCKING_KEYS] = self.key_waits.key_count
         counters[Counter.CLIENTS_BLOCKED] = len(self.key_waits)
         counters[Counter.TRANSACTIONS] = self.lanes.under_way
         counters[Counter.PEER_FRAMES_SENT_TOTAL] = transport.frames_sent_total

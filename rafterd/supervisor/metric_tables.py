@@ -223,6 +223,7 @@ SHARD_GAUGES = (
     ShardMetric(
         "rafter_clients_blocked", Counter.CLIENTS_BLOCKED, "Clients that wait for keys (BLPOP)."
     ),
+    ShardMetric("rafter_blocking_keys", Counter.BLOCKING_KEYS, "Keys that clients wait for."),
     ShardMetric(
         "rafter_tracking_clients", Counter.TRACKING_CLIENTS, "Clients told when keys change."
     ),

@@ -145,6 +145,7 @@ def test_an_element_moves_between_groups_to_who_waits_for_it(cluster: Cluster) -
     waiter = threading.Thread(target=lambda: found.append(connect(port).blmove("q1", "q2", 20)))
     waiter.start()
     wait_for(lambda: client.info("clients")["blocked_clients"], "it waits")
+    assert client.info("clients")["total_blocking_keys"] == 1
     client.rpush("q1", "job")
     waiter.join()
     assert found == [b"job"]
