@@ -28,6 +28,7 @@ from rafter_kv.data_commands.stream_reading import ReadRequest
 from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
 from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
+from rafter_kv.machine.steps import TOO_LATE
 from rafter_kv.results import BY_KEY, NO_ARRAY, CommandError, Result, is_error
 from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.slot_table import MOVED
@@ -43,7 +44,8 @@ _OVERDUE: Final = 1
 _QUEUED: Final = 2
 _CALLED: Final = 3
 
-_NO_LEADER: Final = "-CLUSTERDOWN No "
+_TRANSIENT: Final = ("-CLUSTERDOWN No ", TOO_LATE)
+"""Errors of a try that was not executed, for want of a leader or because its keys are locked."""
 
 
 class BlockedCommand(KeyWaiter):
@@ -321,13 +323,13 @@ class BlockedCommand(KeyWaiter):
                 self._found.append((key, entries))
             self._called.pop(group, None)
             self._continue()
-        elif isinstance(result, str) and result.startswith(_NO_LEADER) and self._may_wait_on():
+        elif isinstance(result, str) and result.startswith(_TRANSIENT) and self._may_wait_on():
             self._continue()
         else:
             self._end(result)
 
     def _may_wait_on(self) -> bool:
-        """Tell whether the next leader of the group that was tried will know when to call."""
+        """Tell whether the leader of the group that was tried will know when to call."""
         has_ids = self._blocking.resume is None or bool(self.places[self._tried].seen)
         return has_ids and not (self._is_expired or self._is_across)
 

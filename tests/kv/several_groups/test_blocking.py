@@ -8,7 +8,10 @@ from typing import Any
 import pytest
 import redis
 
+from rafter_kv.front_end.reply_slot import deliver
+from rafter_kv.machine.steps import TOO_LATE
 from rafter_kv.slots import slot_of
+from rafterd.routing.router import NO_LEADER
 from tests.kv.connection.test_connection import until
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.raw_client import RawClient, request
@@ -333,5 +336,18 @@ def test_a_try_that_a_migration_refuses_is_repeated(
             connection: Any = next(iter(front_end.clients.connections.values()))
             server.call(connection.blocked.expire)
         server.call(lambda: front_end.move([slot_of(moved)], 9))
+        server.call(front_end.release)
+        assert client.reply() == array(b"k", b"one")
+
+
+@pytest.mark.parametrize("error", [NO_LEADER, TOO_LATE])
+def test_a_command_outwaits_an_election_and_a_lock(server: FakeServer, error: str) -> None:
+    front_end = server.front_end
+    with RawClient(server.port) as client:
+        client.command(b"RPUSH", b"k", b"one")
+        server.call(front_end.hold)
+        client.send(request(b"BLPOP", b"k", b"0"))
+        until(lambda: front_end.pending_count == 1)
+        server.call(lambda: deliver([front_end._pending.pop()[3]], [0], [error]))
         server.call(front_end.release)
         assert client.reply() == array(b"k", b"one")
