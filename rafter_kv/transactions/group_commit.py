@@ -120,7 +120,9 @@ class GroupCommit:
             member.keys.append(_PIPELINES)
         is_read = not (member.watched or any(True in part.writes for part in parts.values()))
         if is_read and front_end.feature_level >= EFFECTS_LEVEL:
-            VersionedRead(front_end, parts, source, partial(self._read, member)).begin()
+            VersionedRead(
+                front_end, parts, source, partial(self._read, member), is_pipeline
+            ).begin()
         else:
             self._admit(member)
 

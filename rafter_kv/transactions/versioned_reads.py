@@ -47,16 +47,25 @@ class Answers(Replies):
 
 
 class VersionedRead:
-    """Executes parts that only read. It ends with CHANGED if they have to be read under locks."""
+    """Executes parts that only read. It ends with CHANGED if they have to be read under locks.
+
+    With `is_pipeline` a group that is down fails only its own commands.
+    """
 
     def __init__(
-        self, groups: Groups, parts: Mapping[int, GroupPart], source: CommandSource, end: End
+        self,
+        groups: Groups,
+        parts: Mapping[int, GroupPart],
+        source: CommandSource,
+        end: End,
+        is_pipeline: bool,
     ) -> None:
         self._groups = groups
         self._table = groups.table
         self._parts = parts
         self._source = source
         self._end = end
+        self._is_pipeline = is_pipeline
         # Of each page: group, database, keys, and the version followed by the results.
         self._pages: list[tuple[int, int, list[bytes], list[Result]]] = []
         self._waiting = 1
@@ -87,7 +96,9 @@ class VersionedRead:
     def _validate(self) -> Work:
         for group, database, keys, replies in self._pages:
             version = replies[0]
-            assert isinstance(version, bytes), "an error would have ended the read"
+            if not isinstance(version, bytes):
+                replies[:] = [version] * len(replies)
+                continue
             for at in range(0, len(keys), _PAGE_ARGUMENTS):
                 request = [VERSION, version, *keys[at : at + _PAGE_ARGUMENTS]]
                 self._send(group, [with_mark(database, request)])
@@ -110,7 +121,9 @@ class VersionedRead:
         if MOVED in replies:
             self._outcome = MOVED
         elif is_error(replies[0]):
-            self._outcome = replies[0]
+            is_down = str(replies[0]).startswith("-CLUSTERDOWN")
+            if self._is_validating or not (is_down and self._is_pipeline):
+                self._outcome = replies[0]
         self._waiting -= 1
         if self._waiting:
             return

@@ -63,3 +63,12 @@ def test_a_read_follows_slots_that_move() -> None:
         client.server.call(lambda: client.front.move([slot_of(b"a")], 9))
         client.server.call(client.front.release)
         assert client.replies(1) == [[b"1", b"2"]]
+
+
+def test_a_group_that_is_down_fails_only_the_reads_that_need_it() -> None:
+    with connected() as client:
+        client.run("MSET a 1 b 2")
+        error = client.front.failure = "-CLUSTERDOWN no leader"
+        client.front.failing_groups = {client.front.group_of(b"c")}
+        assert client.pipeline("GET c", "MGET a b", "MGET a c") == [error, [b"1", b"2"], error]
+        assert client.multi("GET a", "GET c") == error
