@@ -6,6 +6,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
 import redis
 
 from tests.cluster.kit import Cluster, running_cluster, wait_for
@@ -51,8 +52,11 @@ def accounts_of(client: Any) -> list[int]:
     return [int(value) for value in pipeline.execute()]
 
 
-def test_no_money_is_lost_or_made_while_a_node_dies(tmp_path: Path) -> None:
+def test_no_money_is_lost_or_made_while_a_node_dies(
+    tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
     is_over = threading.Event()
+    request.addfinalizer(is_over.set)
     moved, sums, strange = [0], [0], list[str]()
 
     def work(port: int, seed: int) -> None:

@@ -9,6 +9,7 @@ import pytest
 from rafter_kv.machine.steps import TOO_LATE
 from rafter_kv.results import CHANGED
 from rafterd.routing import held_keys
+from rafterd.routing.router import READ_LOST
 from tests.daemon.transaction_simulation import STEP_WAITS_MILLISECONDS, run
 
 SEEDS = 8
@@ -32,7 +33,8 @@ def test_without_faults_transactions_are_executed_unless_too_many_want_the_same_
     )
     assert set(outcomes) <= {"+OK", TOO_LATE}
     assert outcomes["+OK"] > outcomes[TOO_LATE]
-    assert {each.result for each in cluster.operations if type(each.result) is str} <= {TOO_LATE}
+    errors = {each.result for each in cluster.operations if type(each.result) is str}
+    assert errors <= {TOO_LATE, READ_LOST}  # even without faults, a request may reach a follower
 
 
 @pytest.mark.usefixtures("_short_waits")
