@@ -8,10 +8,10 @@ costs no entry in the log, and one that was called and goes away leaves the keys
 A try does not time out while it may have taken something (`Replies.needs_outcome`). If the client
 has gone when the answer comes, what was taken is put back.
 
-Keys may lie in several groups. BLPOP and its like then try the group with the earliest ready key,
-after the groups of earlier keys have confirmed that those are still empty: a transaction may have
-filled them too. For other commands each try is a transaction. At feature level 1, where that would
-copy whole streams, these are read group by group.
+Keys may be in several groups. BLPOP and its like then try the group with the earliest ready key. If
+other groups have earlier keys, they are asked again, and the try is a transaction with those that
+answer. For other commands each try is a transaction. At feature level 1, where that would copy
+whole values, pops and stream reads go group by group.
 
 When slots move, the command is divided anew and registers with the new owners; it keeps its
 timeout, its age and the stream IDs that `$` stood for.
@@ -172,6 +172,22 @@ class BlockedCommand(KeyWaiter):
         ids = [command[at - count] for at in self._parts[group]]
         return [*command[: -2 * count], *keys, *ids]
 
+    def _with_earlier_keys(self, group: int) -> list[bytes]:
+        """Return the pop up to a group's ready key; nothing unless that needs other groups."""
+        if len(self._parts) == 1 or not self._blocking.is_divisible:
+            return []
+        index, own = self._called[group], self._parts[group]
+        last = own[-1] if index == ANY_KEY else own[index]
+        parts = [
+            positions
+            for other, positions in self._parts.items()
+            if positions[0] <= last and self._states.get(other) != _OVERDUE
+        ]
+        if len(parts) == 1 or self._groups.key_waits.feature_level < EFFECTS_LEVEL:
+            return []
+        keys = [self._keys[at] for at in sorted(chain.from_iterable(parts)) if at <= last]
+        return [self._command[0], *keys, self._command[-1]]
+
     # Called by `KeyWaits` ---------------------------------------------------------------------
 
     def call(self, group: int, index: int = ANY_KEY) -> None:
@@ -286,12 +302,13 @@ class BlockedCommand(KeyWaiter):
         is_in_doubt = position > 0 and self._blocking.is_divisible and not self._is_expired
         if is_in_doubt and not self._is_first(group, position):
             return
-        command = self._part_for(group, self._called[group])
+        joint = self._with_earlier_keys(group)
+        command = joint or self._part_for(group, self._called[group])
         for tried in [*self._called] if self._is_across else [group]:
             del self._called[tried], self._states[tried]
         self._is_trying, self._tried, self._confirmed = True, group, 0
         attempt = _Attempt(self._slot.connection, self)
-        if self._is_across:
+        if self._is_across or joint:
             job = Job(attempt)
             job.steps.append(Step(self._groups.database, command, 0))
             self._groups.coordinator.submit(job)

@@ -10,11 +10,13 @@ import redis
 
 from rafter_kv.front_end.reply_slot import deliver
 from rafter_kv.machine.steps import TOO_LATE
+from rafter_kv.script_requests import OPEN
 from rafter_kv.slots import slot_of
 from rafterd.routing.router import NO_LEADER
 from tests.kv.connection.test_connection import until
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.raw_client import RawClient, request
+from tests.kv.transactions.kit import connected
 
 NOTHING = b"*-1\r\n"
 
@@ -351,3 +353,13 @@ def test_a_command_outwaits_an_election_and_a_lock(server: FakeServer, error: st
         server.call(lambda: deliver([front_end._pending.pop()[3]], [0], [error]))
         server.call(front_end.release)
         assert client.reply() == array(b"k", b"one")
+
+
+def test_a_later_key_is_popped_only_while_the_earlier_ones_are_locked() -> None:
+    with connected() as client:
+        client.pipeline("RPUSH a urgent", "RPUSH b later")
+        assert client.run("BLPOP a b c 0") == [b"a", b"urgent"]
+        assert not client.requests(OPEN)
+        assert client.run("BLPOP a b c 0") == [b"b", b"later"]
+        locked = {group for group, _ in client.requests(OPEN)}
+        assert locked == {client.front.group_of(b"a"), client.front.group_of(b"b")}
