@@ -28,7 +28,7 @@ ERROR_CODES: Final = frozenset((
     "BUSY", "BUSYGROUP", "BUSYKEY", "CLUSTERDOWN", "CROSSSLOT", "ERR", "EXECABORT", "INVALIDOBJ",
     "MISCONF", "NOAUTH", "NOGROUP", "NOIMAGE", "NOLOG", "NOPERM", "NOPROTO", "NOSCRIPT",
     "NOSNAPSHOT", "NOTBUSY", "OOM", "READONLY", "TIMEOUT", "TRYAGAIN", "UNBLOCKED", "UNKILLABLE",
-    "WRONGPASS", "WRONGTYPE",
+    "WRONGPASS", "WRONGTYPE", "IOERR", "NOMASTERLINK", "NOQUORUM",
 ))  # fmt: skip
 """The server's own error codes. Only these become metric labels and INFO fields."""
 OTHER_ERROR: Final = "OTHER"

@@ -285,7 +285,7 @@ class _Across:
             for group in self._others:
                 self._waiting += 1
                 words = [FINISH, b"%d" % self._number, b"2" if is_foreseen else b"1"]
-                places = self._places_for_results(group)
+                places = [] if is_foreseen else self._places_for_results(group)
                 self._submit(group, words, places, self._finished, self._time_in(results))
             if is_foreseen:
                 # It is executed, and nobody sees the keys of the others before they have finished.

@@ -220,7 +220,7 @@ class GroupService(GroupAnswers):
         super().__init__(replica, machine, clock, counters, replies)
         self._buggify = buggify
         self.held_keys = HeldKeys(machine, request_timeout_seconds)
-        self._lock_reports = LockReports(self, self.held_keys, scheduler, self.enqueue)
+        self._lock_reports: LockReports | None = None
         self._may_expire_more = False
         self._is_settled = False
         self._scheduler = scheduler
@@ -297,11 +297,11 @@ class GroupService(GroupAnswers):
         name = request.batch.commands[0][0]
         if name == RECALL:
             if self.is_settled:
-                self._lock_reports.recall(request)
+                self._reports().recall(request)
         elif not self.is_settled:
             self.answer(request, ReplyStatus.NOT_LEADER)
         elif name == LEASE:
-            self._lock_reports.renew(request)
+            self._reports().renew(request)
         else:
             if self._lingering:
                 self._end_lingering()
@@ -311,8 +311,13 @@ class GroupService(GroupAnswers):
     def _admit(self, request: Request) -> list[Request]:
         admitted = self.held_keys.admit(request, self.now_ms())
         if not admitted and self.has_leases:
-            self._lock_reports.wait_began(request)
+            self._reports().wait_began(request)
         return admitted
+
+    def _reports(self) -> LockReports:
+        if self._lock_reports is None:
+            self._lock_reports = LockReports(self, self.held_keys, self._scheduler, self.enqueue)
+        return self._lock_reports
 
     def _accept_write(self, request: Request) -> bool:
         """Get a batch with writes ready for the queue, or answer it and return False."""
@@ -405,7 +410,7 @@ class GroupService(GroupAnswers):
         else:
             withdrawn, ready = self.held_keys.withdraw(earlier, self.now_ms())
             if self.has_leases:  # so that the router need not reckon with these attempts
-                self._lock_reports.hand_back(withdrawn)
+                self._reports().hand_back(withdrawn)
             self.enqueue(ready)
         return False
 
@@ -504,6 +509,7 @@ class GroupService(GroupAnswers):
     def leadership_lost(self) -> None:
         """Refuse all waiting requests; none of them was proposed."""
         self.waiting.clear()
+        self._lock_reports = None  # it refers to this object
         if self.scripts is not None:
             self.scripts.leadership_lost()
         waiting = [request for round_ in self._read_rounds.values() for request in round_.requests]

@@ -153,5 +153,6 @@ def test_every_word_of_a_shard_that_counts_is_exported() -> None:
         Counter.MEMORY_BYTES_MAX,
     }
     internal |= {Counter.FORMER_PEER}
+    information |= {Counter.SAVING, Counter.SAVE_FAILED, Counter.SAVED_SECONDS}  # of BGSAVE
     cluster = {Counter.NODES_DOWN, Counter.GROUPS_UNDERREPLICATED, Counter.LAST_BACKUP_MS}
     assert exported | cluster | summary | internal | information == set(Counter)

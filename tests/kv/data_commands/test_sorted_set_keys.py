@@ -15,7 +15,7 @@ def test_a_result_takes_the_place_of_a_value_and_its_deadline() -> None:
     keyspace = KeySpace()
     keyspace.put(b"key", b"text")
     keyspace.set_deadline(b"key", 50)
-    assert store(keyspace, b"key", [(2.0, b"b"), (1.0, b"a")], 1) == 2
+    assert store(keyspace, b"key", [(2.0, b"b"), (1.0, b"a")], 1, b"zunionstore") == 2
     members = read_sorted_set(keyspace, b"key", 100)
     assert members is not None
     assert list(members.order()) == [(1.0, b"a"), (2.0, b"b")]
@@ -24,7 +24,7 @@ def test_a_result_takes_the_place_of_a_value_and_its_deadline() -> None:
 def test_an_empty_result_removes_what_was_there() -> None:
     keyspace = KeySpace()
     keyspace.put(b"key", b"text")
-    assert store(keyspace, b"key", [], 1) == 0
+    assert store(keyspace, b"key", [], 1, b"zunionstore") == 0
     assert keyspace.key_count == 0
     assert take_sorted_set(keyspace, b"key", 1) is None
 
