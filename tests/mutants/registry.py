@@ -8,6 +8,7 @@ from tests.mutants import (
     patches_members,
     patches_migrations,
     patches_moves,
+    patches_order,
     patches_reads,
     patches_replacing,
     patches_scripts,
@@ -27,6 +28,7 @@ MODULES = (
     patches_members,
     patches_migrations,
     patches_moves,
+    patches_order,
     patches_transactions,
     patches_scripts,
 )

@@ -84,7 +84,11 @@ class Connection:
 
     def send(self, commands: Sequence[Words]) -> None:
         """Send commands in one piece."""
-        self._writer.write(b"".join(map(encode, commands)))
+        self.send_bytes(b"".join(map(encode, commands)))
+
+    def send_bytes(self, data: bytes) -> None:
+        """Send any part of encoded commands."""
+        self._writer.write(data)
 
     async def receive(self, seconds: float = ANSWER_SECONDS) -> Any:
         """Return the next reply. Raises LostError if it does not come in time, or at all."""

@@ -19,6 +19,7 @@ from tests.sim.message_faults import REPLIES_LOST
 from tests.sim.migrator import ABORTED, COMMITTED, CREATED
 from tests.sim.mover import MOVED
 from tests.sim.ownership import KEYS_MOVED, MIGRATION_STEPS, REROUTED
+from tests.sim.pipelines import ORDERED
 from tests.sim.plans import Plan
 from tests.sim.simulation import ALONE, Simulation
 from tests.sim.steps import STEPS
@@ -134,7 +135,7 @@ class Summary:
         yield f"faults while nodes and replicas move: {self._rarest(STRUCK)}"
         if self.tally[COMMITTED] or self.tally[ABORTED]:
             counted = (COMMITTED, ABORTED, CREATED, KEYS_MOVED, REROUTED, REPLIES_LOST, COUNTED)
-            yield ", ".join(f"{name} {self.tally[name]}" for name in counted)
+            yield ", ".join(f"{name} {self.tally[name]}" for name in (*counted, ORDERED))
             strikes = sum(self.tally[name] for name in AIMED)
             yield f"{strikes} faults aimed at steps of migrations: {self._rarest(AIMED)}"
         speed = self.operations / self.cpu_seconds if self.cpu_seconds else 0.0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slots import SLOT_COUNT, slot_of
@@ -29,7 +29,8 @@ CANCEL_CHANCE = 0.15
 """For each goal."""
 STRIKE_CHANCE = 0.15
 BURST_CHANCE = 0.6
-"""Both for each step of a migration."""
+RACE_CHANCE = 0.25
+"""All for each step of a migration."""
 LOST_REPLIES_CHANCE = 0.2
 """For each chunk."""
 
@@ -55,6 +56,7 @@ class Migrator:
         self._client = client
         self._tags = tags
         self._load: Sequence[SimClient] = ()
+        self._race: Callable[[], None]
         self._leaders: dict[int, int] = {}
         """By group, the node that applied its latest step."""
         self._is_over = False
@@ -63,7 +65,8 @@ class Migrator:
         self._late_until = 0.0
         """Until then an unanswered request may still be executed."""
 
-    def begin(self, load: Sequence[SimClient]) -> None:
+    def begin(self, load: Sequence[SimClient], race: Callable[[], None]) -> None:
+        self._race = race
         self._load = [*load]
         self._ownership.on_step = self._on_step
         self._look()
@@ -129,6 +132,8 @@ class Migrator:
             client = world.draw.choice(self._load)
             for _ in range(2):
                 world.after(world.between(1e-4, 0.1), client.hurry)
+        if world.chance(RACE_CHANCE):
+            world.after(0.0, self._race)
         if step == COPYING and self._plan.fault_kinds and world.chance(LOST_REPLIES_CHANCE):
             self._lose_replies()
         if world.chance(STRIKE_CHANCE):

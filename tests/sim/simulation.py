@@ -36,6 +36,7 @@ from tests.sim.migrator import GROUPS_MAX, Migrator
 from tests.sim.mover import Mover
 from tests.sim.nodes import SimNode, newest_map
 from tests.sim.operator import Operator
+from tests.sim.pipelines import Pipelines
 from tests.sim.plans import LEAD_SECONDS, Invitation, Plan, make_plan
 from tests.sim.scripts import cancel_fibers
 from tests.sim.takers import Takers
@@ -137,6 +138,7 @@ class Cluster:
             has_scripts=plan.has_transactions,
         )
         self.clients: list[SimClient] = []
+        self._pipelines: Pipelines | None = None
         self._census: Census | None = None
         self._mover = self._make_mover() if plan.has_moves else None
         self._transactors = self._make_transactors() if plan.has_transactions else None
@@ -223,7 +225,9 @@ class Cluster:
             self.world, self.plan, self.nodes, self.checks.ownership, self.faults,
             self._make_idle_client(), self.workload.tags,
         )  # fmt: skip
-        migrator.begin(self.clients)
+        loop = self._make_loop("of pipelines")
+        self._pipelines = Pipelines(self.world, loop, self.plan, self.nodes, self.workload.tags)
+        migrator.begin(self.clients, self._pipelines.race)
         if self.world.chance(CENSUS_CHANCE):
             self._census = Census(self.world, self._make_loop("census"), self.plan, self.nodes)
         return migrator
@@ -422,6 +426,8 @@ class Cluster:
                 self.world.violated("a command was never answered, and its connection never closed")
         if self._transactors is not None:
             self._transactors.finish(DRAIN_SECONDS)
+        if self._pipelines is not None:
+            self._pipelines.finish(2 * DRAIN_SECONDS)
         if self._census is not None:
             self._census.finish(DRAIN_SECONDS)
 

@@ -9,6 +9,7 @@ from rafterd.testing.world import Violation, World
 from tests.sim.campaign import AIMED, Summary, run_seed
 from tests.sim.migrator import COMMITTED, CREATED
 from tests.sim.ownership import KEYS_MOVED, REROUTED, Ownership
+from tests.sim.pipelines import ORDERED
 from tests.sim.plans import small_with_migrations
 
 
@@ -17,7 +18,7 @@ def test_slots_move_under_faults_that_are_aimed_at_their_handover() -> None:
     for seed in (4, 11, 16, 19):
         summary.add(run_seed(seed, small_with_migrations))
     assert [(run.seed, run.violation) for run in summary.violated] == []
-    assert all(summary.tally[name] for name in (COMMITTED, CREATED, KEYS_MOVED, REROUTED))
+    assert all(summary.tally[name] for name in (COMMITTED, CREATED, KEYS_MOVED, REROUTED, ORDERED))
     assert AIMED & summary.tally.keys()
 
 

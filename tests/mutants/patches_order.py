@@ -1,0 +1,43 @@
+"""Mutants of a connection's order across groups, and of atomic reads of several groups."""
+
+from __future__ import annotations
+
+from tests.mutants.mutant import Mutant, Sim
+from tests.mutants.patching import Change
+from tests.sim.plans import Plan, small_with_migrations
+
+
+def has_plain_commands_only(plan: Plan) -> bool:
+    """Take plans in which only the clients of pipelines can see these bugs."""
+    return plan.nodes > 1 and not small_with_migrations(plan).has_transactions
+
+
+NO_FAULTS = Sim((), has_plain_commands_only, small_with_migrations)
+ORDER = "rafter_kv.connection.command_order:CommandOrder."
+
+MUTANTS = (
+    Mutant(
+        "overtakes-in-another-group",
+        "commands for one group are sent while earlier ones for another group are unanswered",
+        (Change(ORDER + "end_run", "(is_same or self._slots[0] is slot)", "True"),),
+        NO_FAULTS,
+    ),
+    Mutant(
+        "pipeline-scattered",
+        "a pipeline goes to its groups at once, without a transaction",
+        (Change(ORDER + "_start", "elif only:", "elif only or is_pipeline:"),),
+        NO_FAULTS,
+    ),
+    Mutant(
+        "read-not-validated",
+        "MGET returns what the groups had at different times",
+        (
+            Change(
+                "rafter_kv.transactions.versioned_reads:VersionedRead._answered",
+                "not self._is_validating",
+                "False",
+            ),
+        ),
+        NO_FAULTS,
+    ),
+)
