@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import importlib
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final, cast
@@ -13,8 +13,19 @@ from rafter_kv.resp.reply_encoding import error_text
 from rafter_kv.results import CommandError, is_error
 
 if TYPE_CHECKING:
+    import asyncio as asyncio  # noqa: PLC0414 - re-exported
+
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
+else:
+
+    class _LazyAsyncio:
+        """The supervisor reads the command table, and must load no event loop before it forks."""
+
+        def __getattr__(self, name: str) -> object:
+            return getattr(importlib.import_module("asyncio"), name)
+
+    asyncio = _LazyAsyncio()
 
 POLL_SECONDS: Final = 0.005
 _PIECE_BYTES: Final = 256 << 10

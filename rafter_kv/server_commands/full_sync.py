@@ -6,7 +6,6 @@ the client takes them.
 
 from __future__ import annotations
 
-import asyncio
 import os
 import secrets
 import socket
@@ -14,7 +13,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.resp.marked_values import encoded
@@ -22,6 +21,7 @@ from rafter_kv.results import OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server_commands.dialogues import (
     POLL_SECONDS,
     Dialogue,
+    asyncio,
     connect_to_shard,
     is_connected,
     run_as_task,
@@ -40,7 +40,10 @@ _PROCESS_SECONDS: Final = 3600.0
 _EXIT_SECONDS: Final = 10.0
 _OPTIONS: Final = (b"capa", b"rdb-only", b"listening-port", b"ip-address", b"version")
 
-_exporting: Final = asyncio.Lock()
+
+@cache
+def _exporting() -> asyncio.Lock:
+    return asyncio.Lock()
 
 
 def _sync(connection: ClientConnection, _command: list[bytes]) -> Result:
@@ -52,12 +55,12 @@ def _sync(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 
 async def _export(connection: ClientConnection) -> Result:
-    if _exporting.locked():
+    if _exporting().locked():
         return "-BUSY Another export is in progress"
     mark = secrets.token_hex(20).encode()
     head = b"$EOF:%b\r\n" % mark
     try:
-        async with _exporting, _export_process(connection) as child:
+        async with _exporting(), _export_process(connection) as child:
             while isinstance(piece := await child.reply(), bytes):
                 connection.push(head + piece)
                 head = b""
@@ -78,7 +81,7 @@ async def _export(connection: ClientConnection) -> Result:
 async def _drain(connection: ClientConnection) -> None:
     await asyncio.sleep(0)
     async with asyncio.timeout(_CLIENT_SECONDS):
-        while connection.write_buffer_bytes:  # noqa: ASYNC110 - connections have no such event
+        while connection.write_buffer_bytes:
             await asyncio.sleep(POLL_SECONDS / 5)
     if not is_connected(connection):
         raise ConnectionError("the client has gone")

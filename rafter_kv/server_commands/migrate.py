@@ -6,7 +6,6 @@ it is sent again. So no acknowledged write is lost.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass
@@ -16,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.command_spec import CommandSpec
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError
-from rafter_kv.server_commands.dialogues import Dialogue, connect_to_shard, run_as_task
+from rafter_kv.server_commands.dialogues import Dialogue, asyncio, connect_to_shard, run_as_task
 from rafter_kv.server_commands.local_command import quoted
 
 if TYPE_CHECKING:

@@ -5,7 +5,6 @@ Every acknowledged write is on disk without them; a snapshot shortens the next s
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -13,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from rafter_kv.data_commands.rows import VARIES
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import OK, SYNTAX_ERROR
-from rafter_kv.server_commands.dialogues import POLL_SECONDS, is_connected, run_as_task
+from rafter_kv.server_commands.dialogues import POLL_SECONDS, asyncio, is_connected, run_as_task
 from rafter_kv.server_commands.local_command import local
 
 if TYPE_CHECKING:

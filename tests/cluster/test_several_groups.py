@@ -1,6 +1,5 @@
 """Commands that go to several groups, of which not all can answer or each is led elsewhere."""
 
-import re
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -66,7 +65,7 @@ def test_a_cluster_client_misses_no_key_while_groups_change_hands(tmp_path: Path
         client.close()
 
 
-def test_a_write_that_half_of_the_groups_executed_is_not_said_to_be_undone(
+def test_a_write_that_half_of_the_groups_cannot_execute_changes_nothing(
     two_nodes: Cluster,
 ) -> None:
     front, lost = two_nodes
@@ -77,11 +76,8 @@ def test_a_write_that_half_of_the_groups_executed_is_not_said_to_be_undone(
     for key in KEYS:
         client.set(key, "v")
     lost.kill()
-    pipeline = client.pipeline(transaction=False)
-    pipeline.delete(here[0], there[0])
-    pipeline.flushall()
-    deleted, flushed = pipeline.execute(raise_on_error=False)
-    assert re.match("TIMEOUT .* groups 1 did their part", str(deleted))
-    assert "nothing was executed" in str(flushed)  # a flush is atomic
-    assert client.exists(*here) == len(here) - 1
+    for command in (["DEL", *here, *there], ["FLUSHALL"]):
+        with pytest.raises(redis.RedisError, match="nothing was executed"):
+            client.execute_command(*command)
+    assert client.exists(*here) == len(here)
     client.close()
