@@ -109,6 +109,8 @@ tools:
 	  command -v redis-cli > /dev/null || missing="$$missing redis-tools"; \
 	  command -v redis-server > /dev/null || missing="$$missing redis-server"; \
 	  command -v sidekiq > /dev/null || missing="$$missing ruby-sidekiq"; \
+	  command -v chromium > /dev/null || missing="$$missing chromium"; \
+	  command -v prometheus > /dev/null || missing="$$missing prometheus"; \
 	  command -v strace > /dev/null || missing="$$missing strace"; \
 	  command -v systemd-analyze > /dev/null || missing="$$missing systemd"; \
 	  command -v npm > /dev/null || missing="$$missing nodejs npm"; \

@@ -216,6 +216,7 @@ def instructions(base_port: int) -> str:
     lines = "\n".join(f"  {command}" for command in commands)
     return f"""\
 Three nodes on loopback, clients on {", ".join(map(str, ports))}.
+Status page: http://127.0.0.1:{base_port + 2_000}/
 
 In another terminal:
 {lines}

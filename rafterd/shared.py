@@ -31,6 +31,7 @@ from typing import Final
 
 from rafter_core.membership import MEMBERS_MAX
 from rafterd.placement import GROWN_GROUPS_MAX, shard_of_group
+from rafterd.shared_status import SharedStatus
 from rafterd.shared_text import SharedText
 from rafterd.words import Counter, GroupWord, ShardingWord
 
@@ -81,6 +82,7 @@ class SharedState:
         "run_id",
         "shards",
         "started_seconds",
+        "status",
         "user_text",
     )
 
@@ -92,6 +94,7 @@ class SharedState:
         self.run_id = secrets.token_hex(20)
         self.shards = shards
         self.capacity = capacity = max(groups, GROWN_GROUPS_MAX)
+        self.status = SharedStatus()
         self.file_text = SharedText()
         """See `rafterd.settings.files`."""
         self.user_text = SharedText()

@@ -32,7 +32,7 @@ def health(settings: Settings, backup_age_max: float | None) -> None:
     """Exit with code 1 if a node is down or has an alarm, or a group lacks a leader or replica."""
     with settings.client() as client:
         status = fetch_status(client)
-    problems = [*_node_problems(status), *_group_problems(status)]
+    problems = problems_of(status)
     backup_ms = number_of(status.others.get("last_backup_ms"))
     age = max(0, round(time.time() - backup_ms / 1000)) if backup_ms else None
     if backup_age_max is not None and (age is None or age > backup_age_max):
@@ -48,6 +48,11 @@ def health(settings: Settings, backup_age_max: float | None) -> None:
         complain("Warning: each group has one replica, and is lost with its node")
     if problems:
         raise click.exceptions.Exit(1)
+
+
+def problems_of(status: ClusterStatus) -> list[str]:
+    """Return a line for each problem of the cluster. The status page shows the same lines."""
+    return [*_node_problems(status), *_group_problems(status)]
 
 
 def record_backup(client: Client, moment_ms: int) -> None:

@@ -5,9 +5,12 @@ command must work while nodes are down, so a node that does not answer in time i
 unreachable.
 """
 
+import time
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
+
+import msgspec
 
 from rafter_core.slices import Slices, Work
 from rafter_kv.balancing.quorum_risks import Redundancy
@@ -68,6 +71,7 @@ class StatusGatherer:
         self._slices = slices
         self._gatherings: dict[int, _Gathering] = {}
         self._number = 0
+        self._is_publishing = False
         # By shard: requests that wait for a link to it. The first try to answer starts to dial it.
         self._unanswered: dict[tuple[int, int], set[int]] = {}
 
@@ -88,6 +92,26 @@ class StatusGatherer:
             self._schedule()
 
         self._gather(judge)
+
+    def publish_if_requested(self) -> None:
+        """Gather a status if the status page has asked for one. Only shard 0 may call this."""
+        if not self._is_publishing and self._shared.status.take_request():
+            self._is_publishing = True
+            self._gather(self._publish)
+
+    def _publish(self, reports: dict[int, list[Any]]) -> Work:
+        registry, cluster_map, places = self._registry, self._cluster_map, self._places
+        reply = yield from status_reply(
+            self._config, registry, cluster_map, places, reports, self._shared
+        )
+        system, groups, _ = yield from redundancy_of(registry, cluster_map.layout, places, reports)
+        tolerance = min(
+            len(healthy) - len(members) // 2 - 1
+            for _, members, healthy in (system, *groups)
+            if members
+        )
+        self._shared.status.write(msgspec.msgpack.encode([time.monotonic(), tolerance, reply]))
+        self._is_publishing = False
 
     def _gather(self, finish: Callable[[dict[int, list[Any]]], Work]) -> None:
         own = self._config.node.id

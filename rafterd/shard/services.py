@@ -608,6 +608,7 @@ class ShardServices:
         self._map.housekeep()
         self._map.store_spare()
         if self._boot.shard == 0:
+            self._status.publish_if_requested()
             present = self.exchanger.present_hellos()
             self._former.call_founder(present, self.host.registry, self._loop)
         self._memory.tell_leaders(self.engine.replicas.values())

@@ -1,4 +1,4 @@
-"""The HTTP pages of a node: /livez, /readyz and /metrics."""
+"""The HTTP pages of a node: the status page, /livez, /readyz and /metrics."""
 
 from __future__ import annotations
 
@@ -14,13 +14,19 @@ from rafterd.supervisor.health import (
 )
 from rafterd.supervisor.http_server import HttpError, HttpHandler, HttpRequest, HttpResponse
 from rafterd.supervisor.metrics import Exposition, NodeCollector
+from rafterd.supervisor.status_page import StatusPage
 
 
 def make_http_handler(config: Config, shared: SharedState, source: HealthSource) -> HttpHandler:
     """Return the handler for the HTTP server of a node."""
     exposition = Exposition(NodeCollector(config, shared, source.shard_health))
+    status = StatusPage(config, shared)
 
     def handle(request: HttpRequest) -> HttpResponse:
+        if request.path == "/":
+            return status.page()
+        if request.path == "/status.json":
+            return status.document()
         if request.path == "/metrics":
             body, content_type = exposition.render(request.headers.get("accept", ""))
             return HttpResponse(HTTPStatus.OK, body, content_type)
@@ -34,6 +40,6 @@ def make_http_handler(config: Config, shared: SharedState, source: HealthSource)
                 is_stopping=source.is_stopping,
             )
             return health_response("readyz", checks, request)
-        raise HttpError(HTTPStatus.NOT_FOUND, "here are /livez, /readyz and /metrics")
+        raise HttpError(HTTPStatus.NOT_FOUND, "here are /, /livez, /readyz and /metrics")
 
     return handle

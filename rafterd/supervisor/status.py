@@ -41,6 +41,7 @@ rafterd {__version__}: node {config.node.id} of cluster "{cluster.name}" serves
 
   clients   {client.listen} (shards alone on {own})
   peers     {config.peer.listen}
+  status    http://{http.listen}/
   health    http://{http.listen}/readyz, /livez and /metrics
   data      {printable(config.node.data_dir)}
   code      {describe()}

@@ -52,4 +52,4 @@ def test_metrics_are_answered_in_the_format_asked_for(handle: Handle) -> None:
 
 def test_other_paths_are_not_found(handle: Handle) -> None:
     with pytest.raises(HttpError, match="/livez, /readyz and /metrics"):
-        handle("/")
+        handle("/other")

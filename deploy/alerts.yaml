@@ -1,0 +1,76 @@
+# Prometheus alert rules. Name the scrape job `rafter`. See docs/monitoring.md.
+groups:
+  - name: rafter
+    rules:
+      - alert: RafterNodeDown
+        expr: up{job="rafter"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Prometheus cannot reach a node
+          runbook: docs/monitoring.md#rafternodedown
+      - alert: RafterNoLeader
+        expr: rafter_raft_has_leader == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: A group has no leader
+          runbook: docs/monitoring.md#rafternoleader
+      - alert: RafterReplicaMissing
+        expr: rafter_groups_underreplicated > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A replica is missing, unreachable or being rebuilt
+          runbook: docs/monitoring.md#rafterreplicamissing
+      - alert: RafterDiskFull
+        expr: rafter_wal_disk_full == 1
+        for: 0m
+        labels:
+          severity: critical
+        annotations:
+          summary: A disk is full
+          runbook: docs/monitoring.md#rafterdiskfull
+      - alert: RafterBackupOld
+        expr: time() - rafter_last_backup_timestamp_seconds > 90000
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: No backup has completed for 25 hours
+          runbook: docs/monitoring.md#rafterbackupold
+      - alert: RafterRepairBlocked
+        expr: rafter_repairs_blocked > 0
+        for: 0m
+        labels:
+          severity: critical
+        annotations:
+          summary: A damaged replica cannot be rebuilt
+          runbook: docs/monitoring.md#rafterrepairblocked
+      - alert: RafterIntegrityAlarm
+        expr: rafter_integrity_alarms > 0
+        for: 0m
+        labels:
+          severity: critical
+        annotations:
+          summary: Replicas differ and have no healthy majority
+          runbook: docs/monitoring.md#rafterintegrityalarm
+      - alert: RafterShardRestarted
+        expr: increase(rafter_shard_restarts_total[15m]) > 0
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: A shard process died
+          runbook: docs/monitoring.md#raftershardrestarted
+      - alert: RafterTimeouts
+        expr: rate(rafter_timeouts_total[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Commands time out
+          runbook: docs/monitoring.md#raftertimeouts

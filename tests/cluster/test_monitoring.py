@@ -1,0 +1,112 @@
+"""The status page in Chromium and the alerts in Prometheus, while nodes are killed."""
+
+import contextlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+import pytest
+import redis
+
+from tests.cluster.kit import HOST, Cluster, Node, running_cluster, wait_for
+
+ROOT = Path(__file__).parents[2]
+RULES = (ROOT / "deploy/alerts.yaml").read_text()
+
+
+@contextlib.contextmanager
+def _prometheus(cluster: Cluster, directory: Path) -> Iterator[str]:
+    """Scrape the cluster, with rules that fire at once; yield the address of Prometheus."""
+    targets = [f"{HOST}:{node.http_port}" for node in cluster]
+    config = {
+        "global": {"scrape_interval": "500ms", "evaluation_interval": "500ms"},
+        "rule_files": ["alerts.yaml"],
+        "scrape_configs": [{"job_name": "rafter", "static_configs": [{"targets": targets}]}],
+    }
+    (directory / "alerts.yaml").write_text(re.sub(r"for: \w+", "for: 0m", RULES))
+    (directory / "scrape.yaml").write_text(json.dumps(config))
+    command = ["prometheus", "--config.file=scrape.yaml", "--storage.tsdb.path=series"]
+    command.append(f"--web.listen-address={HOST}:0")
+    log = directory / "prometheus.log"
+    with log.open("w") as file, subprocess.Popen(command, cwd=directory, stderr=file) as process:
+        try:
+            wait_for(lambda: "Server is ready" in log.read_text(), "Prometheus")
+            yield wait_for(
+                lambda: re.search(r"address=([\d.]+:[1-9]\d*)", log.read_text()), "its port"
+            )[1]
+        finally:
+            process.kill()
+
+
+def _query(address: str, query: str) -> list[Any]:
+    with contextlib.closing(HTTPConnection(address, timeout=30)) as connection:
+        connection.request("GET", f"/api/v1/query?query={quote(query)}")
+        return list(json.load(connection.getresponse())["data"]["result"])
+
+
+def _expect_alerts(address: str, *names: str) -> None:
+    wanted = {f"Rafter{name}" for name in names}
+    wait_for(
+        lambda: {row["metric"]["alertname"] for row in _query(address, "ALERTS")} == wanted,
+        f"exactly the alerts {wanted}",
+    )
+
+
+def _expect_page(node: Node, directory: Path, verdict: str, tolerance: int) -> str:
+    def render() -> str | None:
+        status = json.loads(node.http("/status.json")[1])["cluster"]
+        if not status or status["tolerance"] != tolerance:
+            return None
+        command = [
+            "chromium", "--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
+            "--disable-background-networking", "--disable-component-update", "--disable-sync",
+            f"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE {HOST}",
+            f"--user-data-dir={directory / 'browser'}", "--virtual-time-budget=20000", "--dump-dom",
+            *(["--no-sandbox"] if os.geteuid() == 0 else []), f"http://{HOST}:{node.http_port}/",
+        ]  # fmt: skip
+        page = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
+        return page.stdout if f">{verdict}</h1>" in page.stdout else None
+
+    return wait_for(render, f"the page says {verdict}")
+
+
+def test_each_alert_has_a_runbook_entry() -> None:
+    entries = re.findall(r"### (\w+)", (ROOT / "docs/monitoring.md").read_text())
+    assert re.findall(r"alert: (\w+)", RULES) == entries
+    assert re.findall(r"\.md#(\w+)", RULES) == [entry.lower() for entry in entries]
+
+
+def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
+    if not (shutil.which("chromium") and shutil.which("prometheus")):
+        pytest.skip("chromium or prometheus is not installed")
+    panels = json.loads((ROOT / "deploy/dashboard.json").read_text())["panels"]
+    queries = [panel["targets"][0]["expr"].replace("$__rate_interval", "1m") for panel in panels]
+    queries += re.findall(r"expr: (.+) (?:>|==) \d+", RULES)
+    with (
+        running_cluster(tmp_path, extra={"node": 'zone = "<i>"'}) as cluster,
+        _prometheus(cluster, tmp_path) as address,
+        redis.Redis.from_url(f"redis://{cluster[1].endpoint}") as client,
+    ):
+        client.set("secret", "secret")
+        page = _expect_page(cluster[1], tmp_path, "Healthy", 1)
+        assert "Tolerates 1 more" in page
+        assert "<td>&lt;i&gt;</td>" in page
+        assert "secret" not in cluster[1].http("/status.json")[1]
+        wait_for(lambda: all(_query(address, query) for query in queries), "data for each query")
+        _expect_alerts(address, "BackupOld")
+        client.execute_command("RAFTER.NODE", "BACKUP", int(time.time() * 1000))
+        _expect_alerts(address)
+        cluster[3].kill()
+        _expect_alerts(address, "NodeDown", "ReplicaMissing")
+        assert "<li>node 3 is down" in _expect_page(cluster[1], tmp_path, "Degraded", 0)
+        cluster[2].kill()
+        assert "Start node 2, 3" in _expect_page(cluster[1], tmp_path, "Unavailable", -1)
+        _expect_alerts(address, "NodeDown", "ReplicaMissing", "NoLeader")
