@@ -5,6 +5,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+import redis
 from redis.cluster import RedisCluster
 
 from rafter_kv.slots import group_by_slot, slot_of
