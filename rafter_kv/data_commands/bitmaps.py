@@ -29,6 +29,7 @@ _AT_ONCE_BYTES: Final = 1 << 19
 _ZEROS: Final = bytes(_STEP_BYTES)
 _ZERO_BLOCK: Final = bytes(BLOCK_BYTES)
 _BIT_COUNTS: Final = bytes([byte.bit_count() for byte in range(256)])
+_adler32: Final = adler32
 _SUMMED_BYTES: Final = 4096
 """The low half of Adler-32 is the sum of the bytes modulo 65,521, which so many counts stay below.
 Up to 5 KiB, zlib also keeps the interpreter lock."""
@@ -93,7 +94,7 @@ def bitcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if begin >= end:
         return 0
     counting = _count_in_slices(value, begin, end)
-    return LongCommand(counting) if end - begin > 8 * _AT_ONCE_BYTES else finish(counting)
+    return LongCommand(counting) if end - begin > 16 * _AT_ONCE_BYTES else finish(counting)
 
 
 def _count_in_slices(value: Text, begin: int, end: int) -> Generator[int, None, Result]:
@@ -111,9 +112,9 @@ def _count_bits(block: bytes) -> int:
     """Return the number of set bits, twice as fast as by way of an integer."""
     if block == _ZERO_BLOCK:
         return 0
-    counts, total = memoryview(bytearray(block).translate(_BIT_COUNTS)), 0
+    counts, total = block.translate(_BIT_COUNTS), 0
     for at in range(0, len(block), _SUMMED_BYTES):
-        total += adler32(counts[at : at + _SUMMED_BYTES], 0) & 0xFFFF
+        total += _adler32(counts[at : at + _SUMMED_BYTES], 0) & 0xFFFF
     return total
 
 

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from array import array
+from collections.abc import Generator, Iterator, Sequence
+from functools import partial
 from itertools import chain
-from typing import Any, Final, TypeAlias
+from operator import itemgetter
+from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Division, Routing
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.doubles import parse_double
-from rafter_kv.data_commands.geo_shapes import Circle, Rectangle, Shape, distance
+from rafter_kv.data_commands.geo_shapes import Circle, Rectangle, Shape, distance, score_ranges
 from rafter_kv.data_commands.geohash import (
     LATITUDE_MAX,
     LONGITUDE_MAX,
@@ -37,21 +40,54 @@ from rafter_kv.results import (
     Result,
 )
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.values.long_sort import Selection
+from rafter_kv.values.long_sort import first_indexes
 from rafter_kv.values.sorted_set import Entry, SortedSet
 
 _METRES: Final = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 """Unit -> its length."""
 _EXACT_PLACES_PER_SLICE: Final = 16
 """Distances that are equal on all machines take much longer."""
-_PAGE_ENTRIES: Final = 1024
+_PAGE_ENTRIES: Final = 512
 _PLACES_AT_ONCE_MAX: Final = 128
+_FREED_AT_ONCE: Final = 32768
+_MEMBER: Final = itemgetter(1)
 
-_Found: TypeAlias = tuple[Any, ...]
-"""Distance, position among those found, and entry: so equally far members keep their order.
 
-The distance is in metres, negated for DESC, and rough if nobody asks for it. Compiled code would
-copy a tuple of fixed types at each use."""
+class _Found:
+    """The members in a shape, by column: an object for each would cost more than the search."""
+
+    __slots__ = ("distances", "members", "order", "scores")
+
+    def __init__(self) -> None:
+        self.members: list[bytes] = []
+        self.scores = array("d")
+        self.distances = array("d")
+        """In metres, negated for DESC, and rough if nobody asks for them."""
+        self.order: list[Sequence[int]] = []
+        """The indexes of the result, in pages."""
+
+    def add(self, entries: list[tuple[Any, ...]], shape: Shape, sign: float) -> None:
+        """Add those of the entries that are in a shape."""
+        scores: list[Any] = []
+        distances: list[float] = []
+        inside: list[Any] = []
+        # Loops that do little else overlap their cache misses.
+        for at, score in enumerate([entry[0] for entry in entries]):
+            length = shape.distance_inside(place_of(score))
+            if length is not None:
+                scores.append(score)
+                distances.append(sign * length)
+                inside.append(entries[at])
+        self.members.extend(map(_MEMBER, inside))
+        self.scores.fromlist(scores)
+        self.distances.fromlist(distances)
+
+    def pages(self) -> Iterator[Sequence[int]]:
+        """Yield the pages of `order`, and then empty ones while the members are freed."""
+        yield from taken(self.order)
+        while len(self.members) > _FREED_AT_ONCE:
+            del self.members[-_FREED_AT_ONCE:]
+            yield ()
 
 
 def _parse_unit(text: bytes) -> float:
@@ -82,8 +118,8 @@ def _parse_length(text: bytes, name: str) -> float:
 
 def _length_text(metres: float, unit: float) -> bytes:
     """Return a length in a unit, with four digits behind the point."""
-    digits = b"%05d" % round(metres / unit * 10_000)
-    return b".".join((digits[:-4], digits[-4:]))
+    digits: int = round(metres / unit * 10_000)
+    return b"%d.%b" % (digits // 10_000, (b"%d" % (10_000 + digits % 10_000))[1:])
 
 
 def _coordinates(place: Place) -> Result:
@@ -277,34 +313,31 @@ class _Search:
         if b"ANY" in self._flags and not self._count:
             raise CommandError("-ERR the ANY argument requires COUNT argument")
 
-    def run(self) -> Generator[int, None, list[list[_Found]]]:
-        """Return what is in the shape, in the order that is asked for, in short lists."""
-        members = self._members
+    def run(self) -> Generator[int, None, _Found]:
+        """Return what is in the shape, in the order that is asked for."""
+        members, found = self._members, _Found()
         if members is None:
-            return []
+            return found
         is_any = b"ANY" in self._flags
         # Only the nearest make sense if not all are wanted.
         order = self._order or (b"ASC" if self._count and not is_any else b"")
         shape = self._shape()
         shape.is_rough = not (order or self.stores_distance or b"WITHDIST" in self._flags)
-        parts: list[list[_Found]] = [[]]
-        count = 0
         for entries in _entries_near(members, shape):
-            found = _found_in(entries, shape, count, -1.0 if order == b"DESC" else 1.0)
-            if is_any:
-                del found[self._count - count :]  # only the first are sorted
-            if len(parts[-1]) + len(found) > STEPS_PER_SLICE:
-                parts.append([])
-            parts[-1] += found
-            count += len(found)
-            if is_any and count == self._count:
+            found.add(entries, shape, -1.0 if order == b"DESC" else 1.0)
+            if is_any and len(found.members) >= self._count:
+                del found.distances[self._count :]  # only the first are sorted
                 break
             yield len(entries) // 2 if shape.functions is QUICK else STEPS_PER_SLICE
+        distances, count = found.distances, len(found.distances)
         if not order:
-            return parts
-        if 0 < self._count < count <= NUMBERS_MAX:
-            return (yield from _first_as_in_redis(parts, self._count))
-        return (yield from _first_by_distance(parts, min(self._count or count, count)))
+            for at in range(0, count, _PAGE_ENTRIES):
+                found.order.append(range(at, min(at + _PAGE_ENTRIES, count)))
+        elif 0 < self._count < count <= NUMBERS_MAX:
+            found.order = [*(yield from _first_as_in_redis(distances, self._count))]
+        else:
+            found.order = [*(yield from first_indexes(distances, min(self._count or count, count)))]
+        return found
 
     def _shape(self) -> Shape:
         center, functions = self._center, self._functions
@@ -314,51 +347,38 @@ class _Search:
         assert self._radius is not None, "it was parsed"
         return Circle(center, functions, self._radius)
 
-    def reply(self, found: list[_Found]) -> list[Result]:
+    def reply(self, found: _Found, page: Sequence[int]) -> list[Result]:
         """Return what a command that stores nothing says of places."""
         flags = self._flags - {b"ANY"}
+        members: list[Result] = [found.members[at] for at in page]
         if not flags:
-            return [each[2][1] for each in found]
+            return members
         has_distance, has_hash = b"WITHDIST" in flags, b"WITHHASH" in flags
         has_place = b"WITHCOORD" in flags
         result: list[Result] = []
-        for each in found:
-            entry: Entry = each[2]
-            item: list[Result] = [entry[1]]
+        for at in page:
+            item: list[Result] = [members[len(result)]]
             if has_distance:
-                item.append(_length_text(abs(each[0]), self.unit))
+                item.append(_length_text(abs(found.distances[at]), self.unit))
             if has_hash:
-                item.append(int(entry[0]))
+                item.append(int(found.scores[at]))
             if has_place:
-                item.append(_coordinates(place_of(entry[0])))
+                item.append(_coordinates(place_of(found.scores[at])))
             result.append(item)
         return result
 
-    def entries(self, found: list[_Found]) -> list[Entry]:
+    def entries(self, found: _Found, page: Sequence[int]) -> list[Entry]:
         """Return what a command stores of places."""
         if self.stores_distance:
-            return [(abs(each[0]) / self.unit, each[2][1]) for each in found]
-        return [each[2] for each in found]
-
-
-def _found_in(
-    entries: list[tuple[Any, ...]], shape: Shape, position: int, sign: float
-) -> list[_Found]:
-    """Return the entries that are in a shape, numbered from `position` on."""
-    found: list[_Found] = []
-    for entry in entries:
-        length = shape.distance_inside(place_of(entry[0]))
-        if length is not None:
-            found.append((sign * length, position + len(found), entry))
-    return found
+            return [(abs(found.distances[at]) / self.unit, found.members[at]) for at in page]
+        return [(found.scores[at], found.members[at]) for at in page]
 
 
 def _entries_near(members: SortedSet, shape: Shape) -> Iterator[list[Any]]:
     """Yield the entries in the cells around a shape, in lists that take a slice each."""
     order = members.order()
-    size = STEPS_PER_SLICE if shape.functions is QUICK else _EXACT_PLACES_PER_SLICE
-    for cell in shape.cells():
-        low, high = cell.scores()
+    size = _PAGE_ENTRIES if shape.functions is QUICK else _EXACT_PLACES_PER_SLICE
+    for low, high in score_ranges(shape):
         end = order.position((float(high), b""))
         for first in range(order.position((float(low), b"")), end, _PAGE_ENTRIES):
             page = order.between(first, min(first + _PAGE_ENTRIES, end))
@@ -366,33 +386,13 @@ def _entries_near(members: SortedSet, shape: Shape) -> Iterator[list[Any]]:
                 yield page[at : at + size]
 
 
-def _first_by_distance(
-    parts: list[list[_Found]], count: int
-) -> Generator[int, None, list[list[_Found]]]:
-    """Return the first `count` by distance; among equal ones, those that were found first."""
-    selection = Selection(count, False)
-    for found in taken(parts):
-        selection.add(found)
-        yield len(found) // 4
-    ordered = yield from selection.ordered()
-    first: list[list[_Found]] = []
-    for found in taken(ordered):
-        first += slices_of(found[:count])
-        count = max(0, count - len(found))
-        yield len(found) // 4
-    return first
-
-
 def _first_as_in_redis(
-    parts: list[list[_Found]], count: int
-) -> Generator[int, None, list[list[_Found]]]:
-    """Return the first `count` by distance; among equal ones, those that Redis returns."""
-    found = [*chain.from_iterable(parts)]
-    nearest = yield from _first_by_distance(parts, count + 1)
-    first = [*chain.from_iterable(nearest)]
-    if len({each[0] for each in first}) < len(first):  # otherwise every sort gives the same
-        indexes = yield from smallest([each[0] for each in found], count)
-        first = [found[index] for index in indexes]
+    distances: Sequence[float], count: int
+) -> Generator[int, None, list[list[int]]]:
+    """Do as `first_indexes`; among equal distances, choose those that Redis returns."""
+    first = [*chain.from_iterable((yield from first_indexes(distances, count + 1)))]
+    if len({distances[at] for at in first}) < len(first):  # otherwise every sort gives the same
+        first = yield from smallest([*distances], count)
     return [*slices_of(first[:count])]
 
 
@@ -408,10 +408,15 @@ def search(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _reply(wanted: _Search) -> Generator[int, None, Result]:
-    parts = yield from wanted.run()
-    if sum(map(len, parts)) > _PLACES_AT_ONCE_MAX:
-        return Portions("", map(wanted.reply, taken(parts)), None)
-    return [each for found in parts for each in wanted.reply(found)]
+    found = yield from wanted.run()
+    pages = map(partial(wanted.reply, found), found.pages())
+    if sum(map(len, found.order)) > _PLACES_AT_ONCE_MAX:
+        return Portions("", pages, None)
+    result: list[Result] = []
+    for page in pages:
+        result += page
+        yield len(page) or STEPS_PER_SLICE
+    return result
 
 
 def search_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -427,8 +432,8 @@ def search_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> R
 
 
 def _gather(wanted: _Search) -> Generator[int, None, SortedSet]:
-    parts = yield from wanted.run()
-    return (yield from gather(map(wanted.entries, taken(parts))))
+    found = yield from wanted.run()
+    return (yield from gather(map(partial(wanted.entries, found), found.pages())))
 
 
 def _radius_keys(arguments: Arguments) -> list[int]:

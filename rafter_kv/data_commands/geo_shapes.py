@@ -10,7 +10,16 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
-from rafter_kv.data_commands.geohash import STEPS_MAX, Box, Cell, Place, cell_at
+from rafter_kv.data_commands.geohash import (
+    LATITUDE_MAX,
+    LONGITUDE_MAX,
+    STEPS_MAX,
+    Box,
+    Cell,
+    Place,
+    cell_at,
+    scores_within,
+)
 from rafter_kv.data_commands.trigonometry import QUICK, Trigonometry
 
 EARTH_RADIUS: Final = 6372797.560856
@@ -20,6 +29,8 @@ _MAP_HALF: Final = 20037726.37
 _DEGREE: Final = math.pi / 180.0
 _SURELY_MORE: Final = 1.000001
 """What quick functions find to be this many times the limit is beyond it on all machines."""
+_SMALL_DEGREES: Final = 10.0
+"""Up to this angle, an arc of a parallel is under 1 % longer than the distance of its ends."""
 _QUICK: Final = QUICK
 """Compiled code looks an imported name up at each use, but not a constant."""
 
@@ -142,6 +153,24 @@ class Shape:
         latitude = abs(self.center.latitude)
         steps -= (latitude > 66) + (latitude > 80)
         return max(1, min(steps, STEPS_MAX))
+
+
+def score_ranges(shape: Shape) -> list[tuple[int, int]]:
+    """Return the ranges of scores in `Shape.cells`, without their ends outside a small shape."""
+    longitude, latitude = shape.center.longitude, shape.center.latitude
+    north, east = _degrees_beyond(shape.half_height), math.inf
+    if abs(latitude) + north < LATITUDE_MAX:
+        east = _degrees_beyond(shape.half_width / math.cos((abs(latitude) + north) * _DEGREE))
+    if east > _SMALL_DEGREES or abs(longitude) + east >= LONGITUDE_MAX:
+        return [cell.scores() for cell in shape.cells()]
+    low = cell_at(Place(longitude - east, latitude - north), STEPS_MAX)
+    high = cell_at(Place(longitude + east, latitude + north), STEPS_MAX)
+    return [scores_within(cell, low, high) for cell in shape.cells()]
+
+
+def _degrees_beyond(length: float) -> float:
+    """Return the angle of a length, with a margin for rounding and for curved parallels."""
+    return 1.01 * length / EARTH_RADIUS / _DEGREE + 0.0001
 
 
 def _is_covered(bounds: Box, own: Cell) -> bool:

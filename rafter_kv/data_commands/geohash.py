@@ -6,6 +6,8 @@ are near each other often have scores that are, and a square of the map is a ran
 
 from typing import Final
 
+from mypy_extensions import i64
+
 LONGITUDE_MAX: Final = 180.0
 LATITUDE_MAX: Final = 85.05112878
 """The map of web browsers, which is a square, ends here."""
@@ -75,6 +77,18 @@ class Cell:
         )
 
 
+def scores_within(cell: Cell, low: Cell, high: Cell) -> tuple[int, int]:
+    """Do as `Cell.scores` for the part of a cell between two corners, which have STEPS_MAX."""
+    shift = STEPS_MAX - cell.steps
+    west = max(cell.longitude << shift, low.longitude)
+    south = max(cell.latitude << shift, low.latitude)
+    east = min((cell.longitude + 1 << shift) - 1, high.longitude)
+    north = min((cell.latitude + 1 << shift) - 1, high.latitude)
+    if west > east or south > north:
+        return 0, 0
+    return _interleaved(south, west), _interleaved(north, east) + 1
+
+
 def cell_at(place: Place, steps: int, latitude_max: float = LATITUDE_MAX) -> Cell:
     """Return the cell with a place, which must be on the map."""
     size = float(1 << steps)
@@ -93,20 +107,21 @@ def score_of(place: Place) -> float:
 def place_of(score: float) -> Place:
     """Return the middle of what a score stands for. Any score is some place."""
     bits = _bits(score)
+    if bits >> 63:
+        bits -= 1 << 64  # the same bits in a signed integer
     return Place(
         _middle(_even_bits(bits >> 1), LONGITUDE_MAX), _middle(_even_bits(bits), LATITUDE_MAX)
     )
 
 
-def _even_bits(bits: int) -> int:
-    """Return bits 0, 2, … 62 side by side. Below 2**62, compiled code needs no objects for that."""
-    highest = bits >> 62 & 1
-    bits &= 0x1555555555555555
+def _even_bits(bits: i64) -> i64:
+    """Return bits 0, 2, … 62 side by side."""
+    bits &= 0x5555555555555555
     bits = (bits | bits >> 1) & 0x3333333333333333
     bits = (bits | bits >> 2) & 0x0F0F0F0F0F0F0F0F
     bits = (bits | bits >> 4) & 0x00FF00FF00FF00FF
     bits = (bits | bits >> 8) & 0x0000FFFF0000FFFF
-    return (bits | bits >> 16) & 0xFFFFFFFF | highest << 31
+    return (bits | bits >> 16) & 0xFFFFFFFF
 
 
 def geohash_text(place: Place) -> bytes:
@@ -118,8 +133,16 @@ def geohash_text(place: Place) -> bytes:
 
 def _interleaved(latitude: int, longitude: int) -> int:
     """Return the bits of both in turn, the lowest one from the latitude."""
-    # Binary digits that are read to the base of 4 stand apart.
-    return int(f"{latitude:b}", 4) | int(f"{longitude:b}", 4) << 1
+    return int(_spread(latitude) | _spread(longitude) << 1)
+
+
+def _spread(bits: i64) -> i64:
+    """Return up to 31 bits at the positions 0, 2, 4 and so on."""
+    bits = (bits | bits << 16) & 0x0000FFFF0000FFFF
+    bits = (bits | bits << 8) & 0x00FF00FF00FF00FF
+    bits = (bits | bits << 4) & 0x0F0F0F0F0F0F0F0F
+    bits = (bits | bits << 2) & 0x3333333333333333
+    return (bits | bits << 1) & 0x5555555555555555
 
 
 def _bits(score: float) -> int:

@@ -7,7 +7,7 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Final
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.doubles import DIGITS_MAX, parse_double
@@ -30,13 +30,14 @@ from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
-from rafter_kv.values.long_sort import Selection
+from rafter_kv.values.long_sort import KEYS_AT_ONCE_MAX, SORTED_AT_ONCE_MAX, Selection
 from rafter_kv.values.long_string import LongString
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 
 _NOT_DOUBLES: Final = "-ERR One or more scores can't be converted into double"
-_PART_ELEMENTS: Final = 256
+_PART_ELEMENTS: Final = 512
+_AT_ONCE_BYTES_MAX: Final = 4 << 20
 _ELEMENTS_PER_STEP: Final = 2
 _BYTES_PER_STEP: Final = 1024
 _DIGITS_PER_STEP: Final = 32
@@ -263,6 +264,10 @@ def _sorted(
     by, is_descending = options.by, options.is_descending
     is_plain = by is None and options.is_alpha
     selection = Selection(count, is_descending)
+    is_small = len(value) <= KEYS_AT_ONCE_MAX and value.size_bytes <= _AT_ONCE_BYTES_MAX
+    is_at_once = is_small and count > SORTED_AT_ONCE_MAX and not options.is_alpha
+    all_scores: list[float] = []
+    all_elements: list[bytes] = []
     place, direction = 0, -1 if is_descending else 1
     for elements in _parts_in_order(value, 0, len(value), False):
         weights: list[Any] = elements
@@ -276,6 +281,11 @@ def _sorted(
         items: list[Any] = elements
         if not options.is_alpha:
             scores = yield from _scores(weights, longest)
+            if is_at_once:
+                all_scores += scores
+                all_elements += elements
+                yield len(elements) // 2
+                continue
             items = [*zip(scores, elements, strict=True)]
         elif not is_plain:
             # Nothing comes before all text. Equal weights keep their order, in either direction.
@@ -287,8 +297,28 @@ def _sorted(
             selection.compares_slowly = True
         selection.add(items)
         yield len(items) // 2
+    if is_at_once:
+        return (yield from _by_scores(all_elements, all_scores, is_descending))
     ordered = yield from selection.ordered()
     return taken(ordered) if is_plain else map(_elements_of, taken(ordered))
+
+
+def _by_scores(
+    elements: list[bytes], scores: list[float], is_descending: bool
+) -> Generator[int, None, Iterator[list[bytes]]]:
+    """Sort up to KEYS_AT_ONCE_MAX elements by score, then by content, without a tuple for each."""
+    order = [*range(len(elements))]
+    if len(set(scores)) < len(scores):
+        order.sort(key=elements.__getitem__, reverse=is_descending)
+        yield STEPS_PER_TURN
+    order.sort(key=scores.__getitem__, reverse=is_descending)
+    yield STEPS_PER_TURN
+    return _picked(elements, order)
+
+
+def _picked(elements: list[bytes], order: list[int]) -> Iterator[list[bytes]]:
+    for first in range(0, len(order), _PART_ELEMENTS):
+        yield [elements[at] for at in order[first : first + _PART_ELEMENTS]]
 
 
 def _elements_of(items: list[tuple[Any, ...]]) -> list[bytes]:

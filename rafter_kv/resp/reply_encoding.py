@@ -4,7 +4,7 @@ Results are plain values, of which `rafter_kv.results` has the list. `Verbatim` 
 for replies of a connection's own commands.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from rafter_kv.resp.double_text import double_text
@@ -58,7 +58,6 @@ def encode_into(
         # Nothing but writes: a common pipeline.
         parts.append(_LINES[OK] * (len(results) - first))
         return len(results), budget_bytes
-    append = parts.append
     null = b"$-1\r\n" if protocol == 2 else b"_\r\n"
     if first:
         results = results[first:]
@@ -67,23 +66,23 @@ def encode_into(
         kind = type(value)
         done += 1
         if kind is str:
-            append(_LINES.get(value) or _line(value))
+            parts.append(_LINES.get(value) or _line(value))
         elif kind is bytes:
             size = len(value)
             if size > STRING_BYTES_MAX and type(container) is list:
                 reply = LongReply(_string_chunks(value), size)
                 container[done - 1] = reply
-                append(reply.take())
+                parts.append(reply.take())
                 return done - 1, 0
-            append(b"$%d\r\n%b\r\n" % (size, value))
+            parts.append(_bulk(value))
             if size > RESULT_BYTES_LARGE:
                 budget_bytes -= size
         elif kind is int:
-            append(b":%d\r\n" % value)
+            parts.append(b":%d\r\n" % value)
         elif value is None:
-            append(null)
+            parts.append(null)
         elif kind is LongReply:
-            append(value.take())
+            parts.append(value.take())
             if not value.is_encoded:
                 return done - 1, 0
         else:
@@ -91,6 +90,11 @@ def encode_into(
         if budget_bytes <= 0:
             break
     return done, budget_bytes
+
+
+def _bulk(value: bytes) -> bytes:
+    """Return a bulk string. Compiled code formats it much faster if it knows the type."""
+    return b"$%d\r\n%b\r\n" % (len(value), value)
 
 
 def _string_chunks(value: bytes) -> Iterator[bytes]:
@@ -101,29 +105,29 @@ def _string_chunks(value: bytes) -> Iterator[bytes]:
     yield b"\r\n"
 
 
-def _append_marked(append: Callable[[bytes], None], value: Sequence[Any], protocol: int) -> None:
+def _append_marked(parts: list[bytes], value: Sequence[Any], protocol: int) -> None:
     """Encode what follows the mark of a list; see `rafter_kv.results`."""
     mark, size = value[0], len(value) - 1
     if mark == NO_ARRAY:
-        append(b"_\r\n" if protocol > 2 else b"*-1\r\n")
+        parts.append(b"_\r\n" if protocol > 2 else b"*-1\r\n")
         return
     if mark == NUMBER:
         text = value[1]
-        append(b",%b\r\n" % text if protocol > 2 else b"$%d\r\n%b\r\n" % (len(text), text))
+        parts.append(b",%b\r\n" % text if protocol > 2 else _bulk(text))
         return
     if protocol == 2:
-        append(b"*%d\r\n" % (size // 2 if mark == BY_KEY else size))
+        parts.append(b"*%d\r\n" % (size // 2 if mark == BY_KEY else size))
     elif mark in (MAP, BY_KEY):
-        append(b"%%%d\r\n" % (size // 2))
+        parts.append(b"%%%d\r\n" % (size // 2))
     elif mark == SET:
-        append(b"~%d\r\n" % size)
+        parts.append(b"~%d\r\n" % size)
     else:
-        append(b"*%d\r\n" % (size // 2))
+        parts.append(b"*%d\r\n" % (size // 2))
     has_pairs = mark == PAIRS if protocol > 2 else mark == BY_KEY
     for at in range(1, size + 1):
         if has_pairs and at % 2:
-            append(b"*2\r\n")
-        _append_item(append, value[at], protocol)
+            parts.append(b"*2\r\n")
+        _append_item(parts, value[at], protocol)
 
 
 def error_text(data: bytes) -> str:
@@ -145,59 +149,60 @@ def _encode_other(parts: list[bytes], value: object, protocol: int) -> int:
     values: list[bytes] = []
     if isinstance(value, Portions):
         value = value.whole()
-    _append(values.append, value, protocol)
+    _append(values, value, protocol)
     encoded = b"".join(values)
     parts.append(encoded)
     size = len(encoded) if len(encoded) > RESULT_BYTES_LARGE else 0
     return size + VALUE_BYTES * len(values) if isinstance(value, list) else size
 
 
-def _append_item(append: Callable[[bytes], None], item: object, protocol: int) -> None:
+def _append_item(parts: list[bytes], item: object, protocol: int) -> None:
     """Do as `_append`, and quickly for what most arrays are made of."""
     if type(item) is bytes:
-        append(b"$%d\r\n%b\r\n" % (len(item), item))
+        parts.append(_bulk(item))
     elif type(item) is str:
-        append(_LINES.get(item) or _line(item))
+        parts.append(_LINES.get(item) or _line(item))
     elif type(item) is int:
-        append(b":%d\r\n" % item)
+        parts.append(b":%d\r\n" % item)
+    elif type(item) is list and item and type(item[0]) is bytes:  # most nested arrays
+        items: list[object] = item
+        parts.append(b"*%d\r\n" % len(items))
+        for each in items:
+            _append_item(parts, each, protocol)
     else:
-        _append(append, item, protocol)
+        _append(parts, item, protocol)
 
 
-def _append(append: Callable[[bytes], None], value: object, protocol: int) -> None:
+def _append(parts: list[bytes], value: object, protocol: int) -> None:
     is_new = protocol > 2
     match value:
         case list() | tuple():
             if value and type(value[0]) is str and value[0] in _MARKS:
-                _append_marked(append, value, protocol)
+                _append_marked(parts, value, protocol)
                 return
             sign = b"~" if is_new and type(value) is SetReply else b"*"
-            append(b"%b%d\r\n" % (sign, len(value)))
+            parts.append(b"%b%d\r\n" % (sign, len(value)))
             for item in value:
-                _append_item(append, item, protocol)
+                _append_item(parts, item, protocol)
         case float():
             text = double_text(value)
-            append(b",%b\r\n" % text if is_new else b"$%d\r\n%b\r\n" % (len(text), text))
+            parts.append(b",%b\r\n" % text if is_new else _bulk(text))
         case Verbatim():
-            append(
-                b"=%d\r\ntxt:%b\r\n" % (len(value) + 4, value)
-                if is_new
-                else b"$%d\r\n%b\r\n" % (len(value), value)
-            )
+            parts.append(b"=%d\r\ntxt:%b\r\n" % (len(value) + 4, value) if is_new else _bulk(value))
         case bytes():
-            append(b"$%d\r\n%b\r\n" % (len(value), value))
+            parts.append(_bulk(value))
         case str():
-            append(_line(value))
+            parts.append(_line(value))
         case bool():
-            append((b"#t\r\n" if value else b"#f\r\n") if is_new else b":%d\r\n" % value)
+            parts.append((b"#t\r\n" if value else b"#f\r\n") if is_new else b":%d\r\n" % value)
         case int():
-            append(b":%d\r\n" % value)
+            parts.append(b":%d\r\n" % value)
         case None:
-            append(b"_\r\n" if is_new else b"$-1\r\n")
+            parts.append(b"_\r\n" if is_new else b"$-1\r\n")
         case dict():
-            append(b"%%%d\r\n" % len(value) if is_new else b"*%d\r\n" % (2 * len(value)))
+            parts.append(b"%%%d\r\n" % len(value) if is_new else b"*%d\r\n" % (2 * len(value)))
             for key, item in value.items():
-                _append(append, key, protocol)
-                _append(append, item, protocol)
+                _append(parts, key, protocol)
+                _append(parts, item, protocol)
         case _:
             raise TypeError(f"{type(value).__name__} is no result of a command")

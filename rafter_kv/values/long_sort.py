@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from heapq import heappop, heappush
 from itertools import chain
 from operator import itemgetter
 from typing import Any, Final
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 
 SORTED_AT_ONCE_MAX: Final = 512
+KEYS_AT_ONCE_MAX: Final = 32768
+"""So many floats or short strings are sorted in about 10 ms. The longest pause allowed is 50 ms."""
 _BORDERS_MAX: Final = 64
 _SAMPLES_PER_BORDER: Final = 16
 _PART_ITEMS: Final = 512
@@ -62,6 +64,26 @@ class Selection:
             for items in result:
                 items.reverse()
         return result
+
+
+def first_indexes(keys: Sequence[float], count: int) -> Generator[int, None, list[list[int]]]:
+    """Return the indexes of the `count` lowest keys, in short lists. The sort is stable."""
+    if len(keys) <= (KEYS_AT_ONCE_MAX if count > SORTED_AT_ONCE_MAX else SORTED_AT_ONCE_MAX):
+        order = sorted(range(len(keys)), key=keys.__getitem__)
+        yield min(len(keys), STEPS_PER_TURN)
+        return [order[at : min(at + _PART_ITEMS, count)] for at in range(0, count, _PART_ITEMS)]
+    selection = Selection(count, False)
+    for at in range(0, len(keys), _PART_ITEMS):
+        selection.add([*zip(keys[at : at + _PART_ITEMS], range(at, len(keys)), strict=False)])
+        yield _PART_ITEMS // 4
+    ordered = yield from selection.ordered()
+    ordered.reverse()
+    first: list[list[int]] = []
+    while ordered:
+        first.append([item[1] for item in ordered.pop()[:count]])
+        count -= len(first[-1])
+        yield _PART_ITEMS // 4
+    return first
 
 
 def _heap_sort(parts: list[list[Any]]) -> Generator[int, None, list[list[Any]]]:

@@ -15,6 +15,8 @@ from collections.abc import Generator
 from functools import lru_cache
 from typing import Final
 
+from mypy_extensions import i64
+
 from rafter_kv.values.murmur import murmur_hash_64a
 from rafter_kv.values.sparse_registers import (
     ALL_ZERO,
@@ -44,6 +46,8 @@ _COUNT_MAX: Final = 64 - _INDEX_BITS
 _EXACT_COUNT_MAX: Final = 52 - _INDEX_BITS
 """With registers up to this, a double holds their sum exactly, in whatever order it is added."""
 _SCALE: Final = 1 << _EXACT_COUNT_MAX
+_TOP_BITS: Final = 0o40404040
+"""Of four packed registers."""
 _ALPHA: Final = 0.721347520444481703680
 _TOO_MANY: Final = 1 << 63
 """More elements than a reply can tell."""
@@ -71,8 +75,11 @@ def registers_of(value: bytes) -> bytes:
     if not is_dense(value):
         return expand(value[_HEADER_BYTES:])
     # Base 64 cuts bytes into 6 bits as well, but the highest first.
-    digits = binascii.b2a_base64(value[: _HEADER_BYTES - 1 : -1], newline=False)
-    return digits.translate(_FROM_DIGITS)[::-1]
+    packed = bytearray(value[_HEADER_BYTES:])
+    packed.reverse()  # several times faster than a slice with a negative step
+    registers = bytearray(binascii.b2a_base64(packed, newline=False).translate(_FROM_DIGITS))
+    registers.reverse()
+    return bytes(registers)
 
 
 def _dense(header: bytes, registers: bytes) -> bytes:
@@ -150,7 +157,7 @@ def larger(some: bytes, others: bytes) -> bytes:
     # The high bit of a byte stays where the register of `a` is at least as large.
     kept = (a | _HIGH_BITS) - b & _HIGH_BITS
     mask = kept - (kept >> 7)
-    return (a & mask | b & ~mask).to_bytes(REGISTERS, "little")
+    return (b ^ (a ^ b) & mask).to_bytes(REGISTERS, "little")
 
 
 def count_of(value: bytes) -> int:
@@ -163,6 +170,24 @@ def count_of(value: bytes) -> int:
 @lru_cache(_CACHED_MAX)
 def _cached_estimate(value: bytes) -> int:
     """Stand in for the estimate that Redis keeps in the value. A string caches its own hash."""
+    if is_dense(value):
+        # Three bytes hold four registers.
+        total: i64 = 0
+        zeros: i64 = 0
+        seen: i64 = 0
+        for at in range(i64(_HEADER_BYTES), i64(_DENSE_BYTES), 3):
+            word = i64(value[at]) | i64(value[at + 1]) << 8 | i64(value[at + 2]) << 16
+            seen |= word
+            total += (
+                (_SCALE >> (word & 63))
+                + (_SCALE >> (word >> 6 & 63))
+                + (_SCALE >> (word >> 12 & 63))
+                + (_SCALE >> (word >> 18))
+            )
+            # A top bit survives where a register is 0; the product adds up the four.
+            zeros += ((_TOP_BITS - word & _TOP_BITS) >> 5) * (_TOP_BITS >> 5) >> 18 & 7
+        if not seen & _TOP_BITS:  # no register is above 31, so the sum is exact
+            return _estimate(int(total - zeros * _SCALE) / _SCALE, zeros)
     return estimate(registers_of(value))
 
 
@@ -184,7 +209,11 @@ def _power_sum(registers: bytes) -> float:
 
 def estimate(registers: bytes) -> int:
     """Estimate a number of elements, with the algorithm of Redis: Ertl, arXiv:1702.01284."""
-    total = _power_sum(registers) + REGISTERS * _sigma(registers.count(0) / REGISTERS)
+    return _estimate(_power_sum(registers), registers.count(0))
+
+
+def _estimate(power_sum: float, zeros: int) -> int:
+    total = power_sum + REGISTERS * _sigma(zeros / REGISTERS)
     exact = _ALPHA * REGISTERS * REGISTERS / total if total else math.inf
     if exact >= _TOO_MANY:
         return -_TOO_MANY  # as in Redis: no elements lead here, but a string that was made up
