@@ -45,7 +45,14 @@ from rafter_kv.machine.served_machine import ServedMachine
 from rafter_kv.machine.steps import DECIDE, HOLD, TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times
 from rafter_kv.results import CHANGED
-from rafter_kv.script_requests import DIRECT_REQUESTS, LEASE, PREPARED, RECALL, has_scripts
+from rafter_kv.script_requests import (
+    DIRECT_REQUESTS,
+    EFFECTS_LEVEL,
+    LEASE,
+    PREPARED,
+    RECALL,
+    has_scripts,
+)
 from rafter_kv.slot_table import MOVED
 from rafter_kv.state.transactions import Outcome
 from rafterd.engine.environment import Buggify, never
@@ -247,7 +254,7 @@ class GroupService(GroupAnswers):
     @property
     def has_leases(self) -> bool:
         """Whether all routers renew leases and take detours: from feature level 2 on."""
-        return self.scripts is not None and self._machine.takes_pieces()
+        return self.scripts is not None and self.scripts.feature_level() >= EFFECTS_LEVEL
 
     # Input ------------------------------------------------------------------------------------
 

@@ -166,6 +166,10 @@ class ScriptService(ScriptHooks):
         """See `ScriptHooks`."""
         self._workspaces.prepare(request)
 
+    def feature_level(self) -> int:
+        """See `ScriptHooks`."""
+        return self._environment.front_end.feature_level
+
     def expiry_ms(self, now_ms: int) -> int:
         """See `ScriptHooks`."""
         return self._workspaces.expiry_ms(now_ms)
