@@ -110,6 +110,8 @@ class StatusGatherer:
             for _, members, healthy in (system, *groups)
             if members
         )
+        if (migration := cluster_map.sharding.migration) is not None:
+            reply[b"migration"] = {"source": migration.source, "target": migration.target}
         self._shared.status.write(msgspec.msgpack.encode([time.monotonic(), tolerance, reply]))
         self._is_publishing = False
 

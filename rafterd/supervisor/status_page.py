@@ -73,6 +73,7 @@ def _judge(packed: bytes) -> dict[str, Any]:
         "shards": status.shards,
         "groups": status.groups,
         "resharding": status.others.get("resharding"),
+        "migration": status.others.get("migration"),
         # The text of an error is not for readers without a password.
         "resharding_failed": bool(status.others.get("resharding_error")),
         "last_backup_ms": status.others.get("last_backup_ms"),

@@ -102,6 +102,9 @@ def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
         assert "secret" not in cluster[1].http("/status.json")[1]
         wait_for(lambda: all(_query(address, query) for query in queries), "data for each query")
         _expect_alerts(address, "BackupOld")
+        client.execute_command("RAFTER.NODE", "BACKUP", int((time.time() - 26 * 3600) * 1000))
+        wait_for(lambda: _query(address, "min(rafter_last_backup_timestamp_seconds) > 0"), "backup")
+        _expect_alerts(address, "BackupOld")
         client.execute_command("RAFTER.NODE", "BACKUP", int(time.time() * 1000))
         _expect_alerts(address)
         cluster[3].kill()
