@@ -168,7 +168,7 @@ class ScriptService(ScriptHooks):
 
     def feature_level(self) -> int:
         """See `ScriptHooks`."""
-        return self._environment.front_end.feature_level
+        return self._machine.feature_level()
 
     def expiry_ms(self, now_ms: int) -> int:
         """See `ScriptHooks`."""

@@ -152,7 +152,8 @@ class Shard(RoundScheduler):
             random.Random(cluster.generator.random()),
         )
         machine = KeyValueMachine()
-        machine.has_new_formats = lambda: cluster.routers_level >= 2
+        machine.has_new_formats = lambda: cluster.routers_level >= 1
+        machine.feature_level = lambda: cluster.routers_level
         words = self.shared.group_words(group)
         replica = Replica(group, node, machine, hard_state, words, self.shared.set_route)
         service = GroupService(

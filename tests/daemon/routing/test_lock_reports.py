@@ -10,7 +10,8 @@ from tests.daemon.script_bench import COORDINATOR, ScriptBench
 def blocked(*, is_level_2: bool = True) -> ScriptBench:
     """Return a leader at which a write (ticket 2) waits for a lock, and a read (3) behind it."""
     bench = ScriptBench()
-    bench.machine.has_new_formats = lambda: is_level_2
+    bench.machine.has_new_formats = lambda: True  # since level 1
+    bench.machine.feature_level = lambda: 2 if is_level_2 else 1
     bench.send("hold", [TOGETHER], "RAFTER.HOLD 7 2 0 0", "SET k 1", origin=COORDINATOR)
     bench.settle()
     bench.send("write", "SET free 1", "INCR k")
