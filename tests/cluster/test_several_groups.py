@@ -79,6 +79,6 @@ def test_a_write_that_half_of_the_groups_cannot_execute_changes_nothing(
     lost.kill()
     for command in (["DEL", *here, *there], ["FLUSHALL"]):
         with pytest.raises(redis.RedisError, match="nothing was executed"):
-            client.execute_command(*command)
+            client.execute_command(*command)  # type: ignore[no-untyped-call]
     assert client.exists(*here) == len(here)
     client.close()

@@ -255,7 +255,7 @@ def test_requests_get_keepalives_only_behind_a_long_script() -> None:
     bench = incremented()
     bench.send("waiting", "INCR k")
     bench.wait(0.1)
-    assert bench.taken() == []
+    assert bench.taken() == [("waiting", ReplyStatus.BLOCKED, [[0, 7]])]
     bench.direct("renew", f"RAFTER.RENEW 7 {SCRIPT_KIND}")
     bench.wait(0.1)
     assert bench.taken() == [("renew", DONE, [OK]), ("waiting", DONE, [])]
