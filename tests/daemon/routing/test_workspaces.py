@@ -255,7 +255,8 @@ def test_requests_get_keepalives_only_behind_a_long_script() -> None:
     bench = incremented()
     bench.send("waiting", "INCR k")
     bench.wait(0.1)
-    assert bench.taken() == [("waiting", ReplyStatus.BLOCKED, [[0, 7]])]
+    report = ("waiting", ReplyStatus.BLOCKED, [[0, 7]])
+    assert bench.taken() == [report]
     bench.direct("renew", f"RAFTER.RENEW 7 {SCRIPT_KIND}")
     bench.wait(0.1)
-    assert bench.taken() == [("renew", DONE, [OK]), ("waiting", DONE, [])]
+    assert bench.taken() == [("renew", DONE, [OK]), ("waiting", DONE, []), report]
