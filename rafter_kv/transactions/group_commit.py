@@ -15,11 +15,12 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.slices import Work
 from rafter_kv.front_end.reply_slot import joined_error
-from rafter_kv.machine.steps import keys_of
+from rafter_kv.machine.steps import WATCH, keys_of
 from rafter_kv.results import CHANGED, OK, Result
 from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.several_groups.transaction import End, GroupPart, execute_across, is_unknown
 from rafter_kv.slot_table import MOVED
+from rafter_kv.state.databases import with_mark
 from rafter_kv.transactions.versioned_reads import Answers, VersionedRead
 
 if TYPE_CHECKING:
@@ -160,18 +161,20 @@ class GroupCommit:
     def _check_watched(self, member: _Member) -> None:
         if self._is_current(member):
             member.checks += 1
-            groups = [group for group, part in member.parts.items() if part.watched]
-            answers = Answers(member.source, len(groups), partial(self._checked, member))
-            for at, group in enumerate(groups):
-                header = member.parts[group].header()
-                self._front_end.submit_together(group, [header], False, answers, at)
+            answers = Answers(member.source, len(member.watched), partial(self._checked, member))
+            at = 0
+            for group, part in member.parts.items():
+                for database, key in zip(part.watched[::3], part.watched[1::3], strict=True):
+                    request = with_mark(int(database), [WATCH, key])
+                    self._front_end.submit(group, request, False, answers, at)
+                    at += 1
 
     def _checked(self, member: _Member, replies: list[Result]) -> None:
-        error = joined_error(replies, False)
-        if error is None:
+        """Compare the current tokens with the member's. The commit checks them again."""
+        if replies == [[token] for part in member.parts.values() for token in part.watched[2::3]]:
             self._enqueue(member)
         else:
-            member.end(error)
+            member.end(joined_error(replies, False) or CHANGED)
 
     def _enqueue(self, member: _Member) -> None:
         """Add a member to an open commit with one of its keys, or to a new one, or have it wait."""
