@@ -91,7 +91,7 @@ class Detours:
             return False
         numbers: dict[CommandSource, int] = {}
         _choose(outbound, locks, numbers)
-        is_mixed = len({numbers.get(each, 0) for each in _connections_on(route)}) > 1
+        is_mixed = len({numbers.get(each, 0) for each in connections_on(route)}) > 1
         return is_mixed or any(self._is_late(each, now_seconds) for each in route.outstanding)
 
     def divert(self, route: Route, tickets: dict[int, OutboundBatch], now_seconds: float) -> None:
@@ -184,7 +184,7 @@ def return_idle(detour: Route, now_seconds: float) -> None:
     is_overdue = now_seconds > max(detour.swept_seconds + 10, detour.doubt_seconds)
     if (is_over or is_overdue) and detour.main is not None:
         detour.swept_seconds = now_seconds  # closed connections must not pile up under contention
-        _release(detour.main, detour, _connections_on(detour))
+        _release(detour.main, detour, connections_on(detour))
 
 
 def _release(main: Route, route: Route, staying: set[CommandSource]) -> None:
@@ -194,7 +194,8 @@ def _release(main: Route, route: Route, staying: set[CommandSource]) -> None:
     route.connections = [each for each in route.connections if each in staying]
 
 
-def _connections_on(route: Route) -> set[CommandSource]:
+def connections_on(route: Route) -> set[CommandSource]:
+    """Return the connections that have unanswered commands on a route."""
     found = {slot.connection for outbound in route.outstanding for slot in outbound.slots}
     return found | {slot.connection for slot in route.slots}
 

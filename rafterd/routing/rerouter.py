@@ -185,12 +185,14 @@ class Rerouter:
         for outbound in sorted(refused, key=lambda each: -each.ticket):
             for each in reversed(_refused_in(outbound)):
                 self._backlog_of(each.slot.connection).waiting.appendleft(each)
-        count = 0
+        count, busy = 0, router.busy_connections()
         for connection, backlog in [*self._backlogs.items()]:
             if count >= COMMANDS_PER_ROUND:
                 router.scheduler.schedule()
                 break
-            if not backlog.in_flight:
+            if connection in busy:  # its backlog may take another route, and would overtake
+                router.is_draining = True
+            elif not backlog.in_flight:
                 count += self._continue(backlog)
             if not (backlog.in_flight or backlog.waiting):
                 del self._backlogs[connection]

@@ -34,7 +34,7 @@ from typing import Any, Final
 
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import look_through_new_objects
-from rafter_kv.front_end.reply_slot import Replies, deliver
+from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
 from rafter_kv.machine.batch import Batch
 from rafter_kv.machine.steps import FINISH, TOO_LATE, step_of
 from rafter_kv.script_requests import EFFECTS_LEVEL, RECALL, has_scripts
@@ -45,7 +45,14 @@ from rafterd.engine.interfaces import RoundScheduler
 from rafterd.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.placement import shard_of_group
 from rafterd.routing.batch_forming import BATCH_COMMANDS_MAX, NO_WRITES, form_batch, pack_unit
-from rafterd.routing.detours import ASIDE, STAY_SECONDS, Detours, note_timeout, return_idle
+from rafterd.routing.detours import (
+    ASIDE,
+    STAY_SECONDS,
+    Detours,
+    connections_on,
+    note_timeout,
+    return_idle,
+)
 from rafterd.routing.group_service import GroupService
 from rafterd.routing.inquiry import take_over
 from rafterd.routing.leader_lookup import LeaderLookup
@@ -177,6 +184,10 @@ class Router:
             for route in routes:
                 route.epoch = self.epoch
         return not self.is_draining
+
+    def busy_connections(self) -> set[CommandSource]:
+        """Return the connections that have unanswered commands, except on lanes."""
+        return {each for route in self._busy if route.main for each in connections_on(route)}
 
     def begin_lane(self, lane: int) -> None:
         """Take note that the next transaction on a lane goes by the current slot table."""

@@ -15,7 +15,7 @@ from tests.sim.plans import small_with_migrations
 
 def test_slots_move_under_faults_that_are_aimed_at_their_handover() -> None:
     summary = Summary()
-    for seed in (4, 11, 16, 19):
+    for seed in (4, 11, 16, 19, 250):
         summary.add(run_seed(seed, small_with_migrations))
     assert [(run.seed, run.violation) for run in summary.violated] == []
     assert all(summary.tally[name] for name in (COMMITTED, CREATED, KEYS_MOVED, REROUTED, ORDERED))
