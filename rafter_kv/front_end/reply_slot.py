@@ -274,7 +274,12 @@ def joined_error(results: list[Result], is_write: bool) -> str | None:
     if not errors:
         return None
     unknown = sum(error.startswith("-TIMEOUT") for error in errors)
-    if not is_write or (len(errors) == len(results) and unknown in (0, len(results))):
+    is_executed = errors[0].startswith("-TIMEOUT The transaction was executed")
+    if (
+        not is_write
+        or is_executed
+        or (len(errors) == len(results) and unknown in (0, len(results)))
+    ):
         return errors[0]
     return (
         "-TIMEOUT The command may have been executed in part only: "

@@ -770,4 +770,9 @@ class GroupService(GroupAnswers):
                 # This entry has a write that the router sent before these reads.
                 entry.after += [r for r in requests if r.origin in entry.writers]
                 requests = [r for r in requests if r.origin not in entry.writers]
+            if entry.is_open and entry.before:
+                # Nor may they overtake earlier reads of their router.
+                readers = {r.origin for r in entry.before}
+                entry.before += [r for r in requests if r.origin in readers]
+                requests = [r for r in requests if r.origin not in readers]
         self.read(requests)

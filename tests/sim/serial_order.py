@@ -82,7 +82,7 @@ def unexplained(requests: Sequence[Request]) -> str:
             return ""
         steps = []
         for at, head in heads.items():
-            if _may_be_next(head, heads) and (after := execute(store, head))[1] == head.replies:
+            if _may_be_next(head, heads) and _agrees((after := execute(store, head))[1], head):
                 step = (*positions[:at], positions[at] + 1, *positions[at + 1 :]), after[0], used
                 steps.append(step)
                 if head.is_read:  # it changes nothing, so no other choice can be better
@@ -98,6 +98,14 @@ def unexplained(requests: Sequence[Request]) -> str:
     shown = [f"{'+' if each in placed else ' '} {each}" for each in requests]
     verdict = "the search is undecided" if pending else "no order explains the replies"
     return "\n".join([f"{verdict}; the longest (+) ends with {sorted(store)}", *shown])
+
+
+def _agrees(replies: list[Any], request: Request) -> bool:
+    """Compare replies. EXEC may say of some that they are lost, although it was executed."""
+    return all(
+        seen == reply or "was executed, but this reply is lost" in str(seen)
+        for reply, seen in zip(replies, request.replies or (), strict=True)
+    )
 
 
 def _may_be_next(request: Request, heads: dict[int, Request]) -> bool:

@@ -52,6 +52,16 @@ def test_they_wait_for_a_write_of_their_own_router() -> None:
     assert bench.taken() == [("write", DONE, ["+OK"]), ("confirmed", DONE, [b"1"])]
 
 
+def test_they_do_not_overtake_a_read_of_their_router_that_waits_for_an_entry() -> None:
+    bench = Bench().lead()
+    bench.submit("write", "SET k 1", origin=B)
+    bench.submit("earlier", "GET k")
+    bench.turn()
+    submit(bench)
+    bench.acknowledge()
+    assert [name for name, *_ in bench.taken()] == ["earlier", "confirmed", "write"]
+
+
 def test_a_replica_confirms_only_its_leader_and_only_while_it_is_in_service() -> None:
     bench = Bench().lead()
     bench.depose()
