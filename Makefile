@@ -21,7 +21,7 @@ export PIP_ROOT_USER_ACTION := ignore
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv compile run cluster test test-library test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: help venv compile run cluster test test-library test-conda test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 21
@@ -91,6 +91,24 @@ test-library: $(RUNNABLE) ## Run a library example on the compiled wheel, instal
 	  venv/bin/python -m pip install --quiet ./*.whl; \
 	  venv/bin/python -c 'import rafterd.testing, rafter_kv.compilation as build; assert build.is_compiled()'; \
 	  timeout 60 venv/bin/python counter.py
+
+# This Python has neither os.memfd_create nor file seals, so shards are linked by sockets.
+# A loopback address of its own lets this run beside `make test`.
+test-conda: export RAFTER_COMPILE := 0
+test-conda: tools ## Run a library example and a server, interpreted, on conda-forge's Python 3.14
+	[ -d $(CONDA)/python/bin ] || micromamba create --quiet --yes --prefix '$(CURDIR)/$(CONDA)/python' \
+	  --override-channels --channel conda-forge python=3.14 pip
+	set -e; outside=$$(mktemp -d); trap 'rm -rf "$$outside"' EXIT; unset PYTHONPATH; \
+	  bin='$(CURDIR)/$(CONDA)/python/bin'; host=127.0.3.14; \
+	  "$$bin/python" -m pip install --quiet '.[server]'; \
+	  cd "$$outside"; \
+	  sed "s/127.0.0.1/$$host/g" '$(CURDIR)/examples/counter.py' > counter.py; \
+	  timeout 60 "$$bin/python" counter.py; \
+	  timeout 60 "$$bin/rafterd" --shards 2 --log-level warning --data-dir server --client-listen $$host:22880 \
+	    --peer-listen $$host:22885 --http-listen $$host:22889 & server=$$!; \
+	  trap 'kill $$server && wait $$server; rm -rf "$$outside"' EXIT; \
+	  until redis-cli -h $$host -p 22880 MSET a 1 b 2 c 3 d 4 2> /dev/null | grep -qx OK; do kill -0 $$server; sleep 1; done; \
+	  [ "$$(redis-cli -h $$host -p 22880 MGET a b c d | xargs)" = '1 2 3 4' ]
 
 # Nothing is compiled for this environment, so the hot path is tested interpreted as well.
 test-lowest: export PYTHONDONTWRITEBYTECODE :=

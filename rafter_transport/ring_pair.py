@@ -28,13 +28,13 @@ RING_BYTES = 1 << 18
 """The default size of one ring: it fits a core's own cache, and holds more than a loop iteration
 sends."""
 
-_SEALS = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SEAL
-
 
 def is_supported() -> bool:
     """Whether rings work here: x86-64 Linux that grants a memfd and an eventfd."""
     if sys.platform != "linux" or platform.machine() != "x86_64" or sys.maxsize < 1 << 32:
         return False
+    if not (hasattr(os, "memfd_create") and hasattr(fcntl, "F_ADD_SEALS")):
+        return False  # Python was built against an old C library, as on conda-forge
     try:
         os.close(os.memfd_create("rafter-probe", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING))
         os.close(os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK))
@@ -142,7 +142,8 @@ def make_ring_pair(generation: int = 0, ring_bytes: int = RING_BYTES) -> tuple[R
         half = HEADER_BYTES + ring_bytes
         os.ftruncate(memory_descriptor, 2 * half)
         # Sealed, so that neither side can shrink the memory that the other side has mapped.
-        fcntl.fcntl(memory_descriptor, fcntl.F_ADD_SEALS, _SEALS)
+        seals = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_SEAL
+        fcntl.fcntl(memory_descriptor, fcntl.F_ADD_SEALS, seals)
         with mmap.mmap(memory_descriptor, 2 * half) as memory:
             for offset in (0, half):
                 format_ring(memory, offset, generation, ring_bytes)

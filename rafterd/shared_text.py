@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import os
 import struct
+import tempfile
 import weakref
 from collections.abc import Callable
 from typing import Final
@@ -16,11 +18,22 @@ _SECOND: Final = 1 << 30
 """A text is written beside the one before it: a process may die at any moment."""
 
 
+def _open_anonymous_file() -> int:
+    """Return the descriptor of an empty file without a name, in memory if possible."""
+    if hasattr(os, "memfd_create"):  # missing from conda-forge's Python
+        with contextlib.suppress(OSError):  # forbidden in some containers
+            return os.memfd_create("rafterd-text", os.MFD_CLOEXEC)
+    with contextlib.suppress(OSError), tempfile.TemporaryFile(dir="/dev/shm") as file:
+        return os.dup(file.fileno())
+    with tempfile.TemporaryFile() as file:
+        return os.dup(file.fileno())
+
+
 class SharedText:
     """A text in memory, None at first. Create it before the fork."""
 
     def __init__(self) -> None:
-        self._file = os.memfd_create("rafterd-text", os.MFD_CLOEXEC)
+        self._file = _open_anonymous_file()
         weakref.finalize(self, os.close, self._file)
 
     def change(self, edit: Callable[[bytes | None], bytes | None]) -> bytes | None:
