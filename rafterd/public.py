@@ -28,3 +28,5 @@ from rafterd.library.machine import DurableMachine as DurableMachine
 from rafterd.library.machine import Machine as Machine
 from rafterd.library.machine import Result as Result
 from rafterd.library.node import Node as Node
+from rafterd.library.sync import SyncGroup as SyncGroup
+from rafterd.library.sync import SyncNode as SyncNode

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -41,7 +41,8 @@ Event: TypeAlias = GroupEvent | PeerUp | PeerDown | EventsLost
 class EventStream(AsyncIterator[Event]):
     """The events since it was made; `async for` reads them. It ends when the node is closed."""
 
-    def __init__(self) -> None:
+    def __init__(self, check_loop: Callable[[], None] = lambda: None) -> None:
+        self._check_loop = check_loop
         self._queue: asyncio.Queue[Event | None] = asyncio.Queue()
         self._lost = 0
 
@@ -54,6 +55,7 @@ class EventStream(AsyncIterator[Event]):
 
     async def __anext__(self) -> Event:
         """Return the next event, or how many are missing before it."""
+        self._check_loop()
         if self._lost:
             lost, self._lost = self._lost, 0
             return EventsLost(lost)
@@ -67,13 +69,14 @@ class EventStream(AsyncIterator[Event]):
 class Notices:
     """Hands events to all streams that somebody still has. On the loop of the node."""
 
-    def __init__(self) -> None:
+    def __init__(self, check_loop: Callable[[], None] = lambda: None) -> None:
+        self._check_loop = check_loop
         self._streams: weakref.WeakSet[EventStream] = weakref.WeakSet()
         self._is_closed = False
 
     def stream(self) -> EventStream:
         """Return the events from now on."""
-        stream = EventStream()
+        stream = EventStream(self._check_loop)
         if self._is_closed:
             stream.put(None)
         self._streams.add(stream)

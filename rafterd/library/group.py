@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 from rafter_core import Membership
 from rafterd.engine.replica import Replica
@@ -18,9 +18,13 @@ from rafterd.library.members import LEARNER, NOTHING, VOTER, is_as_wanted
 from rafterd.library.session_machine import COMMAND, QUERY, WANT, WANTED, SessionMachine
 from rafterd.library.values import pack_value
 
+T = TypeVar("T")
+
 COMMAND_BYTES_MAX = 16 << 20
 CALL_BYTES = 512
 """What a call takes besides its command, about."""
+CONFIRM_SECONDS = 5.0
+"""The timeout of one attempt to confirm that this node leads."""
 
 
 class SnapshotInfo(NamedTuple):
@@ -35,6 +39,9 @@ class GroupNode(Protocol):
 
     config: NodeConfig
     room: Room
+
+    def check_loop(self) -> None:
+        """Raise RuntimeError if the calling coroutine is not on the node's event loop."""
 
     def submit(self, number: int, command: list[bytes], is_write: bool, call: Call) -> None:
         """Send a command to the leader of a group. Raises NodeClosed."""
@@ -107,12 +114,57 @@ class Group:
         `question` is a value like a `Result`; ValueError says what is wrong with others. Raises
         NotExecuted when no answer comes in time, and GroupError when the machine raises.
         """
+        self._node.check_loop()
         packed = pack_value(question)
         if stale:
             result: Result = value_of(self._node.machine_of(self.number).answer(packed))
         else:
             result = await self._call([QUERY, packed], timeout, is_write=False)
         return result
+
+    async def wait_for(
+        self, question: object, condition: Callable[[Any], object] = bool, *, timeout: float = 60.0
+    ) -> Result:
+        """Wait until this replica's answer to `question` meets `condition`, and return the answer.
+
+        The machine is asked at once, then every two ticks if it has applied commands, so
+        intermediate states can be missed. Raises NotExecuted after `timeout` seconds.
+        """
+        self._node.check_loop()
+        seen = -1
+        async with _in_time(timeout, NotExecuted("the condition was not met in time")):
+            while True:
+                replica = self._node.replica_of(self.number)
+                if replica.node.applied != seen and not replica.is_installing:
+                    seen = replica.node.applied
+                    answer = await self.read(question, stale=True)
+                    if condition(answer):
+                        return answer
+                await self._node.next_look()
+
+    async def while_leading(self, task: Callable[[int], Awaitable[T]]) -> T:
+        """Run `task(term)` whenever this node leads the group, and cancel it when that ends.
+
+        The task starts once this replica has applied all commands of earlier terms. A deposed
+        leader may learn of it late, so pass the term to other systems as a fencing token. If the
+        task returns or raises while this node leads, so does this call. Raises NodeClosed or
+        GroupFailed, after the task has ended, when the node or the group is closed.
+        """
+        self._node.check_loop()
+        while True:
+            term = await self._wait_elected()
+            running = asyncio.ensure_future(task(term))
+            watch = asyncio.ensure_future(self._wait_deposed(term))
+            try:
+                await asyncio.wait([running, watch], return_when=asyncio.FIRST_COMPLETED)
+                if running.done():
+                    return running.result()
+            finally:
+                running.cancel()
+                watch.cancel()
+                await asyncio.wait([running, watch])
+            if not running.cancelled():
+                running.result()  # raises if its cleanup failed
 
     async def add(
         self, node: int, address: str, *, learner: bool = False, timeout: float = 60.0
@@ -135,10 +187,13 @@ class Group:
 
         Raises NotExecuted if it does not within `timeout`; the group has a leader all the same.
         """
+        self._node.check_loop()
         before = self.leader
         candidates = (
             [node for node in self.members.voters if node != before] if to is None else [to]
         )
+        if not candidates:
+            raise NotExecuted(f"group {self.number} has no other voter that could lead it")
         node = self._node
         async with _in_time(timeout, NotExecuted("no other node has taken the group over")):
             while True:
@@ -153,6 +208,7 @@ class Group:
         Raises GroupError if the machine raises, and NotExecuted after `timeout` seconds, as with a
         full disk.
         """
+        self._node.check_loop()
         node = self._node
         applied = node.replica_of(self.number).node.applied
         machine = node.machine_of(self.number)
@@ -180,6 +236,27 @@ class Group:
         async with _in_time(timeout, NotExecuted("the state was not exported in time")):
             await self._node.export(self.number, path)
         return taken
+
+    def _leading_term(self) -> int:
+        """Return the current term if this node leads, else 0."""
+        replica = self._node.replica_of(self.number)
+        return replica.node.term if replica.is_leader else 0
+
+    async def _wait_elected(self) -> int:
+        """Return a term in which this node leads and has served a linearizable read."""
+        while True:
+            if term := self._leading_term():
+                with contextlib.suppress(NotExecuted, OutcomeUnknown):
+                    await self._call([WANTED], CONFIRM_SECONDS, is_write=False)
+                    if self._leading_term() == term:
+                        return term
+            await self._node.next_look()
+
+    async def _wait_deposed(self, term: int) -> None:
+        """Return when this node no longer leads in `term`, or the node or group is closed."""
+        with contextlib.suppress(NotExecuted):
+            while self._leading_term() == term:
+                await self._node.next_look()
 
     async def _comes_soon(self, is_there: Callable[[], bool]) -> bool:
         """Wait a while for something that was asked for; False if it has to be asked for again."""
@@ -211,6 +288,7 @@ class Group:
         is_write: bool,
     ) -> Any:  # noqa: ANN401 - a result of any kind
         """Send a command to the leader, again as long as it was certainly not executed."""
+        self._node.check_loop()
         size_bytes = CALL_BYTES + sum(map(len, command))
         unanswered = "no answer in time"
         error: GroupError = NotExecuted(f"{unanswered}: too many commands wait")

@@ -61,7 +61,7 @@ class Node:
         self.room = Room(config.pending_bytes)
         self._server_config = config.as_server()
         self._environment = environment or Environment()
-        self._notices = Notices()
+        self._notices = Notices(self.check_loop)
         self._calls: set[Call] = set()
         self._failure: BaseException | None = None
         self._is_closing = False
@@ -145,6 +145,7 @@ class Node:
 
         Calls that still wait raise OutcomeUnknown or NotExecuted.
         """
+        self.check_loop()
         storage = self._storage
         if storage is None or self._is_closing:
             return
@@ -209,6 +210,7 @@ class Node:
 
         Raises GroupFailed if the log or the snapshots of the group are damaged here.
         """
+        self.check_loop()
         self._check_open()
         if not 1 <= number <= GROUPS_MAX:
             raise ValueError(f"group {number}: must be from 1 to {GROUPS_MAX}")
@@ -238,10 +240,20 @@ class Node:
 
         The other members have to do without this one meanwhile.
         """
+        self.check_loop()
         if self._storage is not None:
             await self._host.groups.close(number)
 
     # For groups -------------------------------------------------------------------------------
+
+    def check_loop(self) -> None:
+        """Raise RuntimeError if the calling coroutine is not on the running node's event loop."""
+        if self._storage is not None and asyncio.get_running_loop() is not self._loop:
+            raise RuntimeError(
+                f"node {self.config.node_id} was called from another thread or event loop than "
+                "the one that started it: use rafterd.SyncNode, or pass the call to the node's "
+                "loop with asyncio.run_coroutine_threadsafe"
+            )
 
     def submit(self, number: int, command: list[bytes], is_write: bool, call: Call) -> None:
         """Send a command to the leader of a group. Raises NodeClosed."""

@@ -7,6 +7,9 @@ import subprocess
 import sys
 from pathlib import Path
 
+import rafterd
+import rafterd.testing
+
 MANUAL = Path(__file__).parents[2] / "docs" / "library.md"
 
 
@@ -33,6 +36,12 @@ def test_the_first_program_runs_on_three_nodes(tmp_path: Path) -> None:
             node.communicate()
     assert sorted(int(added) for added, _ in lines) == [5, 10, 15]
     assert all(int(read) >= int(added) for added, read in lines)
+
+
+def test_the_reference_has_every_exported_name() -> None:
+    reference = MANUAL.read_text("utf-8").partition("## Reference")[2]
+    names = [*rafterd.__all__, *rafterd.testing.__all__]
+    assert [name for name in names if f"`{name}`" not in reference] == []
 
 
 def test_every_other_block_is_python_that_this_version_takes() -> None:

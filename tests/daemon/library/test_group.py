@@ -255,3 +255,69 @@ def test_a_node_that_is_closed_while_a_group_is_opened_waits_for_its_machine(
         assert ledgers[0].is_closed
 
     asyncio.run(main())
+
+
+def test_a_call_from_another_thread_is_refused_and_not_executed(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with Node(configs(tmp_path, 1)[1]) as node:
+            group = await node.open_group(1, Counter)
+            calls: list[Any] = [
+                group.propose(b"1"), group.read("value", stale=True), group.remove(2),
+                group.transfer(), group.snapshot(), group.wait_for("value"),
+                group.while_leading(asyncio.sleep), anext(node.events()),
+                node.open_group(2, Counter), node.close_group(1), node.close(),
+            ]  # fmt: skip
+            for call in calls:
+                with pytest.raises(RuntimeError, match=r"use rafterd\.SyncNode"):
+                    await asyncio.to_thread(asyncio.run, call)
+            assert await group.read("value") == 0
+
+    asyncio.run(main())
+
+
+def test_a_task_follows_the_leader_and_ends_with_the_majority(tmp_path: Path) -> None:
+    terms: list[int] = []
+    active: set[int] = set()
+
+    async def lead(node: int, group: Group) -> None:
+        async def task(term: int) -> None:
+            assert await group.read("value", stale=True) == 5
+            terms.append(term)
+            active.add(node)
+            try:
+                await asyncio.Event().wait()
+            finally:
+                active.remove(node)
+
+        with pytest.raises(NodeClosed):
+            await group.while_leading(task)
+
+    async def main() -> None:
+        nodes = [Node(config) for config in configs(tmp_path, 3).values()]
+        groups = await started(nodes)
+        waiting = asyncio.gather(*(group.wait_for("value") for group in groups))
+        await groups[0].propose(b"5")
+        assert await waiting == [5, 5, 5]
+        leading = asyncio.gather(*(lead(*pair) for pair in enumerate(groups, 1)))
+        for leader in (2, 1, 2):
+            await groups[0].transfer(leader)
+            await until(lambda: active == {leader})  # noqa: B023
+        await closed([nodes[0], nodes[2]])
+        await until(lambda: not active)
+        await closed(nodes)
+        await leading
+        assert len(terms) >= 3
+        assert terms == sorted(set(terms))
+
+    asyncio.run(main())
+
+
+def test_the_result_or_error_of_a_leader_task_reaches_the_caller(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with Node(configs(tmp_path, 1)[1]) as node:
+            group = await node.open_group(1, Counter)
+            assert await group.while_leading(lambda _: group.propose(b"7")) == 7
+            with pytest.raises(GroupError, match="the machine raised"):
+                await group.while_leading(group.read)
+
+    asyncio.run(main())
