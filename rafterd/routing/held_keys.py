@@ -92,16 +92,17 @@ class HeldKeys:
             # It may hold some of the keys, or all if an earlier attempt is in the log already.
             is_known = locks.is_held(number)
             keys = keys_of(commands) if is_known else keys_of(commands, KEYS_MAX)
+            may_wait = commands[1][3] != b"1"
             if is_known:
                 is_refused = not locks.extend(number, keys)
             else:
-                is_refused = commands[1][3] == b"1" and locks.would_wait(keys, self._ending)
+                is_refused = not may_wait and locks.would_wait(keys, self._ending)
             if is_refused:
                 request.refuse(HELD)
                 return [request]
             request.holds_for = number
             self._admitted[number] = self._admitted.get(number, 0) + 1
-            return [request] if is_known else locks.hold(request, number, keys, now_ms)
+            return [request] if is_known else locks.hold(request, number, keys, now_ms, may_wait)
         if name and (name != DECIDE or locks.is_held(number)):
             if name == DECIDE or (name == FINISH and commands[1][2] != b"0"):
                 self._ending.add(number)
@@ -121,7 +122,7 @@ class HeldKeys:
         if not may_wait and self._locks.would_wait(keys, self._ending):
             request.refuse(HELD)
             return [request]
-        return self._locks.hold(request, number, keys, now_ms)
+        return self._locks.hold(request, number, keys, now_ms, may_wait)
 
     def extend(self, number: int, keys: Iterable[bytes]) -> bool:
         """Add keys to the locks of a transaction; return False if it would have to wait."""

@@ -42,6 +42,8 @@ class Claim:
         self.parked: dict[Claim, None] = {}
         self.yields_to: Claim | None = None
         """The stale lock during which it has no priority."""
+        self.may_yield = True
+        """False if its transaction may have locks in later groups: it must wait for no new lock."""
         self.route: list[Claim] | None = None
         """The waiting requests of its route, if it has to keep its place among them."""
 
@@ -104,7 +106,11 @@ class KeyLocks:
         """Whether a HOLD of these keys would wait, other than for transactions that are ending."""
         if self.lock_on(keys, ending) is not None:
             return True
-        return self._last_waiter(_as_keys(keys), self._arrivals + 1) is not None
+        wanted = _as_keys(keys)
+        if self._waiting and self.lock_on(wanted) is not None:
+            # A waiter without priority may regain it meanwhile, and get the keys first.
+            return any(_overlap(claim.keys, wanted) for claim in self._waiting.values())
+        return self._last_waiter(wanted, self._arrivals + 1) is not None
 
     def holder_of(self, keys: Iterable[bytes], numbers: Container[int]) -> int:
         """Return one of these transactions that has one of these keys, or 0."""
@@ -132,7 +138,12 @@ class KeyLocks:
         return []
 
     def hold(
-        self, request: Request | None, number: int, keys: Iterable[bytes] | None, now_ms: int = 0
+        self,
+        request: Request | None,
+        number: int,
+        keys: Iterable[bytes] | None,
+        now_ms: int = 0,
+        may_yield: bool = True,
     ) -> list[Request]:
         """Do as `enter` for a HOLD: the keys are locked until `release`. A dict is not copied.
 
@@ -140,7 +151,7 @@ class KeyLocks:
         another may hold them too, as far as this leader knows what scripts touch.
         """
         claim = Claim(request, number, _as_keys(keys))
-        claim.arrival = self._arrivals + 1
+        claim.arrival, claim.may_yield = self._arrivals + 1, may_yield
         if request is not None:
             blocker = self._blocker_of(claim)
             if blocker is not None:
@@ -223,7 +234,7 @@ class KeyLocks:
             is_stale = (
                 lock is not None and lock.is_locked and lock.locked_ms + STALE_MILLISECONDS < now_ms
             )
-            if is_stale and claim.yields_to is None:
+            if is_stale and claim.yields_to is None and claim.may_yield:
                 claim.yields_to = lock
                 ready += self._wake([claim], now_ms)
         return ready

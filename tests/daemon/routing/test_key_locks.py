@@ -157,3 +157,15 @@ def test_no_key_is_held_twice_no_hold_passes_anybody_and_nobody_waits_for_ever(
     assert model.locks.is_idle
     assert not model.locks.waiting_count
     model.check_order()
+
+
+def test_who_may_wait_only_for_an_ending_lock_never_gets_behind_another() -> None:
+    """Its transaction has locks in later groups, so that would be a deadlock."""
+    locks = KeyLocks()
+    locks.hold(request(1), 77, [b"a", b"b"])
+    assert not locks.hold(request(2), 78, [b"a"])
+    assert not locks.would_wait([b"b", b"c"], {77})
+    assert not locks.hold(request(3), 79, [b"b", b"c"], may_yield=False)
+    assert not locks.end_waits(STALE_MILLISECONDS + 1)
+    assert locks.would_wait([b"a"], {77})
+    assert not locks.hold(request(4), 80, [b"c"])
