@@ -274,7 +274,7 @@ crash-real: $(STAMP) tools ## Kill a real server at KILLS=200 syncs, writes and 
 
 COMMANDS ?= 200000
 diff-redis: export PYTHONDONTWRITEBYTECODE :=
-diff-redis: $(STAMP) tools ## Ask rafterd and redis-server COMMANDS=200000 random commands; compare all replies
+diff-redis: $(STAMP) tools ## Ask rafterd and redis-server COMMANDS=200000 random commands; compare replies and events
 	$(BIN)/python -m tests.differential --commands $(COMMANDS) $(ARGS)
 
 commands: $(STAMP) ## Write docs/commands.md from the table of commands

@@ -1,10 +1,25 @@
 import math
+import random
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafter_kv.data_commands.geo_shapes import EARTH_RADIUS, Circle, Rectangle, Shape, distance
-from rafter_kv.data_commands.geohash import LATITUDE_MAX, STEPS_MAX, Place, cell_at
+from rafter_kv.data_commands.geo_shapes import (
+    EARTH_RADIUS,
+    Circle,
+    Rectangle,
+    Shape,
+    distance,
+    score_ranges,
+)
+from rafter_kv.data_commands.geohash import (
+    LATITUDE_MAX,
+    STEPS_MAX,
+    Place,
+    cell_at,
+    place_of,
+    score_of,
+)
 from rafter_kv.data_commands.trigonometry import QUICK, SAME_EVERYWHERE
 
 PLACES = st.builds(Place, st.floats(-180, 180), st.floats(-LATITUDE_MAX, LATITUDE_MAX))
@@ -52,6 +67,26 @@ def test_cells_cover_a_circle_within_the_map(
     if abs(place.longitude) < 180 and abs(place.latitude) < LATITUDE_MAX:
         assert circle.distance_inside(place) is not None
         assert_is_covered(circle, place)
+
+
+def test_narrowed_ranges_lose_no_member_that_the_cells_have() -> None:
+    draw, inside = random.Random(1), 0
+    for _ in range(600):
+        center = Place(draw.uniform(-180, 180), draw.uniform(-85, 85))
+        size = 10 ** draw.uniform(0, 6.3)
+        degrees = 1.1 * math.degrees(size / EARTH_RADIUS)
+        wide = degrees / math.cos(math.radians(min(85, abs(center.latitude) + degrees)))
+        for shape in (Circle(center, QUICK, size), Rectangle(center, QUICK, 2 * size, 2 * size)):
+            both = [cell.scores() for cell in shape.cells()], score_ranges(shape)
+            for _ in range(20):
+                longitude = (center.longitude + draw.uniform(-wide, wide) + 180) % 360 - 180
+                latitude = max(-85, min(85, center.latitude + draw.uniform(-degrees, degrees)))
+                score = score_of(Place(longitude, latitude))
+                if shape.distance_inside(place_of(score)) is not None:
+                    inside += 1
+                    found = [sum(low <= score < high for low, high in each) for each in both]
+                    assert found[0] == found[1]
+    assert inside > 10_000
 
 
 def assert_is_covered(shape: Shape, place: Place) -> None:
