@@ -32,9 +32,9 @@ def test_memory_and_its_growth_since_the_start_are_published(
     metrics.publish_memory()
     before = words[Counter.MEMORY_GROWTH_BYTES]
     assert words[Counter.MEMORY_BYTES] > before
-    data = b"x" * (64 << 20)
+    data = mmap.mmap(-1, 64 << 20, mmap.MAP_PRIVATE)  # the heap might reuse resident pages
+    data[:: mmap.PAGESIZE] = b"x" * (len(data) // mmap.PAGESIZE)
     metrics.publish_memory()
-    # Memory that was free in the process before does not count as growth.
     assert words[Counter.MEMORY_GROWTH_BYTES] - before > len(data) // 2
 
 
