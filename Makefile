@@ -277,7 +277,7 @@ diff-redis: export PYTHONDONTWRITEBYTECODE :=
 diff-redis: $(STAMP) tools ## Ask rafterd and redis-server COMMANDS=200000 random commands; compare replies and events
 	$(BIN)/python -m tests.differential --commands $(COMMANDS) $(ARGS)
 
-commands: $(STAMP) ## Write docs/commands.md from the table of commands
+commands: $(STAMP) ## Write docs/reference/commands.md from the table of commands
 	$(BIN)/python -m tests.kv.commands_page
 
 MINUTES ?= 10

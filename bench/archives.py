@@ -17,13 +17,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.figures import Figure, show
-from rafter_kv.cli.archive_check import open_moment
-from rafter_kv.cli.archive_file import ArchiveReader, PieceHeader
-from rafter_kv.cli.archive_folder import ArchiveFolder
-from rafter_kv.cli.archive_source import ArchiveSource
-from rafter_kv.cli.archiver import Archiver
-from rafter_kv.cli.blocks import unpacked
-from rafter_kv.cli.file_store import file_store
+from rafter_kv.backup.archive_check import open_moment
+from rafter_kv.backup.archive_file import ArchiveReader, PieceHeader
+from rafter_kv.backup.archive_folder import ArchiveFolder
+from rafter_kv.backup.archive_source import ArchiveSource
+from rafter_kv.backup.archiver import Archiver
+from rafter_kv.backup.blocks import unpacked
+from rafter_kv.backup.file_store import file_store
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint
 from tests.cluster.kit import HOST, running_cluster

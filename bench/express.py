@@ -40,9 +40,9 @@ from rafter_transport.express.send_machine import Outcome
 from rafter_transport.express.service import Express
 from rafter_transport.handshake import VERSION_MAX, VERSION_MIN, Lane
 from rafter_transport.listener import Listener
+from rafterd.library.snapshot.express_files import ExpressFiles
+from rafterd.library.snapshot.taker import IMAGE_NAME
 from rafterd.shard.interpreter import SWITCH_SECONDS
-from rafterd.snapshot.express_files import ExpressFiles
-from rafterd.snapshot.taker import IMAGE_NAME
 
 HOST = "127.0.0.1"
 FIRST_GROUP, GROUP = 1, 2

@@ -16,7 +16,7 @@ from pathlib import Path
 from rafter_kv.compilation import is_compiled
 
 ROOT = Path(__file__).parents[1]
-PAGES = (ROOT / "README.md", ROOT / "docs" / "performance.md")
+PAGES = (ROOT / "README.md", ROOT / "docs" / "reference" / "performance.md")
 _PLACE = re.compile(r"^<!-- ([a-z-]+) -->\n(.*?)^<!-- end -->$", re.DOTALL | re.MULTILINE)
 
 
@@ -45,7 +45,7 @@ def add_update_option(parser: argparse.ArgumentParser) -> None:
     """Add `--update`, whose value is the `pages` of `publish`."""
     parser.add_argument(
         "--update", action="store_const", const=PAGES, default=(),
-        help="also write the tables into README.md and docs/performance.md",
+        help="also write the tables into README.md and docs/reference/performance.md",
     )  # fmt: skip
 
 

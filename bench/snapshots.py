@@ -31,9 +31,9 @@ from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
+from rafterd.library.snapshot.courier import paced_image
+from rafterd.library.snapshot.taker import IMAGE_NAME, paced
 from rafterd.shard.interpreter import prepare_process, set_objects_aside
-from rafterd.snapshot.courier import paced_image
-from rafterd.snapshot.taker import IMAGE_NAME, paced
 
 Result = TypeVar("Result")
 

@@ -1,4 +1,4 @@
-# Prometheus alert rules. Name the scrape job `rafter`. See docs/monitoring.md.
+# Prometheus alert rules. Name the scrape job `rafter`. See docs/guides/monitoring.md.
 groups:
   - name: rafter
     rules:
@@ -9,7 +9,7 @@ groups:
           severity: warning
         annotations:
           summary: Prometheus cannot reach a node
-          runbook: docs/monitoring.md#rafternodedown
+          runbook: docs/guides/monitoring.md#rafternodedown
       - alert: RafterNoLeader
         expr: rafter_raft_has_leader == 0
         for: 1m
@@ -17,7 +17,7 @@ groups:
           severity: critical
         annotations:
           summary: A group has no leader
-          runbook: docs/monitoring.md#rafternoleader
+          runbook: docs/guides/monitoring.md#rafternoleader
       - alert: RafterReplicaMissing
         expr: rafter_groups_underreplicated > 0
         for: 15m
@@ -25,7 +25,7 @@ groups:
           severity: warning
         annotations:
           summary: A replica is missing, unreachable or being rebuilt
-          runbook: docs/monitoring.md#rafterreplicamissing
+          runbook: docs/guides/monitoring.md#rafterreplicamissing
       - alert: RafterDiskFull
         expr: rafter_wal_disk_full == 1
         for: 0m
@@ -33,7 +33,7 @@ groups:
           severity: critical
         annotations:
           summary: A disk is full
-          runbook: docs/monitoring.md#rafterdiskfull
+          runbook: docs/guides/monitoring.md#rafterdiskfull
       - alert: RafterBackupOld
         expr: time() - rafter_last_backup_timestamp_seconds > 90000
         for: 5m
@@ -41,7 +41,7 @@ groups:
           severity: warning
         annotations:
           summary: No backup has completed for 25 hours
-          runbook: docs/monitoring.md#rafterbackupold
+          runbook: docs/guides/monitoring.md#rafterbackupold
       - alert: RafterRepairBlocked
         expr: rafter_repairs_blocked > 0
         for: 0m
@@ -49,7 +49,7 @@ groups:
           severity: critical
         annotations:
           summary: A damaged replica cannot be rebuilt
-          runbook: docs/monitoring.md#rafterrepairblocked
+          runbook: docs/guides/monitoring.md#rafterrepairblocked
       - alert: RafterIntegrityAlarm
         expr: rafter_integrity_alarms > 0
         for: 0m
@@ -57,7 +57,7 @@ groups:
           severity: critical
         annotations:
           summary: Replicas differ and have no healthy majority
-          runbook: docs/monitoring.md#rafterintegrityalarm
+          runbook: docs/guides/monitoring.md#rafterintegrityalarm
       - alert: RafterShardRestarted
         expr: increase(rafter_shard_restarts_total[15m]) > 0
         for: 0m
@@ -65,7 +65,7 @@ groups:
           severity: warning
         annotations:
           summary: A shard process died
-          runbook: docs/monitoring.md#raftershardrestarted
+          runbook: docs/guides/monitoring.md#raftershardrestarted
       - alert: RafterTimeouts
         expr: rate(rafter_timeouts_total[2m]) > 0
         for: 5m
@@ -73,4 +73,4 @@ groups:
           severity: warning
         annotations:
           summary: Commands time out
-          runbook: docs/monitoring.md#raftertimeouts
+          runbook: docs/guides/monitoring.md#raftertimeouts

@@ -71,7 +71,7 @@ NO_WAIT: Final = -1.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Blocking:
-    """How a command waits for its keys; see `rafter_kv.several_groups.blocking`.
+    """How a command waits for its keys; see `rafter_kv.dispatch.blocking`.
 
     `kind` is the type that the keys must have, as TYPE names it. `timeout_seconds` reads the
     time-out of a command, None for ever or NO_WAIT, and raises CommandError. `restore` returns the
@@ -140,7 +140,7 @@ class CommandSpec:
 
     The ACL categories of a command follow from its flags and its group; `categories` are given
     where the group tells the wrong one. `differs` says what Redis does otherwise, for
-    docs/commands.md.
+    docs/reference/commands.md.
     """
 
     name: bytes

@@ -1,6 +1,7 @@
 """What routers send to leaders for scripts and interactive transactions, from feature level 2 on.
 
-No client can send these commands, and none of them enters the log. See docs/transactions.md.
+No client can send these commands, and none of them enters the log. See
+docs/internals/transactions.md.
 
 RUN user command…
     A scripting command, which the leader evaluates. `user` holds the ACL rules to check, or is

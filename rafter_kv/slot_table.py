@@ -1,4 +1,4 @@
-"""Which group owns each slot, and the migrations that change it. See docs/slots.md."""
+"""Which group owns each slot, and the migrations that change it. See docs/internals/slots.md."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ segment, or of another offset in the same segment, are never valid. The prefix c
 checksum of the body, and the checksum of the prefix before (`chain`). So the bytes that remain of a
 torn tail can never continue the log.
 
-Layout, little endian (`docs/storage.md` explains the fields):
+Layout, little endian (`docs/internals/storage.md` explains the fields):
 
      0  u32  magic              16  u64  group         56  u64  last index
      4  u32  kind               24  u64  term          64  u64  term of the entries

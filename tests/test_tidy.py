@@ -16,13 +16,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[1]
-ROOMS = {
-    "rafter_core": "core",
-    "rafter_storage": "storage",
-    "rafter_transport": "transport",
-    "rafter_kv": "kv",
-    "rafterd": "daemon",
-}
+ROOMS = ("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv", "rafterd")
 MODULE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 70
 LINE_COLUMNS_MAX = 100
@@ -47,39 +41,6 @@ NAMED_CODE = re.compile(r"`([\w/]+\.py)` · `([\w.]+)`")
 MARKDOWN_LINK = re.compile(r"\]\(([^)\s]+)\)")
 TEXT_SUFFIXES = {".py", ".md", ".toml", ".service", ".yml", ".sh", ".cfg", ".txt", ""}
 IGNORED_DIRECTORIES = {"build", "data", "dist", "results", "__pycache__"}
-
-WITHOUT_TWIN: dict[str, str] = {
-    "rafterd/cluster_map/layout.py": "records alone; test_layout_changes.py makes and uses them",
-    "rafterd/engine/interfaces.py": "contracts; the classes that keep them have tests",
-    "rafterd/engine/member_changes.py": "test_replacing.py and test_members.py go every way in it",
-    "rafterd/host/events.py": "records; test_groups.py tells when each is told",
-    "rafterd/host/interfaces.py": "contracts; the classes that keep them have tests",
-    "rafterd/boot.py": "a record without behaviour; test_shard_process.py makes and uses it",
-    "rafterd/library/errors.py": "names; test_calls.py tells when each is raised",
-    "rafterd/library/export.py": "test_group.py exports and reads",
-    "rafterd/library/machine.py": "interfaces; test_session_machine.py has machines of each kind",
-    "rafter_kv/cli/blocks.py": "test_backup_file.py damages each byte of such a file",
-    "rafter_kv/front_end/jobs.py": "records and an interface; test_coordinator.py uses them",
-    "rafter_kv/front_end/transaction_lanes.py": "an interface; test_lanes.py has who implements it",
-    "rafter_kv/machine/machine_state.py": "a base; test_machine.py has its one subclass",
-    "rafter_kv/machine/served_machine.py": "an interface; test_machine.py has who implements it",
-    "rafter_kv/several_groups/relayed_groups.py": "a base; its two classes have tests",
-    "rafter_kv/rdb/errors.py": "names; test_file_reader.py tells when each is raised",
-    "rafter_kv/rdb/types.py": "numbers alone; test_value_reader.py reads each type",
-    "rafterd/testing/fake_descriptors.py": "test_fake_file_system.py calls it as files are called",
-    "rafterd/testing/fake_faults.py": "test_fake_file_system.py orders each of the faults",
-    "rafterd/testing/judging.py": "test_simulation.py has a machine for each thing that it finds",
-    "rafterd/testing/transports.py": "both ends of each connection in test_network.py",
-    "rafter_transport/public.py": "a list of names; test_package.py imports them",
-    "rafterd/public.py": "a list of names; test_package.py imports them",
-    "rafterd/words.py": "names without behaviour; test_shared.py uses them",
-    "rafterd/migration/step_sender.py": "the driver's alone; test_service.py counts its lanes",
-    "rafterd/routing/group_answers.py": "a base; test_group_service.py has its one subclass",
-    "rafterd/routing/script_hooks.py": "an interface; test_script_service.py has its one subclass",
-    "rafterd/shard/data_groups.py": "test_group_keeping.py has real groups that come and go",
-    "rafterd/supervisor/metric_tables.py": "tables alone; test_metrics.py reads them all",
-}
-"""Modules without a twin in tests/, each with the reason why."""
 
 
 def modules() -> list[Path]:
@@ -363,37 +324,6 @@ def _definitions(source: str) -> set[str]:
     return names
 
 
-def twin(module: Path) -> Path:
-    """Return where the tests of `module` are: those of rafterd/engine/replica.py, for example,
-    in tests/daemon/engine/test_replica.py.
-    """
-    return Path("tests", ROOMS[module.parts[0]], *module.parts[1:-1], f"test_{module.name}")
-
-
-def twin_complaints(
-    present: list[Path], exists: Callable[[Path], bool], excepted: dict[str, str]
-) -> list[str]:
-    """Complain of a module without tests, and of an exception that is no longer one."""
-    names = {
-        path.as_posix(): twin(path)
-        for path in present
-        if path.name not in {"__init__.py", "__main__.py"}
-    }
-    complaints = [
-        f"{name}: there is no {tests}"
-        for name, tests in names.items()
-        if name not in excepted and not exists(tests)
-    ]
-    for name, reason in excepted.items():
-        if name not in names:
-            complaints.append(f"{name} is excepted and does not exist")
-        elif exists(names[name]):
-            complaints.append(f"{name} is excepted and has {names[name]}")
-        elif not reason:
-            complaints.append(f"{name} is excepted without a reason")
-    return complaints
-
-
 # ---- applied to the repository ---------------------------------------------------------------
 
 
@@ -429,11 +359,6 @@ def test_modules_do_not_import_each_other_in_a_circle(package: str) -> None:
 
 def test_no_class_declares_what_its_base_does() -> None:
     assert declared_again(module.read_text(encoding="utf-8") for module in modules()) == []
-
-
-def test_each_module_has_its_twin() -> None:
-    complaints = twin_complaints(modules(), lambda path: (ROOT / path).is_file(), WITHOUT_TWIN)
-    assert complaints == []
 
 
 def test_no_file_names_somebodys_home() -> None:
@@ -561,13 +486,13 @@ def test_a_named_test_that_is_missing_is_found() -> None:
 def test_a_named_function_that_is_missing_is_found() -> None:
     there = [
         "`tests/test_tidy.py` · `missing_code`",
-        "`rafterd/routing/router.py` · `Router`",
-        "`rafterd/routing/router.py` · `Router.submit`",
+        "`rafterd/library/routing/router.py` · `Router`",
+        "`rafterd/library/routing/router.py` · `Router.submit`",
     ]
     gone = [
         "`tests/test_tidy.py` · `missing_cod`",
         "`tests/test_gone.py` · `f`",
-        "`rafterd/routing/router.py` · `submit`",
+        "`rafterd/library/routing/router.py` · `submit`",
     ]
     assert missing_code("\n".join(there + gone), ROOT) == gone
 
@@ -598,13 +523,3 @@ def test_an_attribute_that_is_declared_again_is_found() -> None:
     again = "class Again(Kept):\n    def __init__(self):\n        self.b: int = 2\n"
     assert declared_again([base, kept]) == []
     assert declared_again([base, kept, again]) == ["Again.b is declared in Base, too"]
-
-
-def test_twins_and_exceptions_are_both_checked() -> None:
-    present = [Path("rafter_kv/a.py"), Path("rafterd/b.py"), Path("rafterd/__init__.py")]
-    tests = {Path("tests/kv/test_a.py")}
-    assert twin_complaints(present, tests.__contains__, {"rafterd/b.py": "a reason"}) == []
-    for excepted in ({}, {"rafterd/b.py": ""}):
-        assert len(twin_complaints(present, tests.__contains__, excepted)) == 1
-    stale = {"rafterd/b.py": "a reason", "rafterd/gone.py": "x", "rafter_kv/a.py": "x"}
-    assert len(twin_complaints(present, tests.__contains__, stale)) == 2

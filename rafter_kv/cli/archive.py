@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 import click
 
-from rafter_kv.cli.file_store import file_store
-from rafter_kv.cli.moments import exact_text
+from rafter_kv.backup.file_store import file_store
+from rafter_kv.backup.timestamps import exact_text
 from rafter_kv.cli.opened_files import Location, fail
 from rafter_kv.cli.settings import SECONDS, Settings, common_options
 from rafter_kv.client.connection import RafterError
 from rafter_kv.command_line.printing import complain, printable
 
 if TYPE_CHECKING:
-    from rafter_kv.cli.archive_folder import ArchiveFolder
-    from rafter_kv.cli.archiver import Archiver, Written
+    from rafter_kv.backup.archive_folder import ArchiveFolder
+    from rafter_kv.backup.archiver import Archiver, Written
 
 EVERY_SECONDS: Final = 10.0
 FULL_HOURS: Final = 24.0
@@ -76,10 +76,10 @@ def archive(
     `rafter-cli restore FOLDER --to TIME` brings the cluster of that time into an empty one. It
     begins with a full copy, and goes on where it has ended, however it did.
     """
-    from rafter_kv.cli.archive_folder import ArchiveFolder, is_archive_name
-    from rafter_kv.cli.archive_source import ArchiveSource
-    from rafter_kv.cli.archiver import Archiver
-    from rafter_kv.cli.retention import prune_archive, remove_unfinished
+    from rafter_kv.backup.archive_folder import ArchiveFolder, is_archive_name
+    from rafter_kv.backup.archive_source import ArchiveSource
+    from rafter_kv.backup.archiver import Archiver
+    from rafter_kv.backup.retention import prune_archive, remove_unfinished
 
     if keep_hours is None and keep is not None:
         keep_hours = keep * full_hours

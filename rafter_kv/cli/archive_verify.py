@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from rafter_kv.cli.archive_check import ArchiveCheck, Flush, Stretch, cluster_spans, spans_text
-from rafter_kv.cli.archive_folder import ArchiveFolder
-from rafter_kv.cli.file_store import file_store
-from rafter_kv.cli.moments import exact_text
+from rafter_kv.backup.archive_check import ArchiveCheck, Flush, Stretch, cluster_spans, spans_text
+from rafter_kv.backup.archive_folder import ArchiveFolder
+from rafter_kv.backup.file_store import file_store
+from rafter_kv.backup.timestamps import exact_text
 from rafter_kv.cli.opened_files import fail
 from rafter_kv.cli.settings import Settings
 from rafter_kv.command_line.printing import complain, printable

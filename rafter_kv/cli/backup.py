@@ -13,17 +13,17 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
-from rafter_kv.cli.backup_users import users_for_backup
-from rafter_kv.cli.file_store import file_store, is_remote, split_location
+from rafter_kv.backup.backup_users import users_for_backup
+from rafter_kv.backup.file_store import file_store, is_remote, split_location
+from rafter_kv.backup.timestamps import moment_text
 from rafter_kv.cli.health import record_backup
-from rafter_kv.cli.moments import moment_text
 from rafter_kv.cli.opened_files import Location, fail, is_archive, opened_input, opened_output
 from rafter_kv.cli.settings import Settings, common_options
 from rafter_kv.command_line.printing import PrintingGroup, complain, printable
 
 if TYPE_CHECKING:
-    from rafter_kv.cli.backup_file import BackupWriter
-    from rafter_kv.cli.backup_source import BackupSource
+    from rafter_kv.backup.backup_file import BackupWriter
+    from rafter_kv.backup.backup_source import BackupSource
 
 LINE_SECONDS: Final = 10.0
 """Between two lines of progress."""
@@ -63,10 +63,10 @@ def backup() -> None:
 @click.pass_obj
 def take(settings: Settings, name: str, keep: int | None) -> None:
     """Back up the whole cluster into FILE, or `-` for standard output."""
-    from rafter_kv.cli.backup_file import BackupWriter, Header
-    from rafter_kv.cli.backup_source import BackupSource
-    from rafter_kv.cli.blocks import BackupError
-    from rafter_kv.cli.retention import prune_backups, unused_name
+    from rafter_kv.backup.backup_file import BackupWriter, Header
+    from rafter_kv.backup.backup_source import BackupSource
+    from rafter_kv.backup.blocks import BackupError
+    from rafter_kv.backup.retention import prune_backups, unused_name
     from rafter_kv.version import RAFTER_VERSION
 
     if name == "-" and sys.stdout.isatty():
@@ -114,8 +114,8 @@ def _may_be_folder(name: str, expected: bool) -> bool:
 
 def _copy(source: BackupSource, writer: BackupWriter) -> int:
     """Write all images, and return how many keys they have."""
-    from rafter_kv.cli.backup_entries import ImageCounts
-    from rafter_kv.cli.backup_file import Totals
+    from rafter_kv.backup.backup_entries import ImageCounts
+    from rafter_kv.backup.backup_file import Totals
 
     keys = 0
     groups = source.groups
@@ -149,10 +149,10 @@ def verify(settings: Settings, name: str) -> None:
 
     Of FOLDER, made by `rafter-cli archive`, list the restore points, FLUSHALLs and FLUSHDBs.
     """
+    from rafter_kv.backup.backup_entries import ImageCounts
+    from rafter_kv.backup.backup_file import BackupReader
+    from rafter_kv.backup.blocks import BackupError
     from rafter_kv.cli.archive_verify import verify_archive
-    from rafter_kv.cli.backup_entries import ImageCounts
-    from rafter_kv.cli.backup_file import BackupReader
-    from rafter_kv.cli.blocks import BackupError
 
     if is_archive(name):
         verify_archive(settings, name)
@@ -193,8 +193,8 @@ def verify(settings: Settings, name: str) -> None:
 
 def check(file: BinaryIO, name: str) -> None:
     """Look for damage in a file, and go back to its beginning; end the process if there is any."""
-    from rafter_kv.cli.backup_file import find_damage
-    from rafter_kv.cli.blocks import BackupError
+    from rafter_kv.backup.backup_file import find_damage
+    from rafter_kv.backup.blocks import BackupError
 
     damages = 0
     try:

@@ -9,9 +9,15 @@ import click
 
 from rafter_kv.balancing.plan import all_moves
 from rafter_kv.balancing.spread import Load, Move
-from rafter_kv.cli.output import cell_text
 from rafter_kv.cli.settings import Settings, common_options
-from rafter_kv.cli.status import ClusterStatus, Record, fetch_status, members_of, number_of
+from rafter_kv.client.cluster_status import (
+    ClusterStatus,
+    Record,
+    fetch_status,
+    members_of,
+    number_of,
+)
+from rafter_kv.command_line.output import cell_text
 from rafter_kv.command_line.printing import complain
 
 MOVE_COLUMNS: Final = ("group", "from", "to", "keys", "bytes", "role")

@@ -7,11 +7,11 @@ from typing import Final
 
 import click
 
-from rafter_kv.cli.output import cell_text
 from rafter_kv.cli.settings import Settings, common_options
-from rafter_kv.cli.status import Record, fetch_status, number_of
 from rafter_kv.client.client import Client
+from rafter_kv.client.cluster_status import Record, fetch_status, number_of
 from rafter_kv.client.connection import RafterError, ServerError, Unavailable
+from rafter_kv.command_line.output import cell_text
 
 COLUMNS: Final = ("group", "result", "detail")
 POLL_SECONDS: Final = 0.05
@@ -43,7 +43,7 @@ def check(settings: Settings, groups: tuple[int, ...]) -> None:
     settings.output(default="table").records(COLUMNS, rows)
     results = {row["result"] for row in rows}
     if results - {"ok", "incomplete"}:
-        raise RafterError("the check found faults: see docs/integrity.md")
+        raise RafterError("the check found faults: see docs/guides/integrity.md")
     if "incomplete" in results:
         raise Unavailable("not every replica was checked: try again when all nodes are up")
 

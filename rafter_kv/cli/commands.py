@@ -26,13 +26,13 @@ from rafter_kv.cli.health import health
 from rafter_kv.cli.import_file import import_file
 from rafter_kv.cli.leaders import leader
 from rafter_kv.cli.nodes import node, replicas
-from rafter_kv.cli.output import cell_text, escaped
 from rafter_kv.cli.quorum import RECOVERY_ADVICE, groups_without_quorum
 from rafter_kv.cli.reshard import reshard
 from rafter_kv.cli.restore import restore
 from rafter_kv.cli.settings import BYTES, SECONDS, VARIABLES, Settings, common_options
-from rafter_kv.cli.status import fetch_status, write_status
+from rafter_kv.cli.status import write_status
 from rafter_kv.client.client import Client
+from rafter_kv.client.cluster_status import fetch_status
 from rafter_kv.client.connection import (
     RafterError,
     ServerError,
@@ -40,6 +40,7 @@ from rafter_kv.client.connection import (
     Unavailable,
     UnknownOutcome,
 )
+from rafter_kv.command_line.output import cell_text, escaped
 from rafter_kv.command_line.printing import PrintingGroup, complain, printable
 from rafter_kv.command_line.variables import misspelt
 

@@ -9,12 +9,18 @@ from typing import Final
 import click
 
 from rafter_kv.balancing.quorum_risks import listed
-from rafter_kv.cli.output import cell_text
 from rafter_kv.cli.quorum import RECOVERY_ADVICE, groups_without_quorum
 from rafter_kv.cli.settings import SECONDS, Settings, common_options
-from rafter_kv.cli.status import ClusterStatus, Record, fetch_status, number_of, records_of
 from rafter_kv.client.client import Client
+from rafter_kv.client.cluster_status import (
+    ClusterStatus,
+    Record,
+    fetch_status,
+    number_of,
+    records_of,
+)
 from rafter_kv.client.connection import RafterError, ServerError
+from rafter_kv.command_line.output import cell_text
 from rafter_kv.command_line.printing import complain, printable
 
 _ALARMS: Final = {

@@ -12,17 +12,17 @@ from typing import Final, Protocol, Self
 
 import click
 
-from rafter_kv.cli.import_check import Dump, check_entries, fault_text, name_omissions
+from rafter_kv.algorithms.patterns import compile_pattern
+from rafter_kv.backup.import_check import Dump, check_entries, fault_text, name_omissions
+from rafter_kv.backup.importer import Importer, Outcome, load_libraries
 from rafter_kv.cli.import_progress import Progress, shown_progress
-from rafter_kv.cli.importer import Importer, Outcome, load_libraries
 from rafter_kv.cli.opened_files import Location, fail, opened_input
-from rafter_kv.cli.output import Output, escaped
 from rafter_kv.cli.settings import BYTES, ENDPOINTS, Settings, common_options
 from rafter_kv.client.connection import RafterError
 from rafter_kv.client.url import Servers
 from rafter_kv.command_line.file_names import FileName
+from rafter_kv.command_line.output import Output, escaped
 from rafter_kv.command_line.printing import complain, printable
-from rafter_kv.data_commands.patterns import compile_pattern
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.file_reader import COMMANDS, FUNCTIONS, Entry, RdbFile
 
@@ -211,7 +211,7 @@ def _open_dump(name: str, choice: _Choice, files: ExitStack) -> tuple[Dump, int 
 
 def _open_append_only(name: str, choice: _Choice, files: ExitStack) -> Dump:
     # Imported here: it brings all data commands, which is slow.
-    from rafter_kv.cli.append_only import AppendOnly, listed_files
+    from rafter_kv.backup.append_only import AppendOnly, listed_files
 
     path = Path(name)
     paths = listed_files(path) if path.is_dir() or path.suffix == ".manifest" else [path]

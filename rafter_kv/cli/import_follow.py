@@ -10,17 +10,17 @@ from contextlib import closing
 from itertools import islice
 from typing import Final
 
-from rafter_kv.cli.exact_writer import ExactWriter
-from rafter_kv.cli.follower import Follower
-from rafter_kv.cli.import_check import DATABASES, check_entries, fault_text, name_omissions
+from rafter_kv.backup.exact_writer import ExactWriter
+from rafter_kv.backup.follower import Follower
+from rafter_kv.backup.import_check import DATABASES, check_entries, fault_text, name_omissions
+from rafter_kv.backup.importer import Importer, load_libraries
+from rafter_kv.backup.key_copies import ask, info_fields
+from rafter_kv.backup.replica_link import History, ReplicaLink
 from rafter_kv.cli.import_progress import shown_progress
-from rafter_kv.cli.importer import Importer, load_libraries
-from rafter_kv.cli.key_copies import ask, info_fields
 from rafter_kv.cli.opened_files import fail
-from rafter_kv.cli.output import Output, escaped
-from rafter_kv.cli.replica_link import History, ReplicaLink
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import ServerError
+from rafter_kv.command_line.output import Output, escaped
 from rafter_kv.command_line.printing import complain, printable
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.file_reader import NAMED_KEYS_MAX, RdbFile

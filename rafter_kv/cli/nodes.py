@@ -8,11 +8,17 @@ from typing import Final
 
 import click
 
-from rafter_kv.cli.output import cell_text
 from rafter_kv.cli.settings import Settings, common_options
-from rafter_kv.cli.status import ClusterStatus, NodeRemoved, Record, fetch_status, members_of
 from rafter_kv.client.client import Client
+from rafter_kv.client.cluster_status import (
+    ClusterStatus,
+    NodeRemoved,
+    Record,
+    fetch_status,
+    members_of,
+)
 from rafter_kv.client.connection import RafterError, ServerError
+from rafter_kv.command_line.output import cell_text
 from rafter_kv.command_line.printing import complain
 
 COLUMNS: Final = ("id", "state", "stage", "zone", "replicas", "address", "version")

@@ -11,7 +11,7 @@ from typing import Any, BinaryIO, Final, NoReturn
 
 import click
 
-from rafter_kv.cli.file_store import file_store, is_folder, is_remote, split_location
+from rafter_kv.backup.file_store import file_store, is_folder, is_remote, split_location
 from rafter_kv.command_line.file_names import FileName
 from rafter_kv.command_line.printing import complain, printable
 

@@ -11,11 +11,18 @@ from typing import Final
 
 import click
 
-from rafter_kv.cli.output import cell_text
 from rafter_kv.cli.settings import Settings, common_options
-from rafter_kv.cli.status import Record, fetch_status, members_of, number_of, record_of, records_of
 from rafter_kv.client.client import Client
+from rafter_kv.client.cluster_status import (
+    Record,
+    fetch_status,
+    members_of,
+    number_of,
+    record_of,
+    records_of,
+)
 from rafter_kv.client.connection import RafterError, ServerError
+from rafter_kv.command_line.output import cell_text
 from rafter_kv.command_line.printing import complain
 from rafter_kv.slot_table import unpack_table
 from rafter_kv.slots import SLOT_COUNT

@@ -10,22 +10,22 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import click
 
+from rafter_kv.algorithms.patterns import compile_pattern
+from rafter_kv.backup.backup_users import restore_users
+from rafter_kv.backup.file_store import file_store
+from rafter_kv.backup.importer import Importer, execute
+from rafter_kv.backup.timestamps import Moment, exact_text, moment_text
 from rafter_kv.cli.backup import check
-from rafter_kv.cli.backup_users import restore_users
-from rafter_kv.cli.file_store import file_store
 from rafter_kv.cli.import_progress import Progress, shown_progress
-from rafter_kv.cli.importer import Importer, execute
-from rafter_kv.cli.moments import Moment, exact_text, moment_text
 from rafter_kv.cli.opened_files import Location, fail, is_archive, opened_input
-from rafter_kv.cli.output import escaped
 from rafter_kv.cli.settings import BYTES, Settings, common_options
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError
+from rafter_kv.command_line.output import escaped
 from rafter_kv.command_line.printing import complain, printable
-from rafter_kv.data_commands.patterns import compile_pattern
 
 if TYPE_CHECKING:
-    from rafter_kv.cli.backup_file import GroupImage
+    from rafter_kv.backup.backup_file import GroupImage
 
 _DATABASES: Final = 16
 
@@ -96,7 +96,7 @@ def restore(
     The cluster may have another number of nodes and groups than the one that was backed up. It has
     to be empty, unless an option says otherwise. Keys that have expired since stay away.
     """
-    from rafter_kv.cli.blocks import BackupError
+    from rafter_kv.backup.blocks import BackupError
 
     started = time.monotonic()
     connect = settings.connector()
@@ -132,8 +132,8 @@ def restore(
 @contextmanager
 def _opened_file(name: str) -> Iterator[tuple[_Backup, int | None]]:
     """Open a backup, and tell its length if it has one."""
-    from rafter_kv.cli.backup_file import BackupReader
-    from rafter_kv.cli.blocks import BackupError
+    from rafter_kv.backup.backup_file import BackupReader
+    from rafter_kv.backup.blocks import BackupError
 
     with opened_input(name) as (file, size_bytes):
         if size_bytes is not None:
@@ -148,9 +148,9 @@ def _opened_file(name: str) -> Iterator[tuple[_Backup, int | None]]:
 @contextmanager
 def _opened_archive(name: str, to_ms: int | None) -> Iterator[tuple[_Backup, int | None]]:
     """Open a moment of an archive."""
-    from rafter_kv.cli.archive_check import cluster_spans, open_moment, spans_text
-    from rafter_kv.cli.archive_folder import ArchiveFolder
-    from rafter_kv.cli.blocks import BackupError
+    from rafter_kv.backup.archive_check import cluster_spans, open_moment, spans_text
+    from rafter_kv.backup.archive_folder import ArchiveFolder
+    from rafter_kv.backup.blocks import BackupError
 
     try:
         folder = ArchiveFolder(file_store(name))
@@ -199,7 +199,7 @@ class _Restoring:
 
     def run(self) -> None:
         """Send all that is in a backup. Raises BackupError and RafterError."""
-        from rafter_kv.cli.backup_entries import image_content
+        from rafter_kv.backup.backup_entries import image_content
 
         keys = 0
         with self._importer as importer:

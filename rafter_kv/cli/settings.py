@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
-from rafter_kv.cli.output import Output
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import DEFAULT_USER, Endpoint, EndpointError, reason_of
 from rafter_kv.client.url import Servers, parse_servers
 from rafter_kv.command_line.file_names import FileName
 from rafter_kv.command_line.hidden_arguments import hide_argument
+from rafter_kv.command_line.output import Output
 from rafter_kv.command_line.password_file import PASSWORD_FILE_BYTES_MAX, password_in
 from rafter_kv.command_line.pem import pem_fault
 

@@ -7,13 +7,14 @@ is missing leaves its cell empty, and one that is new appears in the JSON form.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
-from rafter_kv.cli.output import Output, cell_text
-from rafter_kv.client.client import Client
-from rafter_kv.client.connection import ServerError, Unavailable
-
-Record = dict[str, object]
+from rafter_kv.client.cluster_status import (
+    ClusterStatus,
+    Record,
+    number_of,
+)
+from rafter_kv.command_line.output import Output, cell_text
 
 NODE_COLUMNS: Final = ("id", "state", "address", "client", "version", "shards")
 SHARD_COLUMNS: Final = (
@@ -34,75 +35,6 @@ STYLES: Final = {
     "damaged": "bold red",
     NO_LEADER_TEXT: "bold red",
 }
-
-
-class ClusterStatus(NamedTuple):
-    """The state of a cluster as one node sees it."""
-
-    nodes: list[Record]
-    shards: list[Record]
-    groups: list[Record]
-    others: Record
-    """Top-level fields that this version does not know."""
-
-    def groups_without_leader(self) -> list[Record]:
-        """Return the groups that cannot serve now, as far as the answering node knows."""
-        return [group for group in self.groups if not group.get("leader")]
-
-
-class NodeRemoved(Unavailable):
-    """The node that was asked has left the cluster for good, and knows no more of it."""
-
-    def __init__(self, node: object) -> None:
-        super().__init__(f"node {node} was removed from the cluster: ask another, and stop it")
-        self.node = node
-
-
-def fetch_status(client: Client) -> ClusterStatus:
-    """Ask the cluster; raise ServerError for a reply that is no status, and NodeRemoved."""
-    status = parse_status(client.call(b"RAFTER.STATUS"))
-    for row in status.nodes:
-        if cell_text(row.get("stage")) == "removed":
-            if client.drop_endpoint():
-                return fetch_status(client)
-            raise NodeRemoved(row.get("id"))
-    return status
-
-
-def parse_status(reply: object) -> ClusterStatus:
-    """Read a RESP3 reply, or a RESP2 one, whose maps are flat arrays."""
-    top = record_of(reply)
-    nodes, shards, groups = (records_of(top.pop(key, [])) for key in ("nodes", "shards", "groups"))
-    for group in groups:
-        group["replicas"] = records_of(group.get("replicas", []))
-    return ClusterStatus(nodes, shards, groups, top)
-
-
-def records_of(value: object, command: str = "RAFTER.STATUS") -> list[Record]:
-    """Read an array of maps in the reply to a command. Raises ServerError."""
-    if not isinstance(value, list):
-        raise ServerError(f"ERR unexpected reply to {command}: expected an array of maps")
-    return [record_of(item, command) for item in value]
-
-
-def record_of(value: object, command: str = "RAFTER.STATUS") -> Record:
-    """Read a map in the reply to a command. Raises ServerError."""
-    if isinstance(value, list) and len(value) % 2 == 0:
-        value = dict(zip(map(cell_text, value[::2]), value[1::2], strict=True))
-    if not isinstance(value, dict):
-        raise ServerError(f"ERR unexpected reply to {command}: expected a map")
-    return {cell_text(key): item for key, item in value.items()}
-
-
-def number_of(value: object) -> int:
-    """Return a field that should be a number; 0 if it is none."""
-    return value if isinstance(value, int) else 0
-
-
-def members_of(group: Record) -> list[int]:
-    """Return the nodes that are to have a replica of a group."""
-    members = group.get("members")
-    return [number_of(each) for each in members] if isinstance(members, list) else []
 
 
 def write_status(status: ClusterStatus, output: Output) -> None:
@@ -171,7 +103,7 @@ def _troubles(status: ClusterStatus) -> Iterator[str]:
     if any(row.get("integrity_alarms") for row in status.shards):
         yield (
             "Integrity alarm: replicas differ or are damaged, and have no healthy majority. "
-            "Run `rafter-cli check`, and see docs/integrity.md."
+            "Run `rafter-cli check`, and see docs/guides/integrity.md."
         )
     level, older = _next_level(status)
     if older:

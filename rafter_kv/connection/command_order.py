@@ -17,10 +17,10 @@ from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.steps import TRANSACTION
 from rafter_kv.results import OK, Result
 from rafter_kv.script_requests import EFFECTS_LEVEL
-from rafter_kv.several_groups.transaction import GroupPart
 from rafter_kv.state.databases import with_mark, without_mark
 from rafter_kv.transactions.coordinator import commits_of
 from rafter_kv.transactions.group_commit import COMMIT_BYTES, size_of
+from rafter_kv.transactions.two_phase_commit import GroupPart
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection

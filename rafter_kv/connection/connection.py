@@ -44,6 +44,9 @@ from rafter_kv.connection.shown_commands import show_commands, show_waiting
 from rafter_kv.connection.slot_rules import is_barrier, is_half_sent, needs_own_slot, refuse_writes
 from rafter_kv.connection.tracked_commands import track
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
+from rafter_kv.dispatch.other_database import OtherDatabase
+from rafter_kv.dispatch.scatter import scatter, submit_by_keys, submit_run
 from rafter_kv.front_end.front_end import silent_slot
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot, deliver
 from rafter_kv.machine.effects import MESSAGES
@@ -54,11 +57,8 @@ from rafter_kv.results import CROSS_SLOT, wrong_arity
 from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.authentication import user_without_login
 from rafter_kv.server_commands.transactions import TRANSACTIONS_LEVEL
-from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
-from rafter_kv.several_groups.other_database import OtherDatabase
-from rafter_kv.several_groups.scatter import scatter, submit_by_keys, submit_run
-from rafter_kv.several_groups.watching import watch_keys
 from rafter_kv.slots import SLOT_COUNT, slot_of
+from rafter_kv.transactions.watching import watch_keys
 from rafter_kv.version import FEATURE_LEVEL
 
 if TYPE_CHECKING:

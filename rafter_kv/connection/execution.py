@@ -23,6 +23,8 @@ from rafter_kv.connection.tracked_commands import track
 from rafter_kv.data_commands.relocation import parse_database
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.dispatch.other_database import OtherDatabase
+from rafter_kv.dispatch.scatter import scatter, submit_run
 from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.front_end.reply_slot import PENDING, CommandSource, ReplySlot, deliver
@@ -33,14 +35,12 @@ from rafter_kv.results import CHANGED, CROSS_SLOT, NO_ARRAY, OK, CommandError, R
 from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.local_command import find_subcommand
 from rafter_kv.server_commands.table import COMMANDS
-from rafter_kv.several_groups.other_database import OtherDatabase
-from rafter_kv.several_groups.recorded_groups import RecordedGroups
-from rafter_kv.several_groups.scatter import scatter, submit_run
-from rafter_kv.several_groups.transaction import execute_in_group
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import without_mark
 from rafter_kv.transactions.coordinator import commits_of
+from rafter_kv.transactions.recorded_groups import RecordedGroups
+from rafter_kv.transactions.two_phase_commit import execute_in_group
 
 if TYPE_CHECKING:
     from rafter_core.slices import Work
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from rafter_kv.connection.flow_control import FlowControl
     from rafter_kv.front_end.front_end import Groups
     from rafter_kv.front_end.key_waiter import KeyWaiter
-    from rafter_kv.several_groups.transaction import GroupPart
+    from rafter_kv.transactions.two_phase_commit import GroupPart
 
 _ABORTED: Final = "-EXECABORT Transaction discarded because of: "
 _MONITOR: Final = "-ERR MONITOR isn't allowed for DENY BLOCKING client"
@@ -312,7 +312,7 @@ class Execution(CommandSource):
     # The end ----------------------------------------------------------------------------------
 
     def _end(self, outcome: Result) -> None:
-        """Answer EXEC; see `rafter_kv.several_groups.transaction.End`."""
+        """Answer EXEC; see `rafter_kv.transactions.two_phase_commit.End`."""
         if outcome == MOVED:
             self._restart()
             return

@@ -9,11 +9,11 @@ from rafter_kv.connection.command_order import AFTER_FAILURE
 from rafter_kv.connection.routes import ROUTES, find_route
 from rafter_kv.connection.small_transactions import is_small
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
+from rafter_kv.dispatch.scatter import BY_KEYS, is_across
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.resp.marked_values import RefusedCommand, is_begun
-from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
-from rafter_kv.several_groups.scatter import BY_KEYS, is_across
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection, Groups

@@ -13,14 +13,14 @@ from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.connection.command_order import CommandOrder
 from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
 from rafter_kv.front_end.reply_slot import ReplySlot, deliver
 from rafter_kv.machine.steps import TRANSACTION_COMMANDS_MAX
 from rafter_kv.resp.nested_replies import nested_reply
 from rafter_kv.results import OK, is_error
-from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
-from rafter_kv.several_groups.transaction import execute_among_others
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import with_mark
+from rafter_kv.transactions.two_phase_commit import execute_among_others
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection

@@ -1,6 +1,6 @@
 """Operations on values as numbers: the INCR family. A key's deadline stays as it is."""
 
-from rafter_kv.data_commands import long_double
+from rafter_kv.algorithms import long_double
 from rafter_kv.data_commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
 from rafter_kv.results import (
     DECREMENT_OVERFLOW,

@@ -10,11 +10,9 @@ from operator import itemgetter
 from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.command_spec import Division, Routing
-from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.doubles import parse_double
-from rafter_kv.data_commands.geo_shapes import Circle, Rectangle, Shape, distance, score_ranges
-from rafter_kv.data_commands.geohash import (
+from rafter_kv.algorithms.doubles import parse_double
+from rafter_kv.algorithms.geo_shapes import Circle, Rectangle, Shape, distance, score_ranges
+from rafter_kv.algorithms.geohash import (
     LATITUDE_MAX,
     LONGITUDE_MAX,
     Place,
@@ -22,12 +20,14 @@ from rafter_kv.data_commands.geohash import (
     place_of,
     score_of,
 )
+from rafter_kv.algorithms.partial_sort import NUMBERS_MAX, smallest
+from rafter_kv.algorithms.trigonometry import QUICK, SAME_EVERYWHERE, Trigonometry
+from rafter_kv.command_spec import Division, Routing
+from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import begin, slices_of, taken
-from rafter_kv.data_commands.partial_sort import NUMBERS_MAX, smallest
 from rafter_kv.data_commands.rows import GROW, LISTED, MOVABLE, READ, TWO, Row
 from rafter_kv.data_commands.sorted_set_keys import gather, read_sorted_set, store_in_slices
 from rafter_kv.data_commands.sorted_sets import add_members
-from rafter_kv.data_commands.trigonometry import QUICK, SAME_EVERYWHERE, Trigonometry
 from rafter_kv.results import (
     NO_ARRAY,
     NOT_A_FLOAT,

@@ -4,8 +4,8 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
+from rafter_kv.algorithms import long_double
 from rafter_kv.command_spec import Division, Joining
-from rafter_kv.data_commands import long_double
 from rafter_kv.data_commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
 from rafter_kv.data_commands.hash_access import of_live_fields, read_hash, take_hash
 from rafter_kv.data_commands.long_commands import pairs_in_parts, sample_in_parts, samples_long

@@ -3,9 +3,9 @@
 from collections.abc import Generator
 from typing import NamedTuple
 
+from rafter_kv.algorithms.patterns import parse_pattern
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import begin, slices_of
-from rafter_kv.data_commands.patterns import parse_pattern
 from rafter_kv.results import (
     INVALID_CURSOR,
     NOT_AN_INTEGER,
@@ -97,7 +97,7 @@ def scan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SCAN position [MATCH pattern] [COUNT count] [TYPE type], within this group.
 
     The result is [next position as text, keys]; position 0 is the start, and as next position
-    the end of the group. `several_groups.scanning` makes one cursor of group and position.
+    the end of the group. `dispatch.scanning` makes one cursor of group and position.
     """
     position = parse_integer(arguments[1])
     if position is None or not 0 <= position < 1 << POSITION_BITS:

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Generator
 from typing import Final, TypeAlias
 
+from rafter_kv.algorithms.patterns import parse_pattern
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import begin
-from rafter_kv.data_commands.patterns import parse_pattern
 from rafter_kv.results import (
     INVALID_CURSOR,
     NOT_AN_INTEGER,

@@ -11,8 +11,8 @@ from itertools import chain
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.algorithms.doubles import parse_double
 from rafter_kv.command_spec import Operation
-from rafter_kv.data_commands.doubles import parse_double
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, execute_after
 from rafter_kv.results import Arguments, LongCommand, Result
 from rafter_kv.state.keyspace import KeySpace

@@ -5,9 +5,9 @@ from math import isnan
 from typing import Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.algorithms.doubles import parse_double
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.doubles import parse_double
 from rafter_kv.data_commands.long_commands import (
     MEMBERS_AT_ONCE_MAX,
     count_in_slices,

@@ -8,9 +8,9 @@ from math import inf, nextafter
 from typing import Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.algorithms.doubles import parse_bound
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.doubles import parse_bound
 from rafter_kv.data_commands.long_commands import removes_long, slices_of, visits_long
 from rafter_kv.data_commands.long_replies import is_long
 from rafter_kv.data_commands.rows import GROW, READ, READ_FAST, TWO, WRITE, Row

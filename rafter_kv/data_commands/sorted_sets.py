@@ -5,9 +5,9 @@ from math import isnan
 from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.algorithms.doubles import parse_double
 from rafter_kv.command_spec import Division, Routing
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
-from rafter_kv.data_commands.doubles import parse_double
 from rafter_kv.data_commands.long_commands import (
     COPIES_AT_ONCE_MAX,
     pairs_in_parts,

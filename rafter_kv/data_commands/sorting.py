@@ -8,9 +8,9 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
+from rafter_kv.algorithms.doubles import DIGITS_MAX, parse_double
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.doubles import DIGITS_MAX, parse_double
 from rafter_kv.data_commands.expansion import check_expansion
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, begin, slices_of, taken
 from rafter_kv.data_commands.rows import GROW, MOVABLE, READ, Row

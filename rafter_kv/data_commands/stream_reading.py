@@ -1,7 +1,7 @@
 """XREAD and XREADGROUP: entries behind an ID, of several streams.
 
 With BLOCK they are tried again and again until there is an entry: see
-`rafter_kv.several_groups.blocking`. An empty answer tells for each key the last ID that was there.
+`rafter_kv.dispatch.blocking`. An empty answer tells for each key the last ID that was there.
 """
 
 from collections.abc import Generator, Sequence

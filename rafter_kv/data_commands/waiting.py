@@ -1,14 +1,14 @@
 """BLPOP and its like: commands that wait for keys.
 
-Here is what they do when it is their turn, which never waits: `rafter_kv.several_groups.blocking`
+Here is what they do when it is their turn, which never waits: `rafter_kv.dispatch.blocking`
 lets them come again as long as the answer is `[NO_ARRAY]`.
 """
 
 from collections.abc import Sequence
 from typing import Final
 
+from rafter_kv.algorithms import long_double
 from rafter_kv.command_spec import Blocking, Routing
-from rafter_kv.data_commands import long_double
 from rafter_kv.data_commands.lists import lmove, parse_ends, parse_lmpop, pop_from_first, rpoplpush
 from rafter_kv.data_commands.rows import MOVABLE, TWO, Row, counted_keys
 from rafter_kv.data_commands.sorted_sets import parse_multiple_pop, pop_first

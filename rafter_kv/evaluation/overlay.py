@@ -16,10 +16,10 @@ from typing import Any, Final
 import msgpack
 from mypy_extensions import mypyc_attr
 
+from rafter_kv.algorithms.doubles import parse_double
+from rafter_kv.algorithms.patterns import parse_pattern
 from rafter_kv.command_spec import CommandSpec
-from rafter_kv.data_commands.doubles import parse_double
 from rafter_kv.data_commands.keys import SCAN_COUNT_MAX, scan_options
-from rafter_kv.data_commands.patterns import parse_pattern
 from rafter_kv.data_commands.relocation import parse_database
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.evaluation.fiber import Fiber

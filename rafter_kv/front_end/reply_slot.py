@@ -34,7 +34,7 @@ class CommandSource:
     """A connection, as the commands and reply slots know it that came from there.
 
     `protocol` is 2 or 3, the version that replies are encoded in. `answers_for_shard` says that the
-    connection came in on a shard's own port: see `rafter_kv.several_groups.keyless`. While it
+    connection came in on a shard's own port: see `rafter_kv.dispatch.keyless`. While it
     `is_checked`, some of its commands may have to wait, or be refused. With `is_transaction` it
     stands for a transaction: each command asks its groups once, whatever they answer.
     """

@@ -41,7 +41,7 @@ class ServedMachine:
     def holds(self) -> Mapping[int, Hold]:
         """The parts of undecided transactions over several groups, whose keys are held.
 
-        See docs/transactions.md; machines without such transactions have none.
+        See docs/internals/transactions.md; machines without such transactions have none.
         """
         return {}
 

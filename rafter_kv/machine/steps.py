@@ -1,7 +1,7 @@
 """The steps of transactions over several groups, as a group executes them.
 
-See docs/transactions.md. A step is a batch of its own that begins with TOGETHER and its command. No
-client can send these commands. All that follows depends on the log alone.
+See docs/internals/transactions.md. A step is a batch of its own that begins with TOGETHER and its
+command. No client can send these commands. All that follows depends on the log alone.
 
 HOLD number home no-wait count, at the groups that are not home
     executes the next `count` commands, which are reads; keeps those behind them, and holds the keys

@@ -1,4 +1,6 @@
-"""The commands of a slot migration in the log, from feature level 2 on. See docs/slots.md.
+"""The commands of a slot migration in the log, from feature level 2 on.
+
+See docs/internals/slots.md.
 
 No client can send them. Each begins with the number of its migration and that of the attempt, and
 is refused if the group has seen a later one.

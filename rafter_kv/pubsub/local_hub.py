@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from mypy_extensions import mypyc_attr
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.data_commands.patterns import compile_pattern
+from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.front_end.message_hub import CHANNEL, ClientSubscriptions, MessageHub
 from rafter_kv.front_end.reply_slot import PENDING, deliver
 from rafter_kv.pubsub.subscriptions import Subscriptions

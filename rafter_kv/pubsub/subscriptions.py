@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from rafter_kv.data_commands.patterns import compile_pattern
+from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.front_end.message_hub import CHANNEL, KINDS, PATTERN
 from rafter_kv.resp.push_encoding import Push
 
 if TYPE_CHECKING:
-    from rafter_kv.data_commands.patterns import Matcher
+    from rafter_kv.algorithms.patterns import Matcher
     from rafter_kv.front_end.message_hub import Subscriber
 
 

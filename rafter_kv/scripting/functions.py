@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from rafter_kv.data_commands.patterns import compile_pattern
+from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.rdb.checksum import crc64
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.payload import INFLATED_BYTES_MAX, is_known, level_of, version_of

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.command_spec import CommandSpec
-from rafter_kv.data_commands.patterns import compile_pattern
 from rafter_kv.data_commands.rows import VARIES_IN_ORDER
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import SYNTAX_ERROR

@@ -6,8 +6,8 @@ import re
 from functools import partial
 from typing import TYPE_CHECKING, Final, get_args
 
+from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.patterns import compile_pattern
 from rafter_kv.data_commands.rows import ALL_SUCCEEDED
 from rafter_kv.front_end.cluster_settings import (
     LFU_SETTING_MAX,

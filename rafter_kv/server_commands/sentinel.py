@@ -1,4 +1,4 @@
-"""SENTINEL: the discovery commands of Redis Sentinel. See docs/failover.md."""
+"""SENTINEL: the discovery commands of Redis Sentinel. See docs/guides/failover.md."""
 
 from __future__ import annotations
 

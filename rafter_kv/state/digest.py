@@ -1,4 +1,4 @@
-"""The digest by which replicas are compared while they serve. See docs/integrity.md.
+"""The digest by which replicas are compared while they serve. See docs/guides/integrity.md.
 
 It covers content, never representation: replicas may have built their state from different
 snapshots, and with different versions. Nodes compare it, so a change needs a new feature level.

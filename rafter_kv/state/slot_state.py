@@ -1,4 +1,7 @@
-"""What a group knows of its slots and of their migration. Replicated state; see docs/slots.md."""
+"""What a group knows of its slots and of their migration. Replicated state.
+
+See docs/internals/slots.md.
+"""
 
 from __future__ import annotations
 

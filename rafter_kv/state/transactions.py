@@ -1,4 +1,4 @@
-"""What a group knows of transactions over several groups; see docs/transactions.md.
+"""What a group knows of transactions over several groups; see docs/internals/transactions.md.
 
 All of it is replicated state: it depends on the log alone, and the time is the log's.
 """

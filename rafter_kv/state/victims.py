@@ -1,4 +1,4 @@
-"""Chooses the keys to evict, at the leader of a group. See docs/eviction.md.
+"""Chooses the keys to evict, at the leader of a group. See docs/guides/eviction.md.
 
 A hand goes round the buckets of all databases and gathers samples. Of each sample the worst one in
 `maxmemory-samples` is evicted. Buckets follow from a hash, so each is like all others.

@@ -16,7 +16,7 @@ from rafter_kv.scripting.runtime import Program, known_script, load_script
 from rafter_kv.server_commands.scripts import COMBINES
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.scripts import ScriptStore
-from rafter_kv.transactions.dispatch import Dispatcher, Take
+from rafter_kv.transactions.cross_group import Dispatcher, Take
 from rafter_kv.transactions.participants import Participants
 
 

@@ -14,6 +14,7 @@ from typing import Final
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
 from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.front_end import Groups
 from rafter_kv.front_end.jobs import Job
@@ -23,9 +24,8 @@ from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.script_requests import CROSS_GROUP, EFFECTS_LEVEL, RUN, is_logged
 from rafter_kv.server_commands.scripts import changes_functions
-from rafter_kv.several_groups.large_commands import ARGUMENTS_PER_PART_MAX
 from rafter_kv.state.databases import with_mark
-from rafter_kv.transactions.dispatch import groups_of
+from rafter_kv.transactions.cross_group import groups_of
 from rafter_kv.transactions.group_commit import GroupCommit
 from rafter_kv.transactions.interactive import InteractiveTransaction, end_job
 from rafter_kv.transactions.level1 import runs_in_log

@@ -16,11 +16,11 @@ from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.machine.effects import begin_command
 from rafter_kv.results import Portions, Result, is_error
 from rafter_kv.scripting.runtime import ScriptStopped
-from rafter_kv.several_groups.transaction import TOO_MANY
 from rafter_kv.state.key_changes import FLUSHED
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.transactions.moves import restoring
+from rafter_kv.transactions.two_phase_commit import TOO_MANY
 from rafter_kv.values.collection import Value
 
 TOO_LARGE: Final = (

@@ -21,7 +21,7 @@ from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 from rafter_kv.state.transactions import HOLD_SECONDS_MAX
 from rafter_kv.transactions.cluster_data import ClusterData, UnknownScript
-from rafter_kv.transactions.dispatch import groups_of
+from rafter_kv.transactions.cross_group import groups_of
 from rafter_kv.transactions.level1 import Level1Participants
 from rafter_kv.transactions.participants import Answer, Failure, LockSet, Participants, Restart
 

@@ -34,9 +34,9 @@ from rafter_kv.script_requests import (
     RENEW,
 )
 from rafter_kv.scripting.runtime import ScriptStopped
-from rafter_kv.several_groups.transaction import NO_ANSWER, TOO_MANY, is_unknown
 from rafter_kv.slot_table import MOVED
 from rafter_kv.state.transactions import with_hold_seconds
+from rafter_kv.transactions.two_phase_commit import NO_ANSWER, TOO_MANY, is_unknown
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import FrontEnd

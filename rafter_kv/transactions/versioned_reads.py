@@ -15,9 +15,9 @@ from rafter_core.slices import Work
 from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.machine.steps import VERSION, keys_of
 from rafter_kv.results import CHANGED, OK, Result, is_error
-from rafter_kv.several_groups.transaction import End, GroupPart
 from rafter_kv.slot_table import MOVED
 from rafter_kv.state.databases import with_mark, without_mark
+from rafter_kv.transactions.two_phase_commit import End, GroupPart
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups

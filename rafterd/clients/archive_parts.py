@@ -17,9 +17,9 @@ from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
 from rafter_storage.snapshot_store import SnapshotStore
 from rafter_transport.payload import PayloadError
 from rafterd.clients.part_requests import Answer
-from rafterd.engine.replica import Replica
-from rafterd.placement import SYSTEM_GROUP
-from rafterd.snapshot.taker import IMAGE_NAME
+from rafterd.library.engine.replica import Replica
+from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.library.snapshot.taker import IMAGE_NAME
 
 PART_BYTES: Final = 256 << 10
 """Of entries in one answer; one entry may be larger."""

@@ -21,7 +21,7 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.state.snapshots import PreparedSnapshot
 from rafter_transport.payload import PayloadError
 from rafterd.clients.part_requests import Answer
-from rafterd.snapshot.taker import paced
+from rafterd.library.snapshot.taker import paced
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 

@@ -21,10 +21,10 @@ from rafter_kv.connection.connection import RespConnection
 from rafter_kv.connection.moved_state import pack_state, restore_state
 from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
 from rafterd.clients.saturation import Saturation, idle_seconds
+from rafterd.library.counters import Counter, ShardState
+from rafterd.library.placement import shard_of_group
+from rafterd.library.shared import SharedState
 from rafterd.mailboxes import Mailboxes
-from rafterd.placement import shard_of_group
-from rafterd.shared import SharedState
-from rafterd.words import Counter, ShardState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -23,8 +23,8 @@ from rafter_kv.front_end.front_end import ClientRegistry
 from rafter_kv.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
 from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.server_commands.table import COMMANDS
-from rafterd.shared import COUNTER_WORDS, STATISTICS_WORDS, WORD_BYTES, SharedState
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
+from rafterd.library.shared import COUNTER_WORDS, STATISTICS_WORDS, WORD_BYTES, SharedState
 
 SAMPLE_SECONDS = 1.0
 """The shortest time over which a rate is measured."""

@@ -48,11 +48,11 @@ from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
 from rafterd.config.schema import Config
-from rafterd.leaders.moves import LeaderMoves
-from rafterd.routing.rerouter import Rerouter
-from rafterd.routing.router import Router
-from rafterd.shared import SharedState
-from rafterd.words import Counter
+from rafterd.kv_service.rerouter import Rerouter
+from rafterd.library.counters import Counter
+from rafterd.library.leaders.moves import LeaderMoves
+from rafterd.library.routing.router import Router
+from rafterd.library.shared import SharedState
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 

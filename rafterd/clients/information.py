@@ -20,8 +20,8 @@ from rafter_kv.state.databases import DATABASES
 from rafterd.clients.counts import CountReader
 from rafterd.clients.saves import save_information
 from rafterd.config.schema import Config
-from rafterd.shared import TERM_BITS, SharedState
-from rafterd.words import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.shared import TERM_BITS, SharedState
 
 _TOTALS = {
     "total_connections_received": Counter.CONNECTIONS_TOTAL,

@@ -19,7 +19,7 @@ from rafterd.boot import ShardBoot
 from rafterd.clients.connection_mover import ConnectionMover
 from rafterd.clients.front import ClientFront
 from rafterd.config.tls import TlsUpdate
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -28,8 +28,8 @@ from rafterd.clients.status_report import (
 )
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
-from rafterd.engine.raft_sender import PeerLinks
-from rafterd.shared import SharedState
+from rafterd.library.engine.raft_sender import PeerLinks
+from rafterd.library.shared import SharedState
 
 GATHERING_MAX = 64
 """The number of status requests that one shard may wait for; it refuses further ones."""

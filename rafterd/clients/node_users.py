@@ -16,7 +16,7 @@ from rafter_kv.server_commands.user_rules import RulesError, lines_of, list_text
 from rafterd.config.schema import Config
 from rafterd.config.secret_file import SecretFileError, write_secret_file
 from rafterd.config.users import FILE_BYTES_MAX, UsersError, read_users
-from rafterd.shared_text import SharedText
+from rafterd.library.shared_text import SharedText
 
 NO_FILE: Final = (
     "This Redis instance is not configured to use an ACL file. client.acl_file of the "

@@ -16,8 +16,8 @@ from rafter_kv.results import OK, Result
 from rafter_transport.payload import Channel
 from rafterd.clients.node_questions import NodeQuestions, ShardLinks
 from rafterd.clients.node_redirects import PIN, NodeRedirects
-from rafterd.shared import SharedState
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
+from rafterd.library.shared import SharedState
 
 MONITOR_BYTES_MAX = 4 << 20
 """Bytes that may wait for another shard; lines for its monitors that come then are left out."""

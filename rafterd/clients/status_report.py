@@ -23,9 +23,9 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
-from rafterd.placement import SYSTEM_GROUP, shard_of_group
-from rafterd.shared import TERM_BITS, TERM_MASK, SharedState
-from rafterd.words import Counter, GroupState, GroupWord, ShardState
+from rafterd.library.counters import Counter, GroupState, GroupWord, ShardState
+from rafterd.library.placement import SYSTEM_GROUP, shard_of_group
+from rafterd.library.shared import TERM_BITS, TERM_MASK, SharedState
 
 _SHARD_FIELDS = ("shard", "state", "clients", "commands", "cpu_microseconds", "memory_bytes")
 _RATE_FIELDS = ("keyed_per_second", "cross_group_per_second")

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Meta
 
 from rafterd.config.schema import GROUPS_MAX, NODES_MAX
-from rafterd.placement import SYSTEM_GROUP, node_of
+from rafterd.library.placement import SYSTEM_GROUP, node_of
 
 NodeId = Annotated[int, Meta(ge=1, le=65535)]
 Group = Annotated[int, Meta(ge=0, le=GROUPS_MAX)]

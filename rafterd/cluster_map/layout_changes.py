@@ -29,7 +29,7 @@ from rafterd.cluster_map.layout import (
 )
 from rafterd.cluster_map.records import MapState, NodeRecord, Phase
 from rafterd.config.schema import NODES_MAX
-from rafterd.placement import SYSTEM_GROUP, node_of, replica_id
+from rafterd.library.placement import SYSTEM_GROUP, node_of, replica_id
 
 Record = TypeVar("Record")
 

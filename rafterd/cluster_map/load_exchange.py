@@ -1,9 +1,9 @@
 """Measures what groups ask of their nodes, for the planner of moves and for RAFTER.STATUS.
 
 Shard 0 of each node looks at the counters of its groups in turn, and tells the others what has
-changed (`rafterd/engine/group_news.py`): mebibytes, writes and commands a second. So each node
-knows the loads of all groups, and any may become the next planner. A group that nobody uses costs
-nothing.
+changed (`rafterd/library/engine/group_news.py`): mebibytes, writes and commands a second. So each
+node knows the loads of all groups, and any may become the next planner. A group that nobody uses
+costs nothing.
 
 All nodes smooth the commands over some minutes, so that a short peak moves no data. A node that has
 just started knows nothing of the minutes before, and takes them for fewer than they are.
@@ -19,10 +19,10 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
 from rafter_kv.balancing.spread import Load
-from rafterd.engine.group_news import GroupNews
-from rafterd.engine.raft_sender import PeerLinks
-from rafterd.shared import SharedState
-from rafterd.words import GroupWord
+from rafterd.library.counters import GroupWord
+from rafterd.library.engine.group_news import GroupNews
+from rafterd.library.engine.raft_sender import PeerLinks
+from rafterd.library.shared import SharedState
 
 PERIOD_SECONDS: Final = 30.0
 """From one look at a group to the next."""

@@ -14,7 +14,7 @@ from rafterd.cluster_map.layout import AS_FOUNDED
 from rafterd.cluster_map.layout_changes import LAYOUT_LEVEL
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.records import MapState, NodeRecord
-from rafterd.placement import SYSTEM_GROUP
+from rafterd.library.placement import SYSTEM_GROUP
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from rafterd.cluster_map.layout import LayoutRecord, Placement
 from rafterd.config.schema import Config
-from rafterd.placement import SYSTEM_GROUP, group_members, node_of
+from rafterd.library.placement import SYSTEM_GROUP, group_members, node_of
 
 
 class Places:

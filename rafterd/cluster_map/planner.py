@@ -18,7 +18,7 @@ from rafterd.cluster_map.layout_changes import (
 )
 from rafterd.cluster_map.records import MapState
 from rafterd.cluster_map.sharding_changes import unused_groups
-from rafterd.placement import SYSTEM_GROUP, generation_of, node_of
+from rafterd.library.placement import SYSTEM_GROUP, generation_of, node_of
 
 MOVES_MAX: Final = 2
 """So many groups change their members at a time: each new replica gets the data of its group."""

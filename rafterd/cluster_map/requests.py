@@ -32,9 +32,9 @@ from rafterd.cluster_map.resharder import Resharder
 from rafterd.cluster_map.sharding import TEXT_LENGTH_MAX, MigrationProgress
 from rafterd.cluster_map.sharding_changes import NOT_UPGRADED
 from rafterd.cluster_map.system_group import SystemGroup
-from rafterd.placement import SYSTEM_GROUP
-from rafterd.routing.router import REMOVED
-from rafterd.shared import SharedState
+from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.library.routing.router import REMOVED
+from rafterd.library.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -30,7 +30,7 @@ from rafterd.cluster_map.sharding import (
     StartMigration,
 )
 from rafterd.cluster_map.sharding_changes import goal_refusal, possible_founders, table_of
-from rafterd.placement import members_across_zones, node_of
+from rafterd.library.placement import members_across_zones, node_of
 from rafterd.sharding.moves import Move, is_even
 from rafterd.sharding.room import NoRoomError
 

@@ -15,7 +15,7 @@ from rafter_kv.slot_table import Migration, SlotTable, founding_table, unpack_ta
 from rafter_kv.slots import SLOT_COUNT
 from rafterd.cluster_map.layout import Group, NodeId, Uint64
 from rafterd.config.schema import NODES_MAX
-from rafterd.placement import GROWN_GROUPS_MAX
+from rafterd.library.placement import GROWN_GROUPS_MAX
 
 TEXT_LENGTH_MAX: Final = 1024
 

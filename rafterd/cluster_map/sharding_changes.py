@@ -25,7 +25,7 @@ from rafterd.cluster_map.sharding import (
     SpreadSlots,
     StartMigration,
 )
-from rafterd.placement import GROWN_GROUPS_MAX
+from rafterd.library.placement import GROWN_GROUPS_MAX
 
 NOT_UPGRADED: Final = (
     f"resharding needs feature level {MIGRATIONS_LEVEL}: upgrade and start all nodes first"

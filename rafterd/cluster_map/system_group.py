@@ -31,8 +31,8 @@ from rafterd.cluster_map.records import (
 from rafterd.cluster_map.settings import ChangeSettings
 from rafterd.cluster_map.sharding import OperatorCommand
 from rafterd.config.schema import Config
-from rafterd.engine.replica import Proposal, Replica, ReplicaListener
-from rafterd.placement import node_of
+from rafterd.library.engine.replica import Proposal, Replica, ReplicaListener
+from rafterd.library.placement import node_of
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -212,7 +212,7 @@ class SystemGroup(ReplicaListener):
         self._complete_map, self._complete_hellos = state, dict(hellos)
         return None
 
-    # `rafterd.engine.replica.ReplicaListener` -------------------------------------------------
+    # `ReplicaListener` -------------------------------------------------
 
     def advance(self) -> None:
         """Do nothing: `tick` makes the proposals."""

@@ -11,9 +11,13 @@ from rafter_core.conf_change import Change, ChangeKind, ConfChange
 from rafterd.cluster_map.layout import ForgetNode, Stage
 from rafterd.cluster_map.layout_changes import groups_on, placement_of
 from rafterd.cluster_map.records import MapState
-from rafterd.engine.member_changes import has_caught_up, propose_change, propose_member_change
-from rafterd.engine.replica import Replica
-from rafterd.placement import SYSTEM_GROUP, node_of
+from rafterd.library.engine.member_changes import (
+    has_caught_up,
+    propose_change,
+    propose_member_change,
+)
+from rafterd.library.engine.replica import Replica
+from rafterd.library.placement import SYSTEM_GROUP, node_of
 
 SYSTEM_VOTERS_MAX = 7
 

@@ -44,7 +44,7 @@ from rafterd.commands.inspection import (
     finish_verification,
     membership_fields,
 )
-from rafterd.placement import shard_of_group
+from rafterd.library.placement import shard_of_group
 
 _PAYLOAD_BYTES_SHOWN = 32
 _FLAGS = {BAD_PREFIX: "bad-prefix", BAD_CHAIN: "bad-chain", BAD_BODY: "bad-body"}

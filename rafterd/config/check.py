@@ -14,7 +14,7 @@ from rafter_transport.addresses import PORT_MAX, format_address
 from rafter_transport.tls import check_name_pattern
 from rafterd.config.address import ADDRESS_FORM, Address, parse_member
 from rafterd.config.schema import NOT_SHOWN, PASSWORD_KEYS, Config
-from rafterd.engine.leases import lease_timeout_ticks_min
+from rafterd.library.engine.leases import lease_timeout_ticks_min
 
 MEMBER_FORM = "id@host:port, for example 1@127.0.0.1:17379"
 

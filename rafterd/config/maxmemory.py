@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from rafterd.config.schema import SHARD_BYTES, Config
-from rafterd.engine.resources import cgroups
+from rafterd.library.engine.resources import cgroups
 
 CGROUPS: Final = Path("/sys/fs/cgroup")
 OWN_CGROUP: Final = Path("/proc/self/cgroup")

@@ -24,7 +24,7 @@ from rafter_transport.express.limits import ExpressLimits
 from rafter_transport.tls import NAME_PATTERN
 from rafterd.config.address import Address, parse_member
 from rafterd.config.joining import JoinToken, read_token
-from rafterd.placement import group_members
+from rafterd.library.placement import group_members
 
 SHARDS_MAX = 64
 GROUPS_MAX = 16383
@@ -329,7 +329,10 @@ class SnapshotSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ShardingSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """[sharding]: when groups split and merge automatically. See docs/sharding-policy.md."""
+    """[sharding]: when groups split and merge automatically.
+
+    See docs/internals/sharding-policy.md.
+    """
 
     split_cpu: Annotated[float, Meta(ge=0.01, le=1)] = 0.8
     split_seconds: Annotated[float, Meta(ge=1, le=3600)] = 30.0

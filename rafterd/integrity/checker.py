@@ -14,14 +14,14 @@ from rafter_core.log_event import LogEvent
 from rafter_storage.file_system import FileSystem
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.boot import ShardBoot
-from rafterd.engine.replica import Replica
-from rafterd.host.group_host import GroupHost
 from rafterd.integrity.examiner import UNKNOWN, Examiner
 from rafterd.integrity.group_check import GroupCheck
 from rafterd.integrity.stored_files import StoredFiles
 from rafterd.integrity.verdict import ALARM, INCOMPLETE, OK, REBUILDING, Verdict
-from rafterd.placement import shard_of_group
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
+from rafterd.library.engine.replica import Replica
+from rafterd.library.host.group_host import GroupHost
+from rafterd.library.placement import shard_of_group
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
@@ -177,7 +177,7 @@ class Checker:
         self._recheck_seconds[group] = self._loop.time() + SOON_SECONDS
         if state == ALARM:
             self._alarms.add(group)
-            advice = "nothing is rebuilt without a healthy majority: see docs/integrity.md"
+            advice = "nothing is rebuilt without a healthy majority: see docs/guides/integrity.md"
             logger.error(LogEvent("integrity alarm", group=group, error=detail, advice=advice))
         elif state == REBUILDING and faulty == replica.id_on(self._node):
             self._rebuild(group, f"integrity check failed: {detail}")

@@ -26,9 +26,9 @@ from rafter_kv.state.digest import StateDigest
 from rafter_kv.state.keyspace import BUCKET_COUNT
 from rafter_storage.errors import StorageError
 from rafterd import __version__
-from rafterd.engine.replica import Replica
 from rafterd.integrity.stored_files import StoredFiles
-from rafterd.placement import SYSTEM_GROUP
+from rafterd.library.engine.replica import Replica
+from rafterd.library.placement import SYSTEM_GROUP
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 

@@ -1,4 +1,4 @@
-"""The leader's side of one check of one group. See docs/integrity.md."""
+"""The leader's side of one check of one group. See docs/guides/integrity.md."""
 
 import asyncio
 from collections.abc import Callable
@@ -9,11 +9,11 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import Result, is_error
 from rafter_kv.state.keyspace import BUCKET_COUNT
-from rafterd.engine.replica import Replica
 from rafterd.integrity.examiner import FILES, KEYS, UNKNOWN, WORKING, map_question
 from rafterd.integrity.verdict import INCOMPLETE, Verdict, judge, partition
-from rafterd.placement import SYSTEM_GROUP
-from rafterd.routing.lanes import NO_CLIENT
+from rafterd.kv_service.lanes import NO_CLIENT
+from rafterd.library.engine.replica import Replica
+from rafterd.library.placement import SYSTEM_GROUP
 
 PART_BYTES: Final = 32 << 20
 """The amount of data that is frozen at a time."""

@@ -11,9 +11,9 @@ from rafter_storage.errors import CorruptionError, Damage, SnapshotCorrupted, St
 from rafter_storage.file_system import FileSystem
 from rafter_storage.snapshot_files import read_manifest
 from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
-from rafterd.engine.replica import Replica
-from rafterd.host.group_host import GroupHost
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
+from rafterd.library.engine.replica import Replica
+from rafterd.library.host.group_host import GroupHost
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 

@@ -1,1 +1,1 @@
-"""Replicated state machines in one's own program: what `rafterd` exports, see docs/library.md."""
+"""The multi-raft library. It imports neither `rafter_kv` nor the rest of `rafterd`."""

@@ -1,1 +1,4 @@
-"""Slot migration between groups, as the leader of the source drives it. See docs/slots.md."""
+"""Slot migration between groups, as the leader of the source drives it.
+
+See docs/internals/slots.md.
+"""

@@ -39,13 +39,13 @@ from rafter_kv.migration.commands import (
 from rafter_kv.migration.export import CHUNK_BYTES, Export
 from rafter_kv.slot_table import MigrationReport
 from rafter_kv.state.keyspace import BUCKET_COUNT
+from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN
+from rafterd.library.routing.router import DISK_FULL
 from rafterd.migration.step_sender import StepError, StepSender, words
-from rafterd.routing.clock import LEAP_MILLISECONDS_MIN
-from rafterd.routing.router import DISK_FULL
 
 if TYPE_CHECKING:
     from rafter_kv.slot_table import Migration
-    from rafterd.host.group_host import GroupHost
+    from rafterd.library.host.group_host import GroupHost
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

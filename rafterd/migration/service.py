@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from rafter_kv.slot_table import Migration
-    from rafterd.host.group_host import GroupHost
+    from rafterd.library.host.group_host import GroupHost
 
 
 class MigrationService:

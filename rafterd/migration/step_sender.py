@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import is_error
-from rafterd.routing.lanes import NO_CLIENT
+from rafterd.kv_service.lanes import NO_CLIENT
 
 if TYPE_CHECKING:
     from rafter_kv.evaluation.fiber import Fiber

@@ -16,10 +16,10 @@ from typing import Final
 
 from rafter_kv.front_end.tracked_keys import TrackedKeys
 from rafter_kv.machine.key_watch import CacheOwners
+from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.shared import SharedState
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import Item, Peers
-from rafterd.shared import SharedState
-from rafterd.words import Counter, GroupState, GroupWord
 
 KEYS_PER_ITEM_MAX: Final = 1024
 

@@ -17,14 +17,14 @@ from rafter_kv.front_end.tracked_keys import TrackedKeys
 from rafter_kv.pubsub.local_hub import LocalHub, array_of_names, counted_names
 from rafter_kv.results import Result
 from rafter_transport.payload import PayloadError
+from rafterd.library.counters import Counter
+from rafterd.library.shared import SharedState
 from rafterd.pubsub.announcements import Announcements
 from rafterd.pubsub.caches import NodeCaches
 from rafterd.pubsub.interest import ALL_CHANNELS, OthersInterest, OwnInterest, Peer
 from rafterd.pubsub.peers import UNCOUNTED, Item, MessageLinks, Peers, ShardCounts
 from rafterd.pubsub.publications import Publications
 from rafterd.pubsub.surveys import Surveys
-from rafterd.shared import SharedState
-from rafterd.words import Counter
 
 
 class MessageExchange(LocalHub):

@@ -22,7 +22,7 @@ from rafter_storage.identity import OtherIdentityError
 from rafter_transport.addresses import format_address
 from rafterd.cluster_map.records import NodeRecord
 from rafterd.config.schema import Config
-from rafterd.placement import SYSTEM_GROUP
+from rafterd.library.placement import SYSTEM_GROUP
 from rafterd.recovery.recovery import Recovery, open_recovery
 from rafterd.recovery.skipped_entry import CannotSkip
 from rafterd.recovery.skipping import skip_entry

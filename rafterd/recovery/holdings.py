@@ -20,8 +20,8 @@ from rafter_kv.state.transactions import Hold, Outcome
 from rafter_storage.file_system import FileSystem
 from rafter_storage.salvage import Salvaged
 from rafter_storage.snapshot_reader import SnapshotReader
+from rafterd.library.snapshot.taker import IMAGE_NAME
 from rafterd.recovery.sole_member import CannotRecover, entries_to_apply
-from rafterd.snapshot.taker import IMAGE_NAME
 
 _SLOTS_FORMAT: Final = 3
 """Snapshots of an older format have no record of a migration."""

@@ -34,7 +34,7 @@ from rafter_storage.segment import draw_seed
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.cluster_map.records import MapState, create_map_command
 from rafterd.config.schema import Config
-from rafterd.placement import SYSTEM_GROUP, shard_of_group
+from rafterd.library.placement import SYSTEM_GROUP, shard_of_group
 from rafterd.recovery.holdings import may_have_migrated, read_holding
 from rafterd.recovery.slot_plan import SlotPlan
 from rafterd.recovery.sole_member import (

@@ -57,8 +57,8 @@ from rafterd.cluster_map.settings import ChangeSettings, Settings
 from rafterd.cluster_map.sharding import CreateGroups, ForceTable
 from rafterd.cluster_map.sharding_changes import possible_founders
 from rafterd.config.schema import Config
-from rafterd.placement import SYSTEM_GROUP, replica_on
-from rafterd.snapshot.taker import IMAGE_NAME
+from rafterd.library.placement import SYSTEM_GROUP, replica_on
+from rafterd.library.snapshot.taker import IMAGE_NAME
 
 TERMS_AHEAD = 1000
 """How far the term rises: above those that the lost nodes may have reached without this one."""

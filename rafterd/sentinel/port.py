@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, cast
 
-from rafter_kv.data_commands.patterns import compile_pattern
+from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.front_end.front_end import ClientRegistry
 from rafter_kv.front_end.sentinel_view import SWITCH_CHANNEL
 from rafter_kv.front_end.user import DEFAULT_USER

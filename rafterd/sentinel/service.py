@@ -28,10 +28,10 @@ from rafter_kv.front_end.topology import shard_identity
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.boot import ShardBoot
 from rafterd.clients.front import ClientFront
-from rafterd.host.group_host import GroupHost
+from rafterd.library.counters import Counter, ShardState
+from rafterd.library.host.group_host import GroupHost
 from rafterd.sentinel.choice import MasterChoice, Vote
 from rafterd.sentinel.port import SentinelPort
-from rafterd.words import Counter, ShardState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -13,7 +13,7 @@ from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import described, edited_line
 from rafterd.config.schema import Config
 from rafterd.config.users import read_users
-from rafterd.shared import SharedState
+from rafterd.library.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -29,7 +29,8 @@ from rafterd.clients.node_users import NO_FILE
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.settings import NO_SETTINGS, ChangeSettings, Settings
 from rafterd.config.users import UsersError
-from rafterd.placement import SYSTEM_GROUP
+from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.placement import SYSTEM_GROUP
 from rafterd.settings.document import Document
 from rafterd.settings.files import (
     Lines,
@@ -41,7 +42,6 @@ from rafterd.settings.files import (
     shared_files,
 )
 from rafterd.settings.writer import COMMIT_SECONDS, SettingsWriter
-from rafterd.words import Counter, GroupState, GroupWord
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -190,9 +190,11 @@ class ShardSettings:
         ]
         if document.initial and lines != document.users(-1, {}):
             kind = "needs no password" if is_open(lines) else "has its own users"
-            warnings.append(f"this node {kind}, unlike the cluster; see docs/users.md")
+            warnings.append(f"this node {kind}, unlike the cluster; see docs/guides/users.md")
         if self._files.password not in lines[DEFAULT_USER]:
-            warnings.append("the cluster's password overrides requirepass; see docs/users.md")
+            warnings.append(
+                "the cluster's password overrides requirepass; see docs/guides/users.md"
+            )
         for warning in warnings:
             if warning not in self._warnings:
                 logger.warning(LogEvent("configuration warning", warning=warning))

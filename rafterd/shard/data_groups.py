@@ -17,16 +17,16 @@ from rafter_kv.slots import owned_slots
 from rafterd.clients.backup_images import BackupImages
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
-from rafterd.engine.replica import Replica
-from rafterd.host.group_host import GroupHost
-from rafterd.host.replica_making import Unservable
+from rafterd.kv_service.script_service import ScriptService
+from rafterd.library.counters import GroupWord
+from rafterd.library.engine.replica import Replica
+from rafterd.library.host.group_host import GroupHost
+from rafterd.library.host.replica_making import Unservable
+from rafterd.library.routing.group_service import GroupService
+from rafterd.library.shared import SharedState
 from rafterd.pubsub.exchange import MessageExchange
-from rafterd.routing.group_service import GroupService
-from rafterd.routing.script_service import ScriptService
 from rafterd.shard.scripts import connect_scripts
 from rafterd.shard.startup import initial_membership
-from rafterd.shared import SharedState
-from rafterd.words import GroupWord
 
 
 class DataGroups:

@@ -1,4 +1,4 @@
-"""Evicts keys from the groups that a shard leads. See docs/eviction.md."""
+"""Evicts keys from the groups that a shard leads. See docs/guides/eviction.md."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.state.databases import with_mark
 from rafter_kv.state.key_usage import NO_EVICTION, UsageRules
 from rafter_kv.state.victims import Victims
-from rafterd.routing.lanes import NO_CLIENT
-from rafterd.words import Counter
+from rafterd.kv_service.lanes import NO_CLIENT
+from rafterd.library.counters import Counter
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from rafter_core.slices import Work
     from rafter_kv.results import Result
-    from rafterd.engine.replica import Replica
-    from rafterd.host.group_host import GroupHost
+    from rafterd.library.engine.replica import Replica
+    from rafterd.library.host.group_host import GroupHost
 
 HISTORY_MAX: Final = 256
 FORGET_MILLISECONDS: Final = 5000

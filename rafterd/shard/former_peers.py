@@ -24,8 +24,8 @@ from rafter_transport.limits import Limits
 from rafter_transport.registry import Registry, UnknownNodeError
 from rafterd.cluster_map.messages import Publication
 from rafterd.config.schema import Config
-from rafterd.shared import SharedState
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
+from rafterd.library.shared import SharedState
 
 PROOFS_MAX: Final = 15
 """So many fit into one hello."""

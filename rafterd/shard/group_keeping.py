@@ -20,10 +20,10 @@ from rafter_core.log_event import LogEvent
 from rafter_storage.errors import SnapshotRefused, StorageError
 from rafter_storage.replica_marks import ReplicaMark, ReplicaMarks
 from rafterd.cluster_map.places import Places
-from rafterd.engine.replica import Replica
-from rafterd.host.group_host import GroupHost
-from rafterd.host.replica_making import Unservable
-from rafterd.placement import SYSTEM_GROUP, generation_of
+from rafterd.library.engine.replica import Replica
+from rafterd.library.host.group_host import GroupHost
+from rafterd.library.host.replica_making import Unservable
+from rafterd.library.placement import SYSTEM_GROUP, generation_of
 from rafterd.shard.repairs import Repairs
 
 logger = logging.getLogger(f"rafter.{__name__}")

@@ -6,10 +6,10 @@ On the way it lets the groups' data rest.
 from typing import Final
 
 from rafter_kv.machine.machine import KeyValueMachine
-from rafterd.engine.engine import Engine
+from rafterd.library.counters import Counter, GroupWord
+from rafterd.library.engine.engine import Engine
 from rafterd.shard.key_counts import KeyCounts
 from rafterd.shard.memory import ShardMemory
-from rafterd.words import Counter, GroupWord
 
 LIVE_BYTES_MAX: Final = 128 << 20
 """What small collections in use may take in all groups of a shard, for quick access."""

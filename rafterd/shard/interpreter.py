@@ -7,7 +7,7 @@ import sys
 from typing import Final
 
 from rafter_kv.state import giving_way
-from rafterd.snapshot.taker import rest_beside_loop
+from rafterd.library.snapshot.taker import rest_beside_loop
 
 GC_THRESHOLDS: Final = (2500, 1, 2**31 - 1)
 """Short garbage collections, and never one of everything, which may take seconds.

@@ -7,7 +7,7 @@ some of the groups.
 from collections.abc import Mapping
 from typing import Protocol
 
-from rafterd.words import GroupWord
+from rafterd.library.counters import GroupWord
 
 PERIOD_SECONDS = 1.0
 """The shortest time between two counts of the same group."""

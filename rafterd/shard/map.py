@@ -30,14 +30,14 @@ from rafterd.cluster_map.resharder import Resharder
 from rafterd.cluster_map.sharding import Mode, Sharding
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.cluster_map.system_members import SystemMembers
-from rafterd.engine.engine import Engine
-from rafterd.engine.replica import Replica
-from rafterd.host.replica_making import RecoveredReplica
-from rafterd.placement import SYSTEM_GROUP, generation_of
+from rafterd.library.counters import ShardingWord
+from rafterd.library.engine.engine import Engine
+from rafterd.library.engine.replica import Replica
+from rafterd.library.host.replica_making import RecoveredReplica
+from rafterd.library.placement import SYSTEM_GROUP, generation_of
 from rafterd.shard.growth import GrowthWatch
 from rafterd.shard.spare_map import SpareMap
 from rafterd.shard.startup import initial_membership
-from rafterd.words import ShardingWord
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

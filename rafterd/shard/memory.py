@@ -18,13 +18,13 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from rafter_transport.payload import Channel, PayloadError
-from rafterd.engine.raft_sender import PeerLinks, ShardCounts
-from rafterd.engine.replica import Replica
-from rafterd.placement import shard_of_group
-from rafterd.routing.group_service import GroupService
+from rafterd.library.counters import Counter
+from rafterd.library.engine.raft_sender import PeerLinks, ShardCounts
+from rafterd.library.engine.replica import Replica
+from rafterd.library.placement import shard_of_group
+from rafterd.library.routing.group_service import GroupService
+from rafterd.library.shared import SharedState
 from rafterd.shard.eviction import Evictor
-from rafterd.shared import SharedState
-from rafterd.words import Counter
 
 SLACK_BYTES: Final = 24 << 20
 """The memory that a shard needs for buffers and snapshots, besides its data and log tails.

@@ -1,8 +1,8 @@
 """Publishes the state of a shard's links to each node, for the metrics."""
 
 from rafter_transport.exchanger import Exchanger
-from rafterd.shared import SharedState
-from rafterd.words import PeerWord
+from rafterd.library.counters import PeerWord
+from rafterd.library.shared import SharedState
 
 
 def publish_peers(shared: SharedState, shard: int, exchanger: Exchanger) -> None:

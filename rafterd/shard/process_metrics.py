@@ -4,7 +4,7 @@ import os
 import resource
 import time
 
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 

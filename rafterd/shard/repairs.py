@@ -1,4 +1,4 @@
-"""Has the damaged replicas of a shard rebuilt from their peers; see docs/repair.md.
+"""Has the damaged replicas of a shard rebuilt from their peers; see docs/guides/repair.md.
 
 This module requests rebuilds, limits them and reports on them. `rafterd.cluster_map.placing`
 changes the members, and `rafterd.shard.group_keeping` the files.
@@ -19,9 +19,9 @@ from rafterd.boot import ShardBoot
 from rafterd.cluster_map.layout import RebuildReplica
 from rafterd.cluster_map.layout_changes import REPAIR_LEVEL
 from rafterd.cluster_map.places import Places
-from rafterd.host.group_host import GroupHost
+from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.host.group_host import GroupHost
 from rafterd.shard.repair_advice import NO_MAJORITY, NOT_UPGRADED, bad_disk_advice
-from rafterd.words import Counter, GroupState, GroupWord
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

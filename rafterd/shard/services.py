@@ -27,17 +27,18 @@ from rafterd.cluster_map.load_exchange import LoadExchange
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.resharder import Resharder
-from rafterd.engine.environment import Environment
-from rafterd.engine.replica import Replica
-from rafterd.host.events import GroupEvent, GroupStopped, LeaderChanged
-from rafterd.host.group_host import GroupHost
-from rafterd.host.interfaces import Surroundings
-from rafterd.host.replica_making import Unservable
 from rafterd.integrity.checker import Checker
-from rafterd.leaders.leader_exchange import LeaderExchange
-from rafterd.leaders.moves import LeaderMoves
+from rafterd.library.counters import Counter
+from rafterd.library.engine.environment import Environment
+from rafterd.library.engine.replica import Replica
+from rafterd.library.host.events import GroupEvent, GroupStopped, LeaderChanged
+from rafterd.library.host.group_host import GroupHost
+from rafterd.library.host.interfaces import Surroundings
+from rafterd.library.host.replica_making import Unservable
+from rafterd.library.leaders.leader_exchange import LeaderExchange
+from rafterd.library.leaders.moves import LeaderMoves
+from rafterd.library.placement import SYSTEM_GROUP, groups_of_shard
 from rafterd.migration.service import MigrationService
-from rafterd.placement import SYSTEM_GROUP, groups_of_shard
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.sentinel.service import SentinelService
 from rafterd.settings.service import ShardSettings
@@ -57,7 +58,6 @@ from rafterd.shard.scripts import log_script
 from rafterd.shard.sharding import ShardSharding
 from rafterd.shard.spare_map import SpareMap
 from rafterd.shard.startup import initial_membership, make_hello, open_log, own_directory
-from rafterd.words import Counter
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -65,7 +65,7 @@ REAL_ENVIRONMENT = Environment()
 
 
 class ShardServices:
-    """The services of one shard. Implements `rafterd.host.interfaces.HostOwner`.
+    """The services of one shard. Implements `rafterd.library.host.interfaces.HostOwner`.
 
     Create and use it on the shard's event loop.
     """

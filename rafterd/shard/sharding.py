@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 from rafter_kv.front_end.front_end import FrontEnd
 from rafterd.boot import ShardBoot
-from rafterd.engine.environment import Environment
-from rafterd.host.group_host import GroupHost
+from rafterd.library.engine.environment import Environment
+from rafterd.library.host.group_host import GroupHost
 from rafterd.sharding.advisor import Advisor
 from rafterd.sharding.meter import Meter
 from rafterd.sharding.survey import Survey

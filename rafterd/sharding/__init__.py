@@ -1,1 +1,1 @@
-"""Decides which slots move to which group. See docs/sharding-policy.md."""
+"""Decides which slots move to which group. See docs/internals/sharding-policy.md."""

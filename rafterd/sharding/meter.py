@@ -10,9 +10,11 @@ from rafter_kv.front_end.key_sampler import KeySampler
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slot_table import SlotTable
 from rafterd.config.schema import Config
-from rafterd.engine.environment import Environment
-from rafterd.engine.replica import Replica
-from rafterd.engine.resources import Resources
+from rafterd.library.counters import Counter
+from rafterd.library.engine.environment import Environment
+from rafterd.library.engine.replica import Replica
+from rafterd.library.engine.resources import Resources
+from rafterd.library.shared import SharedState
 from rafterd.sharding.large_slots import large_slots
 from rafterd.sharding.reports import (
     LARGE_SLOTS_MAX,
@@ -23,8 +25,6 @@ from rafterd.sharding.reports import (
     newest,
     thinned,
 )
-from rafterd.shared import SharedState
-from rafterd.words import Counter
 
 SEARCHES_MAX: Final = 2
 """Groups that are searched for large slots per report."""

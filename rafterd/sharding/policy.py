@@ -1,4 +1,7 @@
-"""Decides when groups split and merge. Pure and deterministic; see docs/sharding-policy.md."""
+"""Decides when groups split and merge. Pure and deterministic.
+
+See docs/internals/sharding-policy.md.
+"""
 
 from __future__ import annotations
 

@@ -14,11 +14,11 @@ import msgspec
 
 from rafter_kv.slot_table import MIGRATIONS_LEVEL
 from rafter_transport.payload import Channel, PayloadError
-from rafterd.engine.raft_sender import PeerLinks
-from rafterd.placement import SYSTEM_GROUP
+from rafterd.library.engine.raft_sender import PeerLinks
+from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.library.shared import SharedState
 from rafterd.sharding.meter import Meter
 from rafterd.sharding.reports import Figures, History, Place, Question, Report
-from rafterd.shared import SharedState
 
 ROUND_SECONDS_MAX: Final = 1.0
 """After this time a round ends without the shards that have not answered."""

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from rafter_kv.slot_table import SlotTable
-from rafterd.placement import groups_of_shard, shard_of_group
+from rafterd.library.placement import groups_of_shard, shard_of_group
 from rafterd.sharding.reports import Figures, Place
 from rafterd.sharding.room import STEPS_MAX, Members, capacity_bytes
 

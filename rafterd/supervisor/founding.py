@@ -23,10 +23,10 @@ from rafter_storage.identity import Identity, OtherIdentityError, check_identity
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.config.schema import EARLIER_GROUPS, Config
 from rafterd.config.tls import NodeTls
-from rafterd.placement import SYSTEM_GROUP
-from rafterd.shared import SharedState
+from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.library.shared import SharedState
 from rafterd.supervisor.node_identity import identity_from_config
-from rafterd.words import GroupState, GroupWord
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

@@ -13,9 +13,9 @@ from collections.abc import Iterable
 from http import HTTPStatus
 from typing import NamedTuple, Protocol
 
-from rafterd.shared import SharedState
+from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.shared import SharedState
 from rafterd.supervisor.http_server import HttpRequest, HttpResponse
-from rafterd.words import GroupState, GroupWord
 
 
 class ShardHealth(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from http import HTTPStatus
 
 from rafterd.config.schema import Config
-from rafterd.shared import SharedState
+from rafterd.library.shared import SharedState
 from rafterd.supervisor.health import (
     HealthSource,
     health_response,

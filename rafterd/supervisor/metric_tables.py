@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from rafterd.words import Counter, GroupState, GroupWord, PeerWord, ShardingWord
+from rafterd.library.counters import Counter, GroupState, GroupWord, PeerWord, ShardingWord
 
 MICROSECONDS = 1e-6
 

@@ -23,8 +23,9 @@ from rafter_kv.compilation import is_compiled
 from rafterd import __version__
 from rafterd.clients.counts import CountReader
 from rafterd.config.schema import Config
-from rafterd.placement import SYSTEM_GROUP
-from rafterd.shared import SharedState
+from rafterd.library.counters import Counter
+from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.library.shared import SharedState
 from rafterd.supervisor.client_metrics import collect_client_metrics
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.metric_tables import (
@@ -36,7 +37,6 @@ from rafterd.supervisor.metric_tables import (
     SHARD_GAUGES,
     SHARDING_METRICS,
 )
-from rafterd.words import Counter
 
 
 class NodeCollector(Collector):

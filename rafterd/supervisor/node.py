@@ -36,8 +36,8 @@ from rafterd.config.sources import ignored_variables
 from rafterd.config.tls import NodeTls
 from rafterd.config.users import UsersError
 from rafterd.config.warnings import config_warnings
+from rafterd.library.shared import SharedState
 from rafterd.settings.files import RELOADED_KEYS, change_files, read_files
-from rafterd.shared import SharedState
 from rafterd.supervisor.founding import (
     FoundingWatch,
     correct_identity,

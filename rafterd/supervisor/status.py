@@ -6,9 +6,9 @@ from rafter_kv.command_line.printing import printable
 from rafter_kv.compilation import describe
 from rafterd import __version__
 from rafterd.config.schema import Config
-from rafterd.shared import SharedState
+from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.shared import SharedState
 from rafterd.supervisor.example_commands import example_commands
-from rafterd.words import Counter, GroupState, GroupWord
 
 
 def status_line(config: Config, shared: SharedState, shards_serving: int) -> str:

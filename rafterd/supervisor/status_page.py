@@ -11,9 +11,9 @@ import msgspec
 from rafter_kv.front_end.client_statistics import CALLS, MICROSECONDS
 from rafterd.clients.counts import CountReader
 from rafterd.config.schema import Config
-from rafterd.shared import SharedState
+from rafterd.library.counters import Counter, ShardingWord
+from rafterd.library.shared import SharedState
 from rafterd.supervisor.http_server import HttpResponse
-from rafterd.words import Counter, ShardingWord
 
 STALE_SECONDS = 5.0
 
@@ -61,7 +61,7 @@ class StatusPage:
 def _judge(packed: bytes) -> dict[str, Any]:
     # Importing the command line client would delay the start of every node.
     from rafter_kv.cli.health import problems_of
-    from rafter_kv.cli.status import parse_status
+    from rafter_kv.client.cluster_status import parse_status
 
     gathered, tolerance, reply = msgspec.msgpack.decode(packed)
     status = parse_status(reply)

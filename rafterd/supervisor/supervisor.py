@@ -26,10 +26,10 @@ from rafter_transport.ring_pair import ShardEnd
 from rafterd.boot import EXIT_CONFIG, EXIT_FAILURE, EXIT_OK, ShardBoot
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
+from rafterd.library.shared import SharedState
 from rafterd.mailboxes import Mailboxes
 from rafterd.shard.control import ControlError
 from rafterd.shard.links import ShardLinks
-from rafterd.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.http_server import HttpHandler, HttpLimits, HttpServer
 from rafterd.supervisor.notify import Notifier

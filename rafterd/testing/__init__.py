@@ -1,4 +1,4 @@
-"""Tests of one's own state machines in a simulated world: `simulate`, see docs/library.md.
+"""Tests of one's own state machines in a simulated world: `simulate`, see docs/guides/library.md.
 
 The world below it serves rafter's own simulator as well: virtual time, a network, clocks, and disks
 that lose what was not synced. Nothing of it is loaded before a simulation begins.

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from rafterd.library.machine import Capture
-from rafterd.library.values import pack_value, unpack_value
+from rafterd.library.api.machine import Capture
+from rafterd.library.api.values import pack_value, unpack_value
 from rafterd.testing.causes import described, explained, lost_in_snapshot
 from rafterd.testing.ledger import Difference, Ledger, changed_while_written
 from rafterd.testing.replaying import (

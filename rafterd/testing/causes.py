@@ -19,7 +19,7 @@ from itertools import chain
 from types import FrameType
 from typing import TYPE_CHECKING, Any, Final
 
-from rafterd.library.values import unpack_value
+from rafterd.library.api.values import unpack_value
 from rafterd.testing.replaying import (
     MachineFactory,
     Step,

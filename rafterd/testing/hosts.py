@@ -13,13 +13,13 @@ from typing import Any, Final
 import msgspec
 
 from rafterd.config.schema import Config
-from rafterd.engine.environment import Environment
-from rafterd.engine.flusher import Flusher, OnDone
-from rafterd.host.events import GroupStopped, LeaderChanged
-from rafterd.library.config import NodeConfig
-from rafterd.library.errors import NodeClosed
-from rafterd.library.group import Group
-from rafterd.library.node import Node
+from rafterd.library.api.config import NodeConfig
+from rafterd.library.api.errors import NodeClosed
+from rafterd.library.api.group import Group
+from rafterd.library.api.node import Node
+from rafterd.library.engine.environment import Environment
+from rafterd.library.engine.flusher import Flusher, OnDone
+from rafterd.library.host.events import GroupStopped, LeaderChanged
 from rafterd.testing.clocks import Clock
 from rafterd.testing.disks import Disk, ProcessFiles, SimFlusher
 from rafterd.testing.ledger import Ledger, WatchedMachine, watched

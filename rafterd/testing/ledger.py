@@ -13,8 +13,8 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
-from rafterd.library.machine import Capture
-from rafterd.library.values import pack_value, unpack_value
+from rafterd.library.api.machine import Capture
+from rafterd.library.api.values import pack_value, unpack_value
 from rafterd.testing.replaying import (
     KEPT_BYTES_MAX,
     MachineFactory,

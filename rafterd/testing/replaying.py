@@ -8,8 +8,8 @@ from typing import Any, Final, NamedTuple
 
 from xxhash import xxh3_128_digest
 
-from rafterd.library.machine import Capture
-from rafterd.library.values import pack_value
+from rafterd.library.api.machine import Capture
+from rafterd.library.api.values import pack_value
 
 KEPT_BYTES_MAX: Final = 64 << 10
 MachineFactory = Callable[[], Any]

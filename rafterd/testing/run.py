@@ -10,8 +10,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from rafterd.library.errors import GroupError, NotExecuted, OutcomeUnknown
-from rafterd.library.group import Group
+from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
+from rafterd.library.api.group import Group
 from rafterd.testing.causes import explained
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.hosts import Host

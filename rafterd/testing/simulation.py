@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable
 from random import Random
 
 import rafterd.testing.references as references
-from rafterd.library.machine import DurableMachine, Machine
+from rafterd.library.api.machine import DurableMachine, Machine
 from rafterd.testing.report import ALL, Fault, History, Report
 
 

@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
-from rafterd.library.errors import GroupError
-from rafterd.library.group import Group
+from rafterd.library.api.errors import GroupError
+from rafterd.library.api.group import Group
 from rafterd.testing.hosts import Host
 from rafterd.testing.network import Network
 from rafterd.testing.report import Fault

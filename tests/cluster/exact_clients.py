@@ -15,7 +15,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from rafterd.routing.router import READ_LOST
+from rafterd.library.routing.router import READ_LOST
 from tests.cluster.kit import HOST, wait_for
 from tests.cluster.test_client_caches import CachingClient
 

@@ -20,7 +20,7 @@ from tests.cluster.test_backup import ACCOUNTS, START, cli, content, fill, money
 from tests.cluster.workload import connect
 from tests.kv.cli.logged_cluster import opened
 
-RECIPE = block("docs/backup.md", "Archive", "mkdir").splitlines()
+RECIPE = block("docs/guides/backup.md", "Archive", "mkdir").splitlines()
 TIME = "2026-12-20T14:30:00"
 
 

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_kv.cli.backup_entries import image_content
-from rafter_kv.cli.backup_file import BackupReader
-from rafter_kv.cli.backup_source import BackupSource
+from rafter_kv.backup.backup_entries import image_content
+from rafter_kv.backup.backup_file import BackupReader
+from rafter_kv.backup.backup_source import BackupSource
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint, Unavailable
 from rafter_kv.rdb.file_reader import Entry

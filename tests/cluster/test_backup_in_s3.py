@@ -1,4 +1,4 @@
-"""The recipes of docs/backup.md for S3, run as they stand there."""
+"""The recipes of docs/guides/backup.md for S3, run as they stand there."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.kv.s3_server import OWNER, needs_s3, s3_environment, s3_server
 
 needs_s3()
 
-BACKUP = "docs/backup.md"
+BACKUP = "docs/guides/backup.md"
 UNIT = ROOT / "deploy" / "rafter-backup.service"
 
 

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.cli.archive_check import open_moment
-from rafter_kv.cli.backup_entries import image_content
+from rafter_kv.backup.archive_check import open_moment
+from rafter_kv.backup.backup_entries import image_content
 from rafter_kv.slots import slot_of
 from tests import warm
 from tests.cluster.kit import Cluster, running_cluster, wait_for

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from rafter_kv.cli.status import parse_status
+from rafter_kv.client.cluster_status import parse_status
 from tests.cluster.kit import Cluster, wait_for
 from tests.cluster.workload import connect
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from redis import RedisError
 
-from rafterd.placement import group_members
+from rafterd.library.placement import group_members
 from tests.cluster.kit import STOP_SECONDS, Cluster, Node, running_cluster, wait_for
 from tests.cluster.manual import ROOT
 from tests.cluster.workload import Workload, connect, missing_writes
@@ -48,7 +48,7 @@ def is_led_by(cluster: Cluster, group: int, node: int) -> bool:
 
 def alerts() -> dict[str, int]:
     """Return the counters that the manual has alerts for, and how far each may grow."""
-    text = (ROOT / "docs/operations.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/guides/operations.md").read_text(encoding="utf-8")
     found = re.findall(r"^\| `(?:increase|rate)\((\w+)\[\w+\]\) > (\d+)` \|", text, re.MULTILINE)
     return {name: int(bound) for name, bound in found}
 

@@ -1,4 +1,4 @@
-"""The programs in docs/library.md run."""
+"""The programs in docs/guides/library.md run."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 import rafterd
 import rafterd.testing
 
-MANUAL = Path(__file__).parents[2] / "docs" / "library.md"
+MANUAL = Path(__file__).parents[2] / "docs" / "guides" / "library.md"
 
 
 def blocks() -> list[str]:

@@ -1,4 +1,4 @@
-"""The recipes of docs/first-cluster.md and docs/operations.md, run as they stand there."""
+"""The recipes of docs/getting-started.md and docs/guides/operations.md, run as they stand there."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from tests.cluster.manual import ROOT, block, blocks, headings, network, run_she
 from tests.cluster.status import is_in_its_place
 from tests.ports import free_ports
 
-FIRST_CLUSTER = "docs/first-cluster.md"
-OPERATIONS = "docs/operations.md"
+FIRST_CLUSTER = "docs/getting-started.md"
+OPERATIONS = "docs/guides/operations.md"
 USER_OF_THE_UNIT = 60000
 RUN_HERE = re.compile(r'\bblock\(OPERATIONS, "([^"]+)", "([^"]+)"\)')
 PRINTED = {
@@ -79,8 +79,8 @@ def test_the_journal_is_asked_in_words_that_it_knows(tmp_path: Path) -> None:
 def test_the_users_of_the_file_log_in_and_do_what_they_may(tmp_path: Path) -> None:
     users = tmp_path / "users.acl"
     users.touch(mode=0o600)
-    users.write_text(block("docs/users.md", "Users", "user app"), encoding="utf-8")
-    of_client = block("docs/users.md", "Users", "[client]").removeprefix("[client]\n")
+    users.write_text(block("docs/guides/users.md", "Users", "user app"), encoding="utf-8")
+    of_client = block("docs/guides/users.md", "Users", "[client]").removeprefix("[client]\n")
     password = tmp_path / "password"
     password.touch(mode=0o600)
     password.write_text("of-the-server", encoding="utf-8")

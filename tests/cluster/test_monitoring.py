@@ -79,7 +79,7 @@ def _expect_page(node: Node, directory: Path, verdict: str, tolerance: int) -> s
 
 
 def test_each_alert_has_a_runbook_entry() -> None:
-    entries = re.findall(r"### (\w+)", (ROOT / "docs/monitoring.md").read_text())
+    entries = re.findall(r"### (\w+)", (ROOT / "docs/guides/monitoring.md").read_text())
     assert re.findall(r"alert: (\w+)", RULES) == entries
     assert re.findall(r"\.md#(\w+)", RULES) == [entry.lower() for entry in entries]
 

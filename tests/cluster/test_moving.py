@@ -13,9 +13,9 @@ import pytest
 
 from rafter_kv.rdb.payload import load
 from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
+from tests.kv.backup.test_replica_link import AT_ONCE
 from tests.kv.cli.test_commands import run
 from tests.kv.cli.test_import_follow import following
-from tests.kv.cli.test_replica_link import AT_ONCE
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.contents import LATER, LIBRARY, call, contents, play
 from tests.kv.rdb.redis_values import ask

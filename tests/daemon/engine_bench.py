@@ -35,13 +35,13 @@ from rafter_storage.group_state import FoundedGroup, GroupChange, GroupWrite
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.write_job import WriteJob
 from rafter_transport.payload import Channel, pack_item, unpack
-from rafterd.engine.engine import Engine
-from rafterd.engine.environment import elapsed_seconds
-from rafterd.engine.interfaces import EngineOwner
-from rafterd.engine.raft_sender import GroupMessage, JoinMessages, decode_items
-from rafterd.engine.replica import LOG_START, Proposal, Replica, ReplicaListener
-from rafterd.shared import SharedState
-from rafterd.snapshot.service import Recovered
+from rafterd.library.engine.engine import Engine
+from rafterd.library.engine.environment import elapsed_seconds
+from rafterd.library.engine.interfaces import EngineOwner
+from rafterd.library.engine.raft_sender import GroupMessage, JoinMessages, decode_items
+from rafterd.library.engine.replica import LOG_START, Proposal, Replica, ReplicaListener
+from rafterd.library.shared import SharedState
+from rafterd.library.snapshot.service import Recovered
 from tests.daemon.waiting import DEADLINE_SECONDS
 from tests.garbage import collected
 from tests.storage.support import has_log

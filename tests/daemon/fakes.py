@@ -26,9 +26,9 @@ from rafter_kv.slot_table import founding_table
 from rafter_kv.slots import group_by_slot
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.payload import Channel, pack_item, unpack
-from rafterd.engine.interfaces import RoundScheduler
-from rafterd.engine.replica import Replica
-from rafterd.routing.router import Router
+from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.engine.replica import Replica
+from rafterd.library.routing.router import Router
 
 ShardAddress = tuple[int, int]
 """(node, shard)."""

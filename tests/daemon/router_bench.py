@@ -6,11 +6,11 @@ from typing import Any, NamedTuple
 
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_transport.payload import Channel, pack_item, unpack
-from rafterd.routing.group_service import GroupService
-from rafterd.routing.requests import Reply, ReplyStatus, Request, decode_request
-from rafterd.routing.router import Router
-from rafterd.shared import SharedState
-from rafterd.words import GroupState, GroupWord
+from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.routing.group_service import GroupService
+from rafterd.library.routing.requests import Reply, ReplyStatus, Request, decode_request
+from rafterd.library.routing.router import Router
+from rafterd.library.shared import SharedState
 from tests.daemon.fakes import FakeConnection, FakeScheduler, ShardAddress
 
 TIMEOUT_SECONDS = 5.0

@@ -27,14 +27,16 @@ from rafter_kv.slots import owned_slots
 from rafter_kv.transactions.coordinator import Coordinator
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.payload import Channel
-from rafterd.engine.interfaces import RoundScheduler
-from rafterd.engine.replica import Replica
-from rafterd.placement import shard_of_group
-from rafterd.routing.clock import Clock
-from rafterd.routing.group_service import GroupService
-from rafterd.routing.lanes import RouterLanes
-from rafterd.routing.reply_sender import ReplySender
-from rafterd.routing.requests import (
+from rafterd.kv_service.in_doubt import UnfinishedTransactions
+from rafterd.kv_service.lanes import RouterLanes
+from rafterd.kv_service.script_service import ScriptService
+from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.engine.replica import Replica
+from rafterd.library.placement import shard_of_group
+from rafterd.library.routing.clock import Clock
+from rafterd.library.routing.group_service import GroupService
+from rafterd.library.routing.reply_sender import ReplySender
+from rafterd.library.routing.requests import (
     Reply,
     ReplyStatus,
     ReplyWriter,
@@ -43,10 +45,8 @@ from rafterd.routing.requests import (
     decode_request,
     not_executed,
 )
-from rafterd.routing.router import Router
-from rafterd.routing.script_service import ScriptService
-from rafterd.routing.unfinished import UnfinishedTransactions
-from rafterd.shared import SharedState
+from rafterd.library.routing.router import Router
+from rafterd.library.shared import SharedState
 from tests.daemon.fakes import Fabric, FakeConnection, ShardAddress, reraise, script_environment
 
 STEP_SECONDS = 0.01

@@ -14,10 +14,10 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import finish
 from rafter_kv.script_requests import CALL, OPEN, PREPARED, RUN
-from rafterd.routing.requests import ReplyStatus, Request
-from rafterd.routing.script_service import ScriptService
+from rafterd.kv_service.script_service import ScriptService
+from rafterd.library.routing.requests import ReplyStatus, Request
 from tests.daemon.fakes import reraise, script_environment
-from tests.daemon.routing.test_group_service import DONE, Bench
+from tests.daemon.library.routing.test_group_service import DONE, Bench
 
 Command = str | list[bytes]
 COORDINATOR = (4, 0)

@@ -26,14 +26,14 @@ from rafterd.boot import ShardBoot
 from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
-from rafterd.engine.raft_sender import decode_items
-from rafterd.routing.requests import Request, encode_request
+from rafterd.library.counters import Counter
+from rafterd.library.engine.raft_sender import decode_items
+from rafterd.library.routing.requests import Request, encode_request
+from rafterd.library.shared import SharedState
 from rafterd.shard.control import ControlMessage, receive_control
 from rafterd.shard.main import run_shard
 from rafterd.shard.services import ShardServices
-from rafterd.shared import SharedState
 from rafterd.supervisor.shard_process import RunShard, fork_shard
-from rafterd.words import Counter
 from tests.daemon.engine_bench import entry, to_item, until
 from tests.daemon.waiting import DEADLINE_SECONDS, wait_readable, wait_until
 from tests.ports import free_ports

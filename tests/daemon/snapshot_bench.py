@@ -20,11 +20,11 @@ from rafter_transport.express.service import Transfer
 from rafter_transport.express.snapshot_io import Source
 from rafter_transport.payload import pack_item
 from rafterd.config.schema import SnapshotSection
-from rafterd.snapshot.courier import SnapshotCourier
-from rafterd.snapshot.express_files import ExpressFiles
-from rafterd.snapshot.service import Recovered, recover
-from rafterd.snapshot.taker import IMAGE_NAME, SnapshotTaker
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
+from rafterd.library.snapshot.courier import SnapshotCourier
+from rafterd.library.snapshot.express_files import ExpressFiles
+from rafterd.library.snapshot.service import Recovered, recover
+from rafterd.library.snapshot.taker import IMAGE_NAME, SnapshotTaker
 from tests.daemon.engine_bench import MEMBERS, EngineBench, Journal, turns, until
 
 Result = TypeVar("Result")

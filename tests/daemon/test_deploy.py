@@ -10,8 +10,8 @@ import pytest
 
 from rafterd.config.loading import load_config
 from rafterd.config.schema import SHARDS_MAX
+from rafterd.library.snapshot import service as snapshots
 from rafterd.shard.links import ShardLinks
-from rafterd.snapshot import service as snapshots
 from tests.daemon.supervised_node import descriptors_of
 
 ASYNCIO_THREADS_MAX = 32

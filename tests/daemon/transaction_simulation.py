@@ -30,16 +30,16 @@ from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.machine.steps import WATCH
 from rafter_kv.results import Result
-from rafter_kv.several_groups.transaction import (
+from rafter_kv.slots import group_by_slot, slot_of
+from rafter_kv.transactions.interactive import RETRY_SECONDS
+from rafter_kv.transactions.two_phase_commit import (
     GroupPart,
     execute_across,
     execute_among_others,
     execute_in_group,
 )
-from rafter_kv.slots import group_by_slot, slot_of
-from rafter_kv.transactions.interactive import RETRY_SECONDS
 from rafter_kv.version import FEATURE_LEVEL
-from rafterd.routing import held_keys
+from rafterd.kv_service import locked_keys as held_keys
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.routing_simulation import (
     REQUEST_TIMEOUT_STEPS,

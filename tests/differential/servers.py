@@ -18,7 +18,7 @@ BEGIN: Sequence[Sequence[bytes]] = ((b"SELECT", b"0"), (b"FLUSHALL",))
 END: Sequence[Sequence[bytes]] = ((b"DISCARD",), (b"UNWATCH",))
 """For what a shorter list leaves open."""
 REFUSED_ACROSS = b"-EXECABORT Transaction discarded because of: a command whose keys are in several"
-"""What docs/transactions.md says is refused: the commands behind it then find other keys."""
+"""What docs/internals/transactions.md says is refused: later commands then find other keys."""
 NO_SCORE = b"-ERR One or more scores can't be converted into double"
 CLEARS_ERRNO = (b"ZADD", b"no key", b"XX", b"1", b"member")
 """Changes nothing. The SORT of Redis fails for the ERANGE that an earlier command has left."""

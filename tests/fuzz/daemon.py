@@ -5,7 +5,7 @@ from typing import Any
 
 from rafter_kv.machine.batch import Batch, pack_commands
 from rafter_transport.payload import PayloadError, pack_item, unpack
-from rafterd.routing.requests import (
+from rafterd.library.routing.requests import (
     Reply,
     ReplyStatus,
     Request,

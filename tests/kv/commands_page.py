@@ -1,4 +1,4 @@
-"""docs/commands.md, out of the table of commands: `make commands` writes it."""
+"""docs/reference/commands.md, out of the table of commands: `make commands` writes it."""
 
 import sys
 from collections.abc import Iterator
@@ -7,7 +7,7 @@ from pathlib import Path
 from rafter_kv.command_spec import CommandSpec
 from rafter_kv.server_commands.table import COMMANDS
 
-PAGE = Path(__file__).parents[2] / "docs" / "commands.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "commands.md"
 TITLES = {
     "generic": "Keys", "string": "Strings", "hash": "Hashes", "list": "Lists", "set": "Sets",
     "sorted-set": "Sorted sets", "stream": "Streams", "bitmap": "Bitmaps", "geo": "Places",

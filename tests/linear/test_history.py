@@ -129,7 +129,7 @@ def test_a_file_written_by_hand_is_read(tmp_path: Path) -> None:
 
 
 def test_the_example_of_the_documentation_is_a_history(tmp_path: Path) -> None:
-    text = (Path(__file__).parents[2] / "docs" / "testing.md").read_text()
+    text = (Path(__file__).parents[2] / "docs" / "internals" / "testing.md").read_text()
     (header,) = re.findall(r'`({"format": .*})`', text)
     (lines,) = re.findall(r"```json\n(.*?)```", text, re.DOTALL)
     path = tmp_path / "h"

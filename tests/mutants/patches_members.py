@@ -27,7 +27,7 @@ MUTANTS = (
         "a new leader does not hear of the clients that wait for its keys",
         (
             Change(
-                "rafterd.routing.key_waits:ClientKeyWaits.tick",
+                "rafterd.kv_service.key_waits:ClientKeyWaits.tick",
                 "if told != present",
                 "if told is None",
             ),
@@ -39,12 +39,12 @@ MUTANTS = (
         "a client that waits is forgotten when the link to the leader of its keys breaks",
         (
             Change(
-                "rafterd.routing.key_waits:ClientKeyWaits._tell_again",
+                "rafterd.kv_service.key_waits:ClientKeyWaits._tell_again",
                 "waiting[number] = None",
                 "pass",
             ),
             Change(
-                "rafterd.routing.key_waits:ClientKeyWaits._take_answer",
+                "rafterd.kv_service.key_waits:ClientKeyWaits._take_answer",
                 "waiting[number] = None",
                 "pass",
             ),
@@ -56,7 +56,7 @@ MUTANTS = (
         "clients that wait are served in any order",
         (
             Change(
-                "rafterd.routing.waiting_list:WaitingList.begin",
+                "rafterd.kv_service.waiting_list:WaitingList.begin",
                 "else began_ms",
                 "else -began_ms",
             ),

@@ -21,7 +21,7 @@ MUTANTS = (
         "a batch with an unknown outcome is sent to the new owner, and executed twice",
         (
             Change(
-                "rafterd.routing.router:Router._fail",
+                "rafterd.library.routing.router:Router._fail",
                 "if error == UNKNOWN_OUTCOME:",
                 "if self.is_draining and outbound.route is self._routes[outbound.route.group]:\n"
                 "        outbound.moved = [*range(len(outbound.slots))]\n"
@@ -36,7 +36,7 @@ MUTANTS = (
         "commands go to the new owner while the old one has not answered earlier ones",
         (
             Change(
-                "rafterd.routing.router:Router.end_drain",
+                "rafterd.library.routing.router:Router.end_drain",
                 "route.outstanding or route.commands",
                 "route.commands",
             ),
@@ -66,7 +66,7 @@ MUTANTS = (
         "a group executes commands that were routed before its slots moved",
         (
             Change(
-                "rafterd.routing.group_service:GroupService._check_epoch",
+                "rafterd.library.routing.group_service:GroupService._check_epoch",
                 "request.refuse(MOVED)",
                 "pass",
             ),

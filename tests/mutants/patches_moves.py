@@ -87,7 +87,7 @@ MUTANTS = (
         "a new replica to which a snapshot is on its way counts as one that has the data",
         (
             Change(
-                "rafterd.engine.member_changes:has_caught_up",
+                "rafterd.library.engine.member_changes:has_caught_up",
                 "progress is None or progress.mode is not ProgressMode.REPLICATE",
                 "progress is None",
             ),
@@ -171,7 +171,7 @@ MUTANTS = (
         "a member that the newest snapshot does not know waits until another happens to be due",
         (
             Change(
-                "rafterd.snapshot.courier:SnapshotCourier._send",
+                "rafterd.library.snapshot.courier:SnapshotCourier._send",
                 "self._take_snapshot(group)",
                 "pass",
             ),

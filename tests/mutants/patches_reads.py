@@ -5,8 +5,8 @@ from __future__ import annotations
 from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
 
-ROUTER = "tests/daemon/routing/test_router.py::"
-AGAIN = "tests/daemon/routing/test_router_repetition.py::"
+ROUTER = "tests/daemon/library/routing/test_router.py::"
+AGAIN = "tests/daemon/library/routing/test_router_repetition.py::"
 THESIS = "tests/paper/test_thesis_6_reads.py::"
 LEASES = "tests/sim/test_leases.py::"
 CORE_LEASES = "tests/core/test_leases.py::"
@@ -79,7 +79,7 @@ MUTANTS = (
         "a leader that was stopped answers by a lease whose time has passed meanwhile",
         (
             Change(
-                "rafterd.engine.leases:LeaseGuard.has_missed_ticks",
+                "rafterd.library.engine.leases:LeaseGuard.has_missed_ticks",
                 "now_seconds - self._ticked_seconds <= self._unticked_seconds_max",
                 "True",
             ),
@@ -121,7 +121,7 @@ MUTANTS = (
     Mutant(
         "tickets-begin-anew",
         "an answer to the process before a restart is taken for one to a new request",
-        (Change("rafterd.routing.router:Router.__init__", "random_bits(62)", "0"),),
+        (Change("rafterd.library.routing.router:Router.__init__", "random_bits(62)", "0"),),
         Script((ROUTER + "test_tickets_of_two_processes_do_not_meet",)),
     ),
     Mutant(
@@ -129,7 +129,7 @@ MUTANTS = (
         "a read is answered by a repetition after a later command has been answered",
         (
             Change(
-                "rafterd.routing.router:Router._finish",
+                "rafterd.library.routing.router:Router._finish",
                 "poison_overtaken(route.outstanding, outbound)",
                 "pass",
             ),
@@ -143,7 +143,7 @@ MUTANTS = (
         "reads are answered by an attempt that was taken back, of which others were refused",
         (
             Change(
-                "rafterd.routing.router:Router.receive_reply",
+                "rafterd.library.routing.router:Router.receive_reply",
                 "reply.attempt >= outbound.first_attempt",
                 "True",
             ),

@@ -6,8 +6,8 @@ from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
 from tests.sim.plans import quick_with_transactions
 
-SERVICE = "tests/daemon/routing/test_script_service.py::"
-WORKSPACES = "tests/daemon/routing/test_workspaces.py::"
+SERVICE = "tests/daemon/kv_service/test_script_service.py::"
+WORKSPACES = "tests/daemon/kv_service/test_workspaces.py::"
 SLOW_COMMITS = Sim(("slow disk",), change=quick_with_transactions)
 ELECTIONS = Sim(("leader transfer",), change=quick_with_transactions)
 
@@ -15,7 +15,13 @@ MUTANTS = (
     Mutant(
         "overlay-misses-entries",
         "a script is evaluated while entries are in flight, and does not see their writes",
-        (Change("rafterd.routing.group_service:GroupService._evaluate", "self.in_flight or ", ""),),
+        (
+            Change(
+                "rafterd.library.routing.group_service:GroupService._evaluate",
+                "self.in_flight or ",
+                "",
+            ),
+        ),
         SLOW_COMMITS,
     ),
     Mutant(
@@ -23,7 +29,7 @@ MUTANTS = (
         "a workspace reads keys without waiting for the writes that were admitted before its locks",
         (
             Change(
-                "rafterd.routing.workspaces:Workspaces._find_blockers",
+                "rafterd.kv_service.workspaces:Workspaces._find_blockers",
                 "request.may_touch(keys)",
                 "False",
             ),
@@ -35,7 +41,7 @@ MUTANTS = (
         "a script sees the writes of batches that their sessions will not run",
         (
             Change(
-                "rafterd.routing.script_service:ScriptService._evaluate",
+                "rafterd.kv_service.script_service:ScriptService._evaluate",
                 "batch.sequence == last + 1",
                 "True",
             ),
@@ -47,7 +53,7 @@ MUTANTS = (
         "a new leader prepares a transaction whose locks and writes were lost in the election",
         (
             Change(
-                "rafterd.routing.workspaces:Workspaces.prepare",
+                "rafterd.kv_service.workspaces:Workspaces.prepare",
                 "request.refuse(LOST)",
                 "request.refuse(OK)",
             ),
@@ -59,7 +65,7 @@ MUTANTS = (
         "a new leader confirms the reads of a transaction whose locks were lost in the election",
         (
             Change(
-                "rafterd.routing.workspaces:Workspaces.receive",
+                "rafterd.kv_service.workspaces:Workspaces.receive",
                 "elif workspace is None:",
                 "elif workspace is None and name == CLOSE: self._answer(request, OK)\n"
                 "    elif workspace is None:",
@@ -72,7 +78,7 @@ MUTANTS = (
         "a leader that is elected again commits a workspace of its earlier term",
         (
             Change(
-                "rafterd.routing.script_service:ScriptService.leadership_lost",
+                "rafterd.kv_service.script_service:ScriptService.leadership_lost",
                 "self._workspaces.clear()",
                 "pass",
             ),

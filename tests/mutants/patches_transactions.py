@@ -7,11 +7,11 @@ from tests.mutants.patching import Change
 from tests.sim.plans import quick_with_transactions
 
 STEPS = "tests/kv/machine/test_steps.py::"
-ACROSS = "tests/kv/several_groups/test_transaction.py::"
-HELD_KEYS = "tests/daemon/routing/test_held_keys.py::"
-DETOURS = "tests/daemon/routing/test_detours.py::"
-REPORTS = "tests/daemon/routing/test_lock_reports.py::"
-TIMES = "tests/daemon/routing/test_transaction_times.py::"
+ACROSS = "tests/kv/transactions/test_two_phase_commit.py::"
+HELD_KEYS = "tests/daemon/kv_service/test_locked_keys.py::"
+DETOURS = "tests/daemon/kv_service/test_detours.py::"
+REPORTS = "tests/daemon/kv_service/test_lock_reports.py::"
+TIMES = "tests/daemon/kv_service/test_transaction_times.py::"
 CRASHES = Sim(("node crash", "snapshot storm"), change=quick_with_transactions)
 
 MUTANTS = (
@@ -44,7 +44,7 @@ MUTANTS = (
         "home decides although one of the others does not hold its keys yet",
         (
             Change(
-                "rafter_kv.several_groups.transaction:_Across._held",
+                "rafter_kv.transactions.two_phase_commit:_Across._held",
                 "len(self._holding) < len(self._others)",
                 "False",
             ),
@@ -58,7 +58,7 @@ MUTANTS = (
         "home is told to forget a transaction that one of the others may not have finished",
         (
             Change(
-                "rafter_kv.several_groups.transaction:_Across._finished",
+                "rafter_kv.transactions.two_phase_commit:_Across._finished",
                 "if self._failure is None:",
                 "if True:",
             ),
@@ -70,7 +70,7 @@ MUTANTS = (
         "keys are free as soon as the HOLD is applied, before home has decided",
         (
             Change(
-                "rafterd.routing.held_keys:HeldKeys.applied",
+                "rafterd.kv_service.locked_keys:HeldKeys.applied",
                 "number not in self._machine.holds and ",
                 "",
             ),
@@ -82,7 +82,7 @@ MUTANTS = (
         "commands that are not about transactions pass by held keys",
         (
             Change(
-                "rafterd.routing.held_keys:HeldKeys.concerns",
+                "rafterd.kv_service.locked_keys:HeldKeys.concerns",
                 "not self._locks.is_idle or ",
                 "",
             ),
@@ -94,7 +94,7 @@ MUTANTS = (
         "a repeated HOLD is taken for another transaction, which wants the same keys",
         (
             Change(
-                "rafterd.routing.held_keys:HeldKeys.admit",
+                "rafterd.kv_service.locked_keys:HeldKeys.admit",
                 "is_known = locks.is_held(number)",
                 "is_known = False",
             ),
@@ -106,7 +106,7 @@ MUTANTS = (
         "a new leader does not know which keys are held",
         (
             Change(
-                "rafterd.routing.held_keys:HeldKeys.begin",
+                "rafterd.kv_service.locked_keys:HeldKeys.begin",
                 "self._locks.hold(None, number, keys, hold.stamp_ms)",
                 "pass",
             ),
@@ -118,7 +118,7 @@ MUTANTS = (
         "a HOLD that was refused is executed when it is sent again",
         (
             Change(
-                "rafterd.routing.requests:Request.join",
+                "rafterd.library.routing.requests:Request.join",
                 "later.batch.with_commands(self.batch.commands)",
                 "later.batch",
             ),
@@ -130,7 +130,7 @@ MUTANTS = (
         "keys stay held for ever when the shard that has sent the steps dies",
         (
             Change(
-                "rafterd.routing.unfinished:UnfinishedTransactions._resolve_expired",
+                "rafterd.kv_service.in_doubt:UnfinishedTransactions._resolve_expired",
                 "service.old_holds()",
                 "()",
             ),
@@ -142,7 +142,7 @@ MUTANTS = (
         "a group that has asked home drops its part of a transaction that home has executed",
         (
             Change(
-                "rafterd.routing.unfinished:_Ending._resolved",
+                "rafterd.kv_service.in_doubt:_Ending._resolved",
                 'b"1" if answer[0] else b"0"',
                 'b"0"',
             ),
@@ -154,7 +154,7 @@ MUTANTS = (
         "home keeps an outcome that the shard which has sent the steps did not make it forget",
         (
             Change(
-                "rafterd.routing.unfinished:UnfinishedTransactions.look",
+                "rafterd.kv_service.in_doubt:UnfinishedTransactions.look",
                 "service.old_outcomes(OUTCOME_MILLISECONDS)",
                 "()",
             ),
@@ -178,7 +178,7 @@ MUTANTS = (
         "a batch is sent behind those that the leader is handing back",
         (
             Change(
-                "rafterd.routing.outbound:Route.is_being_recalled",
+                "rafterd.library.routing.outbound:Route.is_being_recalled",
                 "last.wanted_attempt == last.attempt",
                 "False",
             ),
@@ -190,7 +190,7 @@ MUTANTS = (
         "a batch that may have been executed is sent again under another session",
         (
             Change(
-                "rafterd.routing.detours:_is_divisible",
+                "rafterd.kv_service.detours:_is_divisible",
                 "return False",
                 "pass",
             ),
@@ -204,7 +204,7 @@ MUTANTS = (
         "a command passes a timed-out write of its connection that waits on a detour",
         (
             Change(
-                "rafterd.routing.detours:note_timeout",
+                "rafterd.kv_service.detours:note_timeout",
                 "IDLE_MILLISECONDS_MAX / 1000",
                 "0",
             ),
@@ -218,7 +218,7 @@ MUTANTS = (
         "a read passes the waiting write before it when that is sent again",
         (
             Change(
-                "rafterd.routing.held_keys:HeldKeys.withdraw",
+                "rafterd.kv_service.locked_keys:HeldKeys.withdraw",
                 "each.ticket >= request.ticket",
                 "each is request",
             ),
@@ -230,7 +230,7 @@ MUTANTS = (
         "a locked key is removed although it outlives the timestamp of its transaction",
         (
             Change(
-                "rafterd.routing.held_keys:HeldKeys.expiry_ms",
+                "rafterd.kv_service.locked_keys:HeldKeys.expiry_ms",
                 "return expiry_ms",
                 "return now_ms",
             ),

@@ -1,6 +1,7 @@
 """Nodes that join a running cluster and leave it for good, while other faults strike.
 
-An operator does it as docs/operations.md says, and asks again until the cluster has done its part.
+An operator does it as docs/guides/operations.md says, and asks again until the cluster has done its
+part.
 """
 
 from __future__ import annotations

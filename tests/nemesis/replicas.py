@@ -19,8 +19,8 @@ from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.inspection import SegmentWalk, decode_body, list_log, sealed_end
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
-from rafterd.placement import shard_of_group
-from rafterd.snapshot.taker import IMAGE_NAME
+from rafterd.library.placement import shard_of_group
+from rafterd.library.snapshot.taker import IMAGE_NAME
 from tests.linear.cheap import Violation, diverged_replicas
 
 

@@ -1,4 +1,4 @@
-"""Every code block of docs/migrating.md, with Celery, Redis with Sentinel, and three nodes."""
+"""Runs docs/guides/migrating.md, with Celery, Redis with Sentinel, and three nodes."""
 
 import os
 import signal
@@ -18,7 +18,7 @@ from tests.ports import free_ports
 from tests.programs.environment import next_line, running
 from tests.tools import need_tool
 
-GUIDE = "docs/migrating.md"
+GUIDE = "docs/guides/migrating.md"
 WORKER = ("-A", "celery_migration", "-q", "worker", "--pool", "solo")
 ALONE = ("--without-mingle", "--without-gossip", "--without-heartbeat")
 

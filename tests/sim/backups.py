@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from typing import Any
 
-from rafter_kv.cli.backup_entries import image_content
-from rafter_kv.cli.import_commands import whole_key
+from rafter_kv.backup.backup_entries import image_content
+from rafter_kv.backup.import_commands import whole_key
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.rdb.file_reader import Entry
 from rafterd.clients.backup_images import SnapshotLender

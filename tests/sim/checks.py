@@ -18,8 +18,8 @@ from rafter_core.state_machine import Update
 from rafter_core.trace import TraceEvent
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_storage.errors import CorruptionError
-from rafterd.engine.replica import Replica
-from rafterd.placement import node_of
+from rafterd.library.engine.replica import Replica
+from rafterd.library.placement import node_of
 from rafterd.testing.world import World
 from tests.sim.backups import Images
 from tests.sim.ownership import REROUTED, Ownership

@@ -8,7 +8,8 @@
 - The monotonic clocks of two hosts differ by a fifth at most; wall clocks jump by hours.
 - Disks are slow, or full, or fail to sync; after that nobody knows what they hold of it.
 - On one node at most, bits rot and reads go astray, anywhere but in the newest segment of a log:
-  damage of its very last record cannot be told from a write that was torn (docs/storage.md).
+  damage of its very last record cannot be told from a write that was torn
+  (docs/internals/storage.md).
 - The same node may lose its disk, at any time when all others know it. An operator has an empty one
   take its place, which may be lost again.
 - Leaders hand over, snapshots are taken, nodes start with other limits and numbers of shards.
@@ -26,7 +27,7 @@ from pathlib import Path
 
 from rafter_core import Message, MessageKind
 from rafter_kv.version import FEATURE_LEVEL
-from rafterd.placement import node_of, shard_of_group
+from rafterd.library.placement import node_of, shard_of_group
 from rafterd.shard.repairs import REPAIRS_MAX
 from rafterd.testing.fake_file_system import FakeFileSystem
 from rafterd.testing.network import Network

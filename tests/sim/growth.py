@@ -1,7 +1,7 @@
 """Nodes that join a simulated cluster, and nodes that leave it for good.
 
-An operator does what docs/operations.md says: asks for a place, starts the new node with the token,
-and stops a node only when the cluster's map does not have it any more.
+An operator does what docs/guides/operations.md says: asks for a place, starts the new node with the
+token, and stops a node only when the cluster's map does not have it any more.
 """
 
 from __future__ import annotations

@@ -18,13 +18,13 @@ from rafterd.cluster_map.records import MapState
 from rafterd.config.joining import JoinToken
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
-from rafterd.engine.environment import Environment
-from rafterd.engine.flusher import Flusher, OnDone
-from rafterd.engine.resources import Resources
-from rafterd.placement import shard_of_group
+from rafterd.library.engine.environment import Environment
+from rafterd.library.engine.flusher import Flusher, OnDone
+from rafterd.library.engine.resources import Resources
+from rafterd.library.placement import shard_of_group
+from rafterd.library.shared import SharedState
+from rafterd.library.shared_text import SharedText
 from rafterd.recovery.recovery import open_recovery
-from rafterd.shared import SharedState
-from rafterd.shared_text import SharedText
 from rafterd.testing.clocks import Clock
 from rafterd.testing.disks import Disk, ProcessFiles, SimFlusher
 from rafterd.testing.loops import SimLoop

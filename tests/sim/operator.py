@@ -1,6 +1,7 @@
 """The operator of a simulated cluster: has a node that lost its disk replaced by an empty one.
 
-It does what docs/operations.md says, and asks again until the cluster's map shows the effect.
+It does what docs/guides/operations.md says, and asks again until the cluster's map shows the
+effect.
 """
 
 from __future__ import annotations

@@ -14,18 +14,18 @@ from rafter_kv.slot_table import MOVED
 from rafter_storage.errors import CorruptionError
 from rafter_transport.handshake import LEVEL_VERSION
 from rafterd.boot import ShardBoot
-from rafterd.engine.engine import Engine
-from rafterd.engine.environment import Environment
-from rafterd.engine.replica import Replica
-from rafterd.host.group_host import GroupHost
-from rafterd.host.groups import Groups
-from rafterd.host.interfaces import Surroundings
-from rafterd.host.replica_making import RecoveredReplica
+from rafterd.library.counters import Counter, ShardState
+from rafterd.library.engine.engine import Engine
+from rafterd.library.engine.environment import Environment
+from rafterd.library.engine.replica import Replica
+from rafterd.library.host.group_host import GroupHost
+from rafterd.library.host.groups import Groups
+from rafterd.library.host.interfaces import Surroundings
+from rafterd.library.host.replica_making import RecoveredReplica
 from rafterd.shard.services import ShardServices
 from rafterd.testing.disks import ProcessFiles
 from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import World
-from rafterd.words import Counter, ShardState
 from tests.sim.backups import SimImages
 from tests.sim.checks import Checks
 from tests.sim.message_faults import MessageFaults

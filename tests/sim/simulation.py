@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.version import FEATURE_LEVEL
 from rafterd.cluster_map.layout_changes import placement_of
-from rafterd.engine.replica import Replica
-from rafterd.placement import group_members, node_of
+from rafterd.library.engine.replica import Replica
+from rafterd.library.placement import group_members, node_of
 from rafterd.testing.clocks import Clock
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.loops import SimLoop

@@ -12,8 +12,8 @@ import hiredis
 import pytest
 
 from rafter_kv.slots import slot_of
-from rafterd.routing.key_waits import CALL_SECONDS
-from rafterd.words import Counter
+from rafterd.kv_service.key_waits import CALL_SECONDS
+from rafterd.library.counters import Counter
 from tests.kv.raw_client import request
 from tests.sim.idle import leaders, running
 from tests.sim.plans import CLIENT_PORT

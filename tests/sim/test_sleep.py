@@ -7,7 +7,7 @@ from itertools import cycle
 
 import pytest
 
-from rafterd.words import GroupWord
+from rafterd.library.counters import GroupWord
 from tests.sim.idle import (
     GROUPS,
     TICK_SECONDS,

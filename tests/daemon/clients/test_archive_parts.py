@@ -13,7 +13,7 @@ from rafter_kv.machine.batch import Batch
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_transport.payload import PayloadError
 from rafterd.clients.archive_parts import PART_BYTES, ArchiveParts
-from rafterd.routing.requests import Request
+from rafterd.library.routing.requests import Request
 from tests.daemon.engine_bench import run, until
 from tests.daemon.shard_kit import RunningServices, make_config
 

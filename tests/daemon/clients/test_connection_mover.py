@@ -8,9 +8,9 @@ import pytest
 
 from rafter_kv.password import Password
 from rafterd.clients.connection_mover import COMMANDS_PER_POLL_MIN, ConnectionMover
+from rafterd.library.counters import Counter, ShardState
+from rafterd.library.shared import SharedState
 from rafterd.mailboxes import Mailboxes
-from rafterd.shared import SharedState
-from rafterd.words import Counter, ShardState
 from tests.kv.connection.test_connection import client_count, until
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.raw_client import RawClient, request

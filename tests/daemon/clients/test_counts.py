@@ -7,8 +7,8 @@ import pytest
 from rafter_kv.front_end.client_statistics import BUCKETS_AT, CALLS, CommandCount
 from rafter_kv.front_end.front_end import ClientRegistry
 from rafterd.clients.counts import SAMPLE_SECONDS, ClientCounts, CountReader
-from rafterd.shared import SharedState
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
+from rafterd.library.shared import SharedState
 from tests.daemon.fakes import lone_hub
 
 

@@ -25,11 +25,11 @@ from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
-from rafterd.leaders.moves import LeaderMoves
-from rafterd.routing.rerouter import Rerouter
-from rafterd.routing.router import Router
-from rafterd.shared import SharedState
-from rafterd.words import Counter, GroupState, GroupWord
+from rafterd.kv_service.rerouter import Rerouter
+from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.leaders.moves import LeaderMoves
+from rafterd.library.routing.router import Router
+from rafterd.library.shared import SharedState
 from tests.daemon.clients.test_status_report import MapView
 from tests.daemon.fakes import FakeScheduler, lone_hub
 from tests.daemon.shard_kit import make_config

@@ -10,8 +10,8 @@ from rafter_kv.front_end.client_statistics import CommandCount, bucket_of
 from rafter_kv.front_end.front_end import ClientRegistry
 from rafterd.clients.counts import ClientCounts
 from rafterd.clients.information import node_information
-from rafterd.shared import SharedState
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
+from rafterd.library.shared import SharedState
 from tests.daemon.fakes import lone_hub
 from tests.daemon.shard_kit import make_config
 

@@ -12,7 +12,7 @@ from rafter_kv.front_end.redirect import Redirect
 from rafter_transport import Channel
 from rafterd.clients.node_redirects import ATTEMPTS
 from rafterd.clients.node_watch import NodeWatch
-from rafterd.shared import SharedState
+from rafterd.library.shared import SharedState
 from tests.kv.fake_front_end import FakeFrontEnd
 
 

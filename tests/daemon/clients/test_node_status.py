@@ -19,8 +19,8 @@ from rafterd.clients.node_status import GATHERING_MAX, WAIT_SECONDS, StatusGathe
 from rafterd.clients.status_report import local_report
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
-from rafterd.shared import SharedState
-from rafterd.words import GroupState, ShardState
+from rafterd.library.counters import GroupState, ShardState
+from rafterd.library.shared import SharedState
 from tests.daemon.clients.test_status_report import MapView
 from tests.daemon.shard_kit import make_config
 from tests.kv.fake_front_end import FakeFrontEnd

@@ -8,7 +8,7 @@ from rafter_kv.server_commands.user_rules import RulesError
 from rafterd.clients.node_users import NodeUsers
 from rafterd.config.loading import load_config
 from rafterd.config.users import FILE_BYTES_MAX
-from rafterd.shared_text import SharedText
+from rafterd.library.shared_text import SharedText
 
 
 @pytest.fixture

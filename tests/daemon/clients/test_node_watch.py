@@ -14,7 +14,7 @@ from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_transport import Channel
 from rafter_transport.payload import pack_item, unpack
 from rafterd.clients.node_watch import MONITOR_BYTES_MAX, NodeWatch
-from rafterd.shared import SharedState
+from rafterd.library.shared import SharedState
 from tests.kv.fake_front_end import FakeFrontEnd
 
 CONFIGURED = WatchSettings(500)

@@ -1,7 +1,7 @@
 """Administrative commands at a server while a node is down or damaged."""
 
 from rafterd.cluster_map.requests import REQUESTS_MAX
-from rafterd.words import GroupState, GroupWord
+from rafterd.library.counters import GroupState, GroupWord
 from tests.sim.idle import kill
 from tests.sim.scripted import ask, scripted
 

@@ -3,8 +3,8 @@ from collections.abc import Callable
 import pytest
 
 from rafterd.clients.saves import Saves
-from rafterd.shared import COUNTER_WORDS
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
+from rafterd.library.shared import COUNTER_WORDS
 
 
 @pytest.mark.parametrize("fails", [False, True])

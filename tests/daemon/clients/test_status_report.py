@@ -23,9 +23,9 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
-from rafterd.placement import SYSTEM_GROUP
-from rafterd.shared import SharedState
-from rafterd.words import Counter, GroupState, GroupWord, ShardState
+from rafterd.library.counters import Counter, GroupState, GroupWord, ShardState
+from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.library.shared import SharedState
 from tests.daemon.shard_kit import make_config
 
 SHARD_ROW = [0, 1, 2, 3, 4, 5]

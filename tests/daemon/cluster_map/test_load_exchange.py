@@ -14,8 +14,8 @@ from rafterd.cluster_map.load_exchange import (
     SMOOTHING_SECONDS,
     LoadExchange,
 )
-from rafterd.shared import SharedState
-from rafterd.words import GroupWord
+from rafterd.library.counters import GroupWord
+from rafterd.library.shared import SharedState
 
 MIB = 1 << 20
 

@@ -21,7 +21,7 @@ from rafterd.cluster_map.messages import (
 from rafterd.cluster_map.records import NodeRecord, Phase, ReplacementProgress
 from rafterd.cluster_map.requests import ATTEMPTS, REQUESTS_MAX, MapRequests
 from rafterd.cluster_map.system_group import SystemGroup
-from rafterd.shared import SharedState
+from rafterd.library.shared import SharedState
 from tests.kv.fake_front_end import FakeFrontEnd
 
 NODES = [NodeRecord(node, 10 * node, "h", 5) for node in (1, 2, 3)]

@@ -5,10 +5,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from rafterd.library.counters import Counter
 from rafterd.shard.services import ShardServices
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
-from rafterd.words import Counter
 from tests.sim.plans import make_plan
 from tests.sim.simulation import Cluster
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
 from tests.daemon.integrity.kit import running
 
 

@@ -1,7 +1,7 @@
 """Damage in files that nobody reads."""
 
 from rafter_storage.record import PREFIX_BYTES
-from rafterd.words import Counter
+from rafterd.library.counters import Counter
 from tests.daemon.integrity.kit import Trio, running
 
 

@@ -11,10 +11,10 @@ from rafter_kv.front_end.message_hub import CHANNEL, Subscriber
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import Result
 from rafter_transport.payload import Channel
+from rafterd.library.shared import SharedState
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import MESSAGES_VERSION
-from rafterd.shared import SharedState
 from tests.daemon.fakes import Endpoint, Fabric
 
 STEPS_PER_SECOND = 100

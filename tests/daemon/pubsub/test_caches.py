@@ -3,7 +3,7 @@
 import pytest
 
 from rafter_kv.front_end.client_tracking import ClientTracking
-from rafterd.words import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupState, GroupWord
 from tests.daemon.pubsub.kit import NODES, Listener, Shard, World
 
 FORGET_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"

@@ -20,7 +20,7 @@ from rafterd.cluster_map.records import Command, RaiseLevel, pack_command
 from rafterd.cluster_map.sharding import CreateGroups, SpreadSlots, StartMigration
 from rafterd.cluster_map.sharding_changes import table_of
 from rafterd.config.schema import Config
-from rafterd.placement import node_of
+from rafterd.library.placement import node_of
 from rafterd.recovery.recovery import open_recovery
 from rafterd.recovery.sole_member import map_at_end
 from rafterd.testing.fake_disk import CrashMode

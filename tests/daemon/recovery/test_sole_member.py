@@ -24,7 +24,7 @@ from rafterd.cluster_map.records import (
     UpdateNode,
     pack_command,
 )
-from rafterd.placement import node_of
+from rafterd.library.placement import node_of
 from rafterd.recovery.sole_member import AloneMap, own_replica, without_others
 from tests.daemon.recovery.stopped_node import INCARNATIONS, make_config, map_entries
 

@@ -1,8 +1,8 @@
 import pytest
 
 from rafter_kv.front_end.user import digest_of
+from rafterd.library.shared import SharedState
 from rafterd.settings.files import NodeFiles, change_files, shared_files
-from rafterd.shared import SharedState
 
 HASH = digest_of(b"secret")
 PROTECTED = {b"default": b"user default on #%b ~a -@all" % HASH}

@@ -7,9 +7,9 @@ from rafter_transport.handshake import Hello, Lane, validate_hello
 from rafterd.cluster_map.layout import LayoutRecord
 from rafterd.cluster_map.messages import Publication
 from rafterd.config.loading import load_config
+from rafterd.library.counters import Counter
+from rafterd.library.shared import SharedState
 from rafterd.shard.former_peers import FormerPeers
-from rafterd.shared import SharedState
-from rafterd.words import Counter
 
 HELLO = Hello(3, 6, load_config().config.cluster_id, 2, 7, 0, 1, "", 0)
 

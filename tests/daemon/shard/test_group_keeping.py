@@ -16,8 +16,8 @@ from rafterd.cluster_map.layout import LayoutRecord, Placement
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.records import NodeRecord
 from rafterd.config.schema import Config
-from rafterd.placement import replica_id
-from rafterd.words import GroupState, GroupWord
+from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.placement import replica_id
 from tests.daemon.engine_bench import run, until
 from tests.daemon.shard_kit import INCARNATION, RunningServices, make_config, write_log
 from tests.garbage import key_spaces, uncollected

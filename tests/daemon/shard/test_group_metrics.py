@@ -6,8 +6,8 @@ from pathlib import Path
 
 from rafter_kv.machine.batch import Batch
 from rafter_storage.errors import CorruptionError, Damage
-from rafterd.routing.requests import Request
-from rafterd.words import Counter, GroupWord
+from rafterd.library.counters import Counter, GroupWord
+from rafterd.library.routing.requests import Request
 from tests.daemon.engine_bench import run, until
 from tests.daemon.shard_kit import RunningServices, make_config
 

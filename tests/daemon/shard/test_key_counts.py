@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from rafterd.library.counters import GroupWord
+from rafterd.library.shared import SharedState
 from rafterd.shard.key_counts import COUNTS_MAX, PERIOD_SECONDS, KeyCounts
-from rafterd.shared import SharedState
-from rafterd.words import GroupWord
 
 
 class Group:

@@ -20,12 +20,12 @@ from rafter_core import Membership
 from rafter_kv.slots import group_by_slot, slot_of
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.boot import ShardBoot
+from rafterd.library.counters import Counter, GroupState, GroupWord, ShardState
+from rafterd.library.shared import COUNTER_WORDS, SharedState
 from rafterd.shard import main as shard_module
 from rafterd.shard.control import send_control
 from rafterd.shard.main import ShardMain, run_shard
 from rafterd.shard.services import ShardServices
-from rafterd.shared import COUNTER_WORDS, SharedState
-from rafterd.words import Counter, GroupState, GroupWord, ShardState
 from tests.daemon.engine_bench import turns
 from tests.daemon.shard_kit import ForkedShard, make_config, segment_of
 from tests.daemon.waiting import DEADLINE_SECONDS, wait_readable, wait_until

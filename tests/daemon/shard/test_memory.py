@@ -8,12 +8,12 @@ from typing import Any, cast
 import pytest
 
 from rafter_transport.payload import Channel, PayloadError
-from rafterd.engine.replica import Replica
-from rafterd.routing.group_service import GroupService
+from rafterd.library.counters import Counter
+from rafterd.library.engine.replica import Replica
+from rafterd.library.routing.group_service import GroupService
+from rafterd.library.shared import SharedState
 from rafterd.shard.eviction import Evictor
 from rafterd.shard.memory import FULL_SECONDS, SLACK_BYTES, ShardMemory
-from rafterd.shared import SharedState
-from rafterd.words import Counter
 
 MIB = 1 << 20
 MEMBERS = {1: (1, 2), 2: (1, 3)}

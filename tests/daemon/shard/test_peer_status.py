@@ -1,9 +1,9 @@
 """Tests of rafterd.shard.peer_status."""
 
 from rafter_transport import Channel
+from rafterd.library.counters import PeerWord
+from rafterd.library.shared import SharedState
 from rafterd.shard.peer_status import publish_peers
-from rafterd.shared import SharedState
-from rafterd.words import PeerWord
 from tests.transport.support import Peer, addresses, make_hello, run
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from rafterd.library.counters import Counter
+from rafterd.library.shared import SharedState
 from rafterd.shard.process_metrics import ProcessMetrics
-from rafterd.shared import SharedState
-from rafterd.words import Counter
 
 
 @pytest.fixture

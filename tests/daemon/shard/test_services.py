@@ -8,9 +8,9 @@ import pytest
 
 from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_transport import Channel
-from rafterd.routing.requests import Request
-from rafterd.shared import SharedState
-from rafterd.words import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.routing.requests import Request
+from rafterd.library.shared import SharedState
 from tests.daemon.engine_bench import run, until
 from tests.daemon.shard_kit import (
     RunningServices,

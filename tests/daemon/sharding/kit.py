@@ -11,11 +11,11 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slot_table import founding_table
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.config.schema import Config, NodeSection, ShardingSection
-from rafterd.engine.environment import Environment
-from rafterd.engine.resources import Resources
+from rafterd.library.engine.environment import Environment
+from rafterd.library.engine.resources import Resources
+from rafterd.library.shared import SharedState
 from rafterd.shard.sharding import ShardSharding
 from rafterd.sharding.moves import Move
-from rafterd.shared import SharedState
 
 MIB = 1 << 20
 Fake: Any = SimpleNamespace

@@ -3,9 +3,9 @@
 import pytest
 
 from rafter_kv.machine.machine import KeyValueMachine
+from rafterd.library.counters import Counter
 from rafterd.sharding.policy import LOAD, LOW
 from rafterd.sharding.room import NoRoomError
-from rafterd.words import Counter
 from tests.daemon.sharding.kit import MIB, Fake, World, members
 
 

@@ -2,8 +2,8 @@
 
 from rafter_kv.slot_table import founding_table
 from rafter_kv.slots import slot_of
+from rafterd.library.counters import Counter
 from rafterd.sharding.reports import History
-from rafterd.words import Counter
 from tests.daemon.sharding.kit import MIB, World
 
 

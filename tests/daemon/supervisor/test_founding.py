@@ -11,15 +11,15 @@ from rafter_storage.errors import DataDirectoryError
 from rafter_storage.identity import Identity
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
-from rafterd.library.config import NodeConfig
+from rafterd.library.api.config import NodeConfig
+from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.shared import SharedState
 from rafterd.main import main
-from rafterd.shared import SharedState
 from rafterd.supervisor import founding
 from rafterd.supervisor.founding import FoundingWatch, correct_identity, with_stored_groups
 from rafterd.supervisor.node import _load_identity
 from rafterd.supervisor.notify import Notifier
 from rafterd.supervisor.resharding import reshard
-from rafterd.words import GroupState, GroupWord
 from tests.daemon.shard_kit import make_config
 from tests.daemon.supervisor.test_node import vote
 

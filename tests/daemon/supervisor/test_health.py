@@ -2,7 +2,8 @@ from http import HTTPStatus
 
 import pytest
 
-from rafterd.shared import SharedState
+from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.shared import SharedState
 from rafterd.supervisor.health import (
     HealthCheck,
     ShardHealth,
@@ -11,7 +12,6 @@ from rafterd.supervisor.health import (
     readiness_checks,
 )
 from rafterd.supervisor.http_server import HttpResponse, parse_request
-from rafterd.words import GroupState, GroupWord
 
 
 def health_of(shard: int, **changes: bool) -> ShardHealth:

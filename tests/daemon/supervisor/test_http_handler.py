@@ -6,11 +6,11 @@ from http import HTTPStatus
 import pytest
 
 from rafterd.config.loading import load_config
-from rafterd.shared import SharedState
+from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.http_handler import make_http_handler
 from rafterd.supervisor.http_server import HttpError, HttpResponse, parse_request
-from rafterd.words import GroupState, GroupWord
 
 
 class FakeSupervisor:

@@ -9,7 +9,8 @@ from prometheus_client.parser import text_string_to_metric_families as parse_tex
 from rafter_kv.compilation import is_compiled
 from rafterd import __version__
 from rafterd.config.loading import load_config
-from rafterd.shared import SharedState
+from rafterd.library.counters import Counter, GroupState, GroupWord, PeerWord
+from rafterd.library.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.metric_tables import (
     GROUP_GAUGES,
@@ -19,7 +20,6 @@ from rafterd.supervisor.metric_tables import (
     SHARD_GAUGES,
 )
 from rafterd.supervisor.metrics import Exposition, NodeCollector
-from rafterd.words import Counter, GroupState, GroupWord, PeerWord
 
 OPENMETRICS = "application/openmetrics-text; version=1.0.0"
 

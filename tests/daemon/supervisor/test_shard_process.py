@@ -10,8 +10,9 @@ from rafter_storage.identity import Identity
 from rafterd.boot import ShardBoot
 from rafterd.config.loading import load_config
 from rafterd.config.tls import NodeTls
+from rafterd.library.counters import Counter
+from rafterd.library.shared import SharedState
 from rafterd.shard.control import send_control
-from rafterd.shared import SharedState
 from rafterd.supervisor.shard_process import (
     FATAL_COUNT_MAX,
     FATAL_WINDOW_SECONDS,
@@ -20,7 +21,6 @@ from rafterd.supervisor.shard_process import (
     ShardProcess,
     fork_shard,
 )
-from rafterd.words import Counter
 from tests.daemon.control_ends import Ends, receive
 
 

@@ -1,10 +1,10 @@
 from rafter_kv.compilation import describe
 from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
-from rafterd.shared import SharedState
+from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.shared import SharedState
 from rafterd.supervisor.example_commands import example_commands
 from rafterd.supervisor.status import banner, status_line
-from rafterd.words import Counter, GroupState, GroupWord
 
 
 def load(**settings: str) -> Config:

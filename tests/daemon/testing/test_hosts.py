@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from rafterd.library.group import Group
+from rafterd.library.api.group import Group
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.hosts import Host
 from rafterd.testing.ledger import Ledger, numbered

@@ -187,7 +187,7 @@ def test_commands_that_cannot_be_made_are_no_fault_of_the_machine() -> None:
 
 
 def test_the_test_in_the_manual_passes_and_finds_a_fault(tmp_path: Path) -> None:
-    manual = (ROOT / "docs" / "library.md").read_text(encoding="utf-8")
+    manual = (ROOT / "docs" / "guides" / "library.md").read_text(encoding="utf-8")
     blocks = re.findall(r"^```python\n(.*?)^```$", manual, re.DOTALL | re.MULTILINE)
     (text,) = [block for block in blocks if "import simulate" in block]
     path = tmp_path / "test_stock.py"

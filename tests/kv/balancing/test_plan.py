@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from rafter_kv.balancing import all_moves, next_move
 from rafter_kv.balancing.spread import Load
-from rafterd.placement import group_members
+from rafterd.library.placement import group_members
 
 
 def first(

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from tests import warm
 from tests.cluster.kit import wait_for
+from tests.kv.backup.test_archiver import names_of_marks, restored
 from tests.kv.cli.logged_cluster import LoggedCluster, opened
-from tests.kv.cli.test_archiver import names_of_marks, restored
 from tests.kv.cli.test_commands import environment, run
 
 

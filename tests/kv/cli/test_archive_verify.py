@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.cli.moments import Moment
+from rafter_kv.backup.timestamps import Moment
+from tests.kv.backup.test_archive_check import damage
+from tests.kv.backup.test_archiver import archiving, names_of_marks, restored
 from tests.kv.cli.logged_cluster import LoggedCluster, opened
-from tests.kv.cli.test_archive_check import damage
-from tests.kv.cli.test_archiver import archiving, names_of_marks, restored
 from tests.kv.cli.test_commands import run
 
 NOWHERE = "127.0.0.1:1"

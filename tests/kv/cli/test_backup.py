@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.cli.file_store import file_store
+from rafter_kv.backup.file_store import file_store
 from rafter_kv.version import RAFTER_VERSION
-from tests.kv.cli.test_backup_entries import filled, image
-from tests.kv.cli.test_backup_source import ClusterServer
+from tests.kv.backup.test_backup_entries import filled, image
+from tests.kv.backup.test_backup_source import ClusterServer
+from tests.kv.backup.test_retention import put_backup
 from tests.kv.cli.test_commands import run, run_on_terminal
-from tests.kv.cli.test_retention import put_backup
 
 
 @pytest.fixture(scope="module")
@@ -25,7 +25,7 @@ def images() -> dict[int, bytes]:
 
 @pytest.fixture
 def server(images: dict[int, bytes], monkeypatch: pytest.MonkeyPatch) -> Iterator[ClusterServer]:
-    monkeypatch.setattr("tests.kv.cli.test_backup_source.PART_BYTES", 1 << 18)
+    monkeypatch.setattr("tests.kv.backup.test_backup_source.PART_BYTES", 1 << 18)
     with ClusterServer(images) as running:
         yield running
 

@@ -8,8 +8,8 @@ from typing import Any
 from tests import warm
 from tests.cluster.kit import wait_for
 from tests.cluster.manual import ROOT
+from tests.kv.backup.test_replica_link import AT_ONCE
 from tests.kv.cli.test_commands import environment, run
-from tests.kv.cli.test_replica_link import AT_ONCE
 from tests.kv.rdb.contents import contents, play
 from tests.kv.rdb.redis_values import ask
 from tests.kv.redis_comparison import running_redis
@@ -42,7 +42,9 @@ def following(endpoints: str, url: str, log: Path) -> Iterator[Any]:
 
 def test_it_survives_a_lost_history_and_a_premature_finish(tmp_path: Path) -> None:
     program, log = need_tool("redis-server"), tmp_path / "log"
-    (rules,) = re.findall(r"A Redis user needs `([^`]+)`", (ROOT / "docs/migrating.md").read_text())
+    (rules,) = re.findall(
+        r"A Redis user needs `([^`]+)`", (ROOT / "docs/guides/migrating.md").read_text()
+    )
     with (
         running_redis(
             tmp_path, *AT_ONCE, "--enable-debug-command", "yes", program=program

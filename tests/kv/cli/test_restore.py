@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.cli.backup_file import BackupWriter, Header, Totals
+from rafter_kv.backup.backup_file import BackupWriter, Header, Totals
 from rafter_kv.state.databases import Databases
-from tests.kv.cli.test_backup_entries import image
+from tests.kv.backup.test_backup_entries import image
 from tests.kv.cli.test_commands import run
 from tests.kv.data_commands.test_keys import run as execute
 from tests.kv.resp_server import RespServer

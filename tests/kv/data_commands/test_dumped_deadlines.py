@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.cli.backup_entries import image_content
+from rafter_kv.backup.backup_entries import image_content
 from rafter_kv.data_commands.newer_payloads import NEWER
 from rafter_kv.machine.wall_times import in_group_time, with_times_of_day
 from rafter_kv.rdb.payload import load

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from rafter_kv.data_commands.geo_shapes import distance
-from rafter_kv.data_commands.geohash import Place, place_of, score_of
-from rafter_kv.data_commands.trigonometry import QUICK, SAME_EVERYWHERE
+from rafter_kv.algorithms.geo_shapes import distance
+from rafter_kv.algorithms.geohash import Place, place_of, score_of
+from rafter_kv.algorithms.trigonometry import QUICK, SAME_EVERYWHERE
 from rafter_kv.machine.steps import TOGETHER
 from tests.differential.geo import COMMAND, MEMBERS, PLACE, nearly
 from tests.kv.differential import Pair

@@ -7,7 +7,7 @@ import pytest
 from rafter_kv.machine.admission import needs_check
 from rafter_kv.machine.batch import REFUSED, Batch
 from rafter_kv.machine.machine import KeyValueMachine
-from tests.daemon.routing.test_group_service import Bench
+from tests.daemon.library.routing.test_group_service import Bench
 
 LAST_BIT = (128 << 20) - 1
 BITMAPS = [f"SETBIT k{number} {LAST_BIT} 1" for number in range(70)]

@@ -9,7 +9,7 @@ from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.transactions.copied_values import TOO_LARGE, CopiedValues
-from rafterd.routing.reply_sender import NO_ROOM
+from rafterd.library.routing.reply_sender import NO_ROOM
 from tests.kv.evaluation.kit import Loop
 from tests.kv.transactions.kit import Client, connected
 

@@ -1,4 +1,4 @@
-"""The application of docs/migrating.md: it knows only the sentinels in $BROKER.
+"""The application of docs/guides/migrating.md: it knows only the sentinels in $BROKER.
 
 As a script it takes lines: `add FIRST END` queues jobs, `collect FIRST END` prints their results.
 """

@@ -1,0 +1,1 @@
+"""Algorithms that commands use: geohashes, glob patterns, floating point and partial sorting."""

@@ -1,0 +1,1 @@
+"""Backups, point-in-time archives, import and export: formats, sources and storage."""

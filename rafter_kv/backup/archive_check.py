@@ -1,0 +1,184 @@
+"""Which moments of an archive can be restored, and what is damaged."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from rafter_kv.backup.archive_file import (
+    ArchiveReader,
+    CopyHeader,
+    PieceHeader,
+    Position,
+    read_entries,
+)
+from rafter_kv.backup.archive_flushes import find_flushes
+from rafter_kv.backup.archive_folder import ArchiveFolder
+from rafter_kv.backup.archive_replay import ArchivedMoment
+from rafter_kv.backup.blocks import BackupError, unpacked
+from rafter_kv.backup.timestamps import exact_text
+
+
+class Stretch(NamedTuple):
+    """Moments one behind the other that can all be restored, or all not."""
+
+    first_ms: int
+    last_ms: int
+    moments: int
+    longest_ms: int
+    """The longest time between two of them: nothing had changed, or nobody archived."""
+    is_lost: bool
+    """Whether something that leads there is damaged or missing."""
+
+
+class Flush(NamedTuple):
+    """The first FLUSHALL, or FLUSHDB of one database, between two restore points."""
+
+    command: str
+    moment_ms: int
+    before_ms: int | None
+    """The last intact restore point before it, if the archive has one."""
+
+
+class _Ends(NamedTuple):
+    """Up to where the logs of groups can be followed from one full copy."""
+
+    history: str
+    positions: dict[int, Position]
+
+
+def cluster_spans(folder: ArchiveFolder) -> list[tuple[int, int]]:
+    """Return the first and last restore point of each cluster in an archive. Raises OSError."""
+    points = folder.points()
+    clusters = [[ms for each in copies for ms in points[each]] for copies in folder.clusters()]
+    return [(each[0], each[-1]) for each in clusters if each]
+
+
+def spans_text(spans: list[tuple[int, int]]) -> str:
+    """Describe the result of `cluster_spans`."""
+    listed = "; ".join(f"'{exact_text(first)}' to '{exact_text(last)}'" for first, last in spans)
+    return f"it has restore points of {len(spans)} clusters ({listed})"
+
+
+def open_moment(folder: ArchiveFolder, to_ms: int | None) -> ArchivedMoment:
+    """Return the newest moment, or the last one that is not after `to_ms`.
+
+    Damage in the newest copies before it makes older ones serve. Raises BackupError and OSError.
+    """
+    if not folder.pieces:
+        raise BackupError("there is no archive, or none that has come to its first moment")
+    if to_ms is None and len(spans := cluster_spans(folder)) > 1:
+        raise BackupError(f"{spans_text(spans)}: choose one with --to")
+    moments = [each for each in folder.pieces if to_ms is None or each <= to_ms]
+    if not moments:
+        raise BackupError(f"the archive begins at {exact_text(next(iter(folder.pieces)))}")
+    moment_ms = moments[-1]
+    fault = BackupError("the full copies that it needs are missing")
+    for number, copies_ms in enumerate(folder.copies_before(moment_ms)):
+        try:
+            return ArchivedMoment(folder, copies_ms, moment_ms)
+        except BackupError as error:
+            if not number:
+                fault = error
+    raise fault
+
+
+class ArchiveCheck:
+    """Reads all files of an archive."""
+
+    def __init__(self, folder: ArchiveFolder) -> None:
+        self._folder = folder
+        self.damages: list[str] = []
+        self.flushes: list[Flush] = []
+        # By history, the last restore point so far that is intact.
+        self._intact: dict[str, int] = {}
+
+    def stretches(self) -> Iterator[Stretch]:
+        """Yield the moments in their order. `damages` has what was found so far. Raises OSError."""
+        stretch: Stretch | None = None
+        for moment_ms, is_lost in self._moments():
+            if stretch is None or stretch.is_lost != is_lost:
+                if stretch is not None:
+                    yield stretch
+                stretch = Stretch(moment_ms, moment_ms, 1, 0, is_lost)
+            else:
+                pause_ms = max(stretch.longest_ms, moment_ms - stretch.last_ms)
+                stretch = stretch._replace(
+                    last_ms=moment_ms, moments=stretch.moments + 1, longest_ms=pause_ms
+                )
+        if stretch is not None:
+            yield stretch
+
+    def _moments(self) -> Iterator[tuple[int, bool]]:
+        """Yield each moment, and whether it is lost."""
+        folder = self._folder
+        # Where the logs are that can be followed on, from older copies and from the newest.
+        ends: list[_Ends] = []
+        steps = [(each, "") for each in folder.copies] + [*folder.pieces.items()]
+        for moment_ms, name in sorted(steps):
+            if not name:
+                ends.append(self._read_copies(moment_ms))
+                continue
+            try:
+                reader, since = self._read_piece(name)
+            except BackupError as error:
+                self.damages.append(f"{name}: {error}")
+                ends = []
+                yield moment_ms, True
+                continue
+            followed = [_followed(end, reader, since) for end in ends]
+            ends = [end for at, end in enumerate(followed) if end not in followed[:at]]
+            history = reader.header.history
+            is_intact = any(
+                end.history == history and since.keys() <= end.positions.keys() for end in ends
+            )
+            if is_intact:
+                self._intact[history] = moment_ms
+            yield moment_ms, not is_intact
+
+    def _read_piece(self, name: str) -> tuple[ArchiveReader[PieceHeader], dict[int, Position]]:
+        """Read a piece to its end and note its flushes; return where each log begins in it."""
+        since, stamps = {}, {}
+        with self._folder.store.read(name) as file:
+            reader = ArchiveReader(file, PieceHeader)
+            for group, position, parts in reader.sections():
+                since[group] = position
+                entries = read_entries(position, unpacked(parts))
+                stamps[group] = find_flushes(payload for _, payload in entries)
+        first: dict[str, Flush] = {}
+        for moment_ms, command in sorted(
+            (stamp_ms - reader.ends[group].ahead_ms, command)
+            for group, found in stamps.items()
+            for command, stamp_ms in found.items()
+        ):
+            before_ms = self._intact.get(reader.header.history)
+            first.setdefault(command, Flush(command, moment_ms, before_ms))
+        self.flushes += first.values()
+        return reader, since
+
+    def _read_copies(self, copies_ms: int) -> _Ends:
+        positions: dict[int, Position] = {}
+        history = ""
+        for group, name in self._folder.copies[copies_ms].items():
+            try:
+                with self._folder.store.read(name) as file:
+                    reader = ArchiveReader(file, CopyHeader)
+                    for _ in reader.sections():
+                        pass
+            except BackupError as error:
+                self.damages.append(f"{name}: {error}")
+            else:
+                positions[group] = reader.header.position
+                history = reader.header.history
+        return _Ends(history, positions)
+
+
+def _followed(end: _Ends, piece: ArchiveReader[PieceHeader], since: dict[int, Position]) -> _Ends:
+    """Return where the logs are after a piece, without those in which it leaves a gap."""
+    positions = {}
+    for group, found in end.positions.items():
+        if group not in since:
+            positions[group] = found
+        elif piece.header.history == end.history and since[group].index <= found.index:
+            positions[group] = piece.ends[group].position
+    return _Ends(end.history if positions else "", positions)

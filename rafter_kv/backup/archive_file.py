@@ -1,0 +1,167 @@
+"""The files of an archive: full copies of groups, and pieces of their logs.
+
+See docs/guides/backup.md.
+
+Both are blocks as in a backup (`rafter_kv.backup.blocks`). A copy is the snapshot of one group. A
+piece has, for each group that owns slots at its restore point, the entries after those of the
+previous piece, up to a mark. One transaction writes the marks, so they are a consistent cut.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import BinaryIO, Final, Generic, NamedTuple, TypeVar
+
+import msgpack
+import msgspec
+
+from rafter_kv.backup.blocks import BackupError, BlockReader, BlockWriter, Kind, check_format
+
+MAGIC: Final = b"rafter archive\n"
+FORMAT: Final = 1
+_PART_BYTES: Final = 512 << 10
+
+
+class Position(NamedTuple):
+    """An entry of a group's log."""
+
+    index: int  # type: ignore[assignment]  # shadows tuple.index on purpose
+    term: int
+
+
+class CopyHeader(msgspec.Struct, frozen=True, tag="copy"):
+    """What a full copy is: the state of a group right behind the entry at `position`."""
+
+    moment_ms: int
+    """Unix time at which the copies of all groups began."""
+    history: str
+    """The same in all files whose logs belong together: not in those of another cluster."""
+    nodes: list[str]
+    """The incarnations of the cluster's nodes."""
+    group: int
+    position: Position
+    version: str
+    """That of rafter."""
+    format: int = FORMAT
+    groups: int = 0
+    """How many groups owned slots; 0 in older files."""
+
+
+class PieceHeader(msgspec.Struct, frozen=True, tag="piece"):
+    """What a piece is."""
+
+    moment_ms: int
+    """Unix time of the moment that it leads to."""
+    history: str
+    nodes: list[str]
+    mark: bytes
+    """The name of the mark in the logs."""
+    groups: int
+    version: str
+    format: int = FORMAT
+    users_digest: bytes = b""
+    """Identifies the users of the moment; empty if they are not archived."""
+    users: list[bytes] | None = None
+    """See `backup_users`. Only in the first piece after full copies, and after a change."""
+
+
+class GroupEnd(msgspec.Struct, frozen=True):
+    """Where the entries of a group end, with the mark."""
+
+    position: Position
+    ahead_ms: int
+    """By how much the group's time is ahead of the time of day there."""
+    has_more: bool = False
+    """Whether something may follow the mark in its entry."""
+
+
+Header = TypeVar("Header", CopyHeader, PieceHeader)
+
+
+class _Form(msgspec.Struct, frozen=True):
+    """The part of every header that no format changes."""
+
+    format: int
+    version: str
+
+
+class _Start(msgspec.Struct, frozen=True):
+    position: Position
+    """The entry before the first."""
+
+
+class _Ends(msgspec.Struct, frozen=True):
+    groups: dict[int, GroupEnd]
+
+
+class ArchiveWriter(BlockWriter):
+    """Writes one file of an archive. Takes memory for one block."""
+
+    def __init__(self, file: BinaryIO, header: CopyHeader | PieceHeader) -> None:
+        super().__init__(file, MAGIC, header)
+
+    def begin(self, group: int, position: Position) -> None:
+        """Begin with the entries of a group behind a position."""
+        self.start_group(group, _Start(position))
+
+    def add(self, chunk: bytes) -> None:
+        """Append some of a copy, or of the entries."""
+        for begin in range(0, len(chunk), _PART_BYTES):
+            super().add(chunk[begin : begin + _PART_BYTES])
+
+    def finish(self, ends: dict[int, GroupEnd]) -> None:
+        """Write the end, without which no file counts as whole."""
+        self.end(_Ends(ends))
+
+
+class Section(NamedTuple):
+    """What a file has of a group: its copy, or its entries behind `since`.
+
+    `parts` are to be taken before the next group, and to be unpacked.
+    """
+
+    group: int
+    since: Position
+    parts: Iterator[bytes]
+
+
+class ArchiveReader(Generic[Header]):
+    """Reads one file of an archive, once. Raises BackupError wherever it is not sound."""
+
+    def __init__(self, file: BinaryIO, kind: type[Header]) -> None:
+        self._blocks = BlockReader(file, MAGIC)
+        form = self._blocks.block.decoded(_Form)
+        check_format(form.format, FORMAT, form.version)
+        self.header: Header = self._blocks.block.decoded(kind)
+        self.ends: dict[int, GroupEnd] = {}
+        """By group, when all sections were read."""
+
+    def sections(self) -> Iterator[Section]:
+        """Yield what there is of each group, and read to the end of the file."""
+        block = self._blocks.next()
+        while block.kind == Kind.GROUP:
+            parts = self._blocks.parts()
+            yield Section(block.group, block.decoded(_Start).position, parts)
+            for _ in parts:
+                pass
+            block = self._blocks.block
+        self.ends = self._blocks.finish(_Ends).groups
+
+
+def read_entries(since: Position, chunks: Iterable[bytes]) -> Iterator[tuple[Position, bytes]]:
+    """Yield the entries behind a position, each with its payload. Raises BackupError."""
+    unpacker = msgpack.Unpacker(max_buffer_size=0)
+    index = since.index
+    term: int | None = None
+    try:
+        for chunk in chunks:
+            unpacker.feed(chunk)
+            for item in unpacker:
+                if term is None:
+                    term = item
+                else:
+                    index += 1
+                    yield Position(index, term), item
+                    term = None
+    except (ValueError, msgpack.UnpackException) as error:
+        raise BackupError(f"the entries of a group are malformed: {error}") from error

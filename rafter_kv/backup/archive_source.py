@@ -1,0 +1,285 @@
+"""An archive's view of a cluster: its logs, its snapshots, and marks of one moment in all logs."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Callable, Generator, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+
+from rafter_kv.backup.all_groups import (
+    check_count,
+    execute_together,
+    incarnations,
+    milliseconds,
+    slot_owners,
+)
+from rafter_kv.backup.archive_file import GroupEnd, Position
+from rafter_kv.backup.backup_users import users_for_backup
+from rafter_kv.client.client import Client
+from rafter_kv.client.cluster_status import fetch_status, number_of
+from rafter_kv.client.connection import (
+    ServerError,
+    TimedOut,
+    Unavailable,
+    UnknownOutcome,
+)
+
+PATIENCE_SECONDS: Final = 30.0
+"""How long a cluster may not answer, or a group may have no leader."""
+SNAPSHOT_SECONDS: Final = 3600.0
+"""How long a node may take to make the snapshot of a group."""
+_PAUSE_SECONDS: Final = 0.2
+_ALL: Final = (1 << 63) - 1
+
+Value = TypeVar("Value")
+
+
+class LogGone(Exception):
+    """The cluster does not have the log of a group behind a position any more."""
+
+    def __init__(self, group: int) -> None:
+        super().__init__(
+            f"the cluster has cut the log of group {group} further than it is archived"
+        )
+        self.group = group
+
+
+class GroupView(NamedTuple):
+    """A group as a node sees it."""
+
+    leader: int
+    commit: int
+    """The index of the last entry that is known to be committed; it may be a little old."""
+
+
+class ClusterView(NamedTuple):
+    """What an archive has to know of a cluster."""
+
+    groups: dict[int, GroupView]
+    """Those with a leader."""
+    owners: list[int]
+    """The groups that own slots. It may be outdated: only a `Mark` is exact."""
+    nodes: list[str]
+    """The incarnations of the nodes."""
+
+
+class Mark(NamedTuple):
+    """Marks in the logs of all groups that own slots."""
+
+    name: bytes
+    moment_ms: int
+    """Unix time right behind the marks: what is later is not in front of them."""
+    indexes: dict[int, int]
+    """By group, the entry with the mark."""
+
+
+class Snapshot(NamedTuple):
+    """A snapshot of a group. `chunks` raises SnapshotGone if newer ones have replaced it."""
+
+    position: Position
+    chunks: Iterator[bytes]
+
+
+class SnapshotGone(Exception):
+    """A snapshot was removed while it was read, or its node does not answer any more."""
+
+
+class ArchiveSource:
+    """Asks any node of a cluster. All methods raise RafterError."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        # By group, the nodes that have a replica, the leader first.
+        self._members: dict[int, list[int]] = {}
+
+    def look(self) -> ClusterView:
+        """Return the groups and the nodes, once all groups with slots have leaders."""
+        return _patiently(self._look)
+
+    def now_ms(self) -> int:
+        """Return the cluster's time."""
+        match _patiently(lambda: self._client.call(b"TIME")):
+            case [bytes(seconds), bytes(microseconds)]:
+                return milliseconds(seconds, microseconds)
+            case reply:
+                raise _unexpected(reply)
+
+    def users(self, warn: Callable[[str], None]) -> list[bytes] | None:
+        """See `users_for_backup`."""
+        return _patiently(partial(users_for_backup, self._client, warn))
+
+    def mark(self, groups: int) -> Mark:
+        """Put a mark into the log of each group with slots: so many, unless slots have moved."""
+
+        def mark() -> tuple[bytes, object]:
+            name = secrets.token_hex(8).encode()  # one may still be made that is in doubt
+            return name, execute_together(self._client, [[b"RAFTER.MARK", name]])
+
+        match _patiently(mark):
+            case (name, [list(marks)]):
+                return Mark(name, self.now_ms(), _mark_indexes(marks, groups))
+            case (_, reply):
+                raise _unexpected(reply)
+
+    def entries(self, group: int, since: Position, last: int) -> Generator[bytes, None, GroupEnd]:
+        """Yield the entries of a group behind a position up to the index `last`, in pieces.
+
+        Returns where they end. Raises LogGone.
+        """
+        if last < since.index:
+            raise LogGone(group)  # an older log than before
+        position = since
+        while True:
+            data, end = _patiently(partial(self._next_part, group, position, last))
+            if data:
+                yield data
+            position = end.position
+            if position.index >= last:
+                return end
+
+    def first_entries(self, group: int, since: Position) -> tuple[bytes, int]:
+        """Return the first entries behind a position, or none, and the index where they end."""
+        data, end = _patiently(partial(self._part, group, since, _ALL))
+        return data, end.position.index
+
+    def snapshot(self, group: int, least: int) -> Snapshot:
+        """Return a snapshot that has the entry `least`; the cluster takes one if need be."""
+        end = time.monotonic() + SNAPSHOT_SECONDS
+        while True:
+            node = _patiently(partial(self._leader, group))
+            try:
+                data, position, count = _patiently(partial(self._chunk, group, node, least, 0))
+            except ServerError as error:
+                if error.code != "NOSNAPSHOT" or time.monotonic() > end:
+                    raise
+                time.sleep(_PAUSE_SECONDS)
+            else:
+                return Snapshot(position, self._chunks(group, node, data, position, count))
+
+    def _chunks(
+        self, group: int, node: int, data: bytes, position: Position, count: int
+    ) -> Iterator[bytes]:
+        yield data
+        for number in range(1, count):
+            try:
+                data, found, _ = _patiently(
+                    partial(self._chunk, group, node, position.index, number)
+                )
+            except (ServerError, Unavailable, TimedOut) as error:
+                raise SnapshotGone(f"the snapshot of group {group} is gone: {error}") from error
+            if found != position:
+                raise SnapshotGone(f"the snapshot of group {group} was replaced by a newer one")
+            yield data
+
+    def _leader(self, group: int) -> int:
+        found = self._look().groups.get(group)
+        if found is None:
+            raise Unavailable(f"group {group} has no leader")
+        return found.leader
+
+    def _look(self) -> ClusterView:
+        status = fetch_status(self._client)
+        groups, members = {}, {}
+        for record in status.groups:
+            match record:
+                case {"group": int(group), "leader": int(leader), "replicas": list(replicas)} if (
+                    leader
+                ):
+                    commits = [each.get("commit", 0) for each in replicas]
+                    groups[group] = GroupView(leader, max(commits, default=0))
+                    nodes = {leader: None} | {each["node"]: None for each in replicas}
+                    members[group] = [*nodes]
+        self._members |= members
+        return ClusterView(groups, slot_owners(status), incarnations(status))
+
+    def _next_part(self, group: int, since: Position, last: int) -> tuple[bytes, GroupEnd]:
+        """Do as `_part` for entries that are committed."""
+        data, end = self._part(group, since, last)
+        if end.position.index == since.index < last:
+            self._look()
+            raise Unavailable(f"the leader of group {group} does not know yet what is committed")
+        return data, end
+
+    def _part(self, group: int, since: Position, last: int) -> tuple[bytes, GroupEnd]:
+        """Return some of the entries behind a position, at most up to `last`.
+
+        The leader may have begun with a snapshot lately; then another member has the log before.
+        """
+        if group not in self._members:
+            self._leader(group)
+        leader, *others = self._members[group]
+        try:
+            found = self._ask(group, leader, since, last)
+        except (Unavailable, TimedOut):
+            self._look()  # the group may have another leader
+            raise
+        for node in others:
+            if found is not None:
+                break
+            with suppress(Unavailable, TimedOut):
+                found = self._ask(group, node, since, last)
+        if found is None:
+            raise LogGone(group)
+        return found
+
+    def _ask(
+        self, group: int, node: int, since: Position, last: int
+    ) -> tuple[bytes, GroupEnd] | None:
+        """Ask one node for entries; None if its log does not go on behind the position."""
+        words = group, node, since.index, since.term, last
+        try:
+            match self._client.call(b"RAFTER.LOGPART", *words, read_only=True):
+                case [bytes(data), int(index), int(term), int(ahead_ms)]:
+                    return data, GroupEnd(Position(index, term), ahead_ms)
+                case reply:
+                    raise _unexpected(reply)
+        except ServerError as error:
+            if error.code == "NOLOG":
+                return None
+            raise
+
+    def _chunk(self, group: int, node: int, least: int, number: int) -> tuple[bytes, Position, int]:
+        """Return a chunk of a snapshot, of which one it is, and how many it has."""
+        words = group, node, least, number
+        match self._client.call(b"RAFTER.SNAPSHOTPART", *words, read_only=True):
+            case [bytes(data), int(index), int(term), int(count)]:
+                return data, Position(index, term), count
+            case reply:
+                raise _unexpected(reply)
+
+
+def _mark_indexes(marks: list[object], founding: int) -> dict[int, int]:
+    """Return the index of each group's mark from the reply to RAFTER.MARK."""
+    indexes = []
+    newest, groups = 0, [*range(1, founding + 1)]
+    for mark in marks:
+        match mark:
+            case int(index):
+                indexes.append(index)
+            case [int(index), int(epoch), *owners]:
+                indexes.append(index)
+                if epoch > newest:
+                    newest, groups = epoch, [*map(number_of, owners)]
+            case _:
+                raise _unexpected(marks)
+    check_count(len(indexes), len(groups))
+    return dict(zip(groups, indexes, strict=True))
+
+
+def _patiently(ask: Callable[[], Value]) -> Value:
+    """Ask again while the cluster cannot answer. For what can be repeated."""
+    end = time.monotonic() + PATIENCE_SECONDS
+    while True:
+        try:
+            return ask()
+        except (Unavailable, UnknownOutcome, TimedOut):
+            if time.monotonic() > end:
+                raise
+            time.sleep(_PAUSE_SECONDS)
+
+
+def _unexpected(reply: object) -> ServerError:
+    return ServerError(f"ERR unexpected reply to a command of archives: {reply!r:.100}")

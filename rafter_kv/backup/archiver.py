@@ -1,0 +1,345 @@
+"""Keeps an archive of a cluster up to date, one piece after the other.
+
+It remembers nothing that the archive does not have, so it may be killed at any moment.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Generator, Iterable
+from hashlib import sha256
+from typing import BinaryIO, Final, NamedTuple
+
+import msgspec
+
+from rafter_kv.backup.archive_file import (
+    ArchiveReader,
+    ArchiveWriter,
+    CopyHeader,
+    GroupEnd,
+    PieceHeader,
+    Position,
+    read_entries,
+)
+from rafter_kv.backup.archive_folder import ArchiveFolder, copy_name, piece_name
+from rafter_kv.backup.archive_source import (
+    ArchiveSource,
+    ClusterView,
+    LogGone,
+    Mark,
+    SnapshotGone,
+)
+from rafter_kv.backup.blocks import BackupError
+from rafter_kv.client.connection import Unavailable
+from rafter_kv.machine.batch import is_in_pieces, unpack_commands, unpack_payload
+from rafter_kv.machine.steps import DECIDE, FINISH, FORGET, step_of
+from rafter_kv.version import RAFTER_VERSION
+
+_BATCH_FIELDS: Final = 4
+"""Of each batch in an entry."""
+_MARK: Final = b"RAFTER.MARK"
+_TRIES: Final = 3
+"""How often a snapshot or a log may go before it was read."""
+_MARKS_MAX: Final = 16
+"""How often, for one piece, a mark may reach groups that have no copy yet."""
+
+
+class Written(NamedTuple):
+    """A piece that was written."""
+
+    moment_ms: int
+    size_bytes: int
+
+
+class Archiver:
+    """Writes to one archive. Methods raise RafterError, and OSError for the folder."""
+
+    def __init__(
+        self,
+        source: ArchiveSource,
+        folder: ArchiveFolder,
+        *,
+        copy_milliseconds: int,
+        tell: Callable[[str], None],
+    ) -> None:
+        """Go on where the archive ends. Full copies are made when the last are that old.
+
+        `tell` takes what people may want to know.
+        """
+        self._source = source
+        self._folder = folder
+        self._copy_milliseconds = copy_milliseconds
+        self._tell = tell
+        self._history = ""
+        self._nodes: list[str] = []
+        # By group, where the archived log ends.
+        self._positions: dict[int, Position] = {}
+        # By group, where its copy was made that no piece follows.
+        self._copied: dict[int, Position] = {}
+        # By group, up to where the log has nothing that changes keys.
+        self._quiet: dict[int, int] = {}
+        self._has_more = False
+        self._must_copy = False
+        self._users_digest = b""
+        self._warning = ""
+        self._take_up()
+
+    def step(self, *, is_last: bool = False) -> Written | None:
+        """Write the next piece; return None if nothing has changed since the last.
+
+        Changes of the last tenths of a second may be left to the next step, if there is one.
+        """
+        for _ in range(_TRIES):
+            view = self._source.look()
+            self._follow(view)
+            try:
+                self._copy_groups(view)
+                if self._is_quiet(view, is_last) and self._read_users()[1] == self._users_digest:
+                    return None
+                return self._write_piece(self._mark(view))
+            except LogGone as gone:
+                self._jump(gone)
+        raise Unavailable(
+            "the cluster cuts its logs faster than they are read: raise its snapshot.log_bytes"
+        )
+
+    # Where the archive ends -------------------------------------------------------------------
+
+    def _take_up(self) -> None:
+        """Read where the newest files end. What is damaged makes full copies begin anew."""
+        folder = self._folder
+        newest = [(name, self._take_piece) for name in [*folder.pieces.values()][-1:]]
+        if self._is_copying:
+            copies = folder.copies[folder.newest_copies_ms]
+            newest += [(name, self._take_copy) for name in copies.values()]
+        for name, take in newest:
+            try:
+                with folder.store.read(name) as file:
+                    take(file)
+            except BackupError as error:
+                self._tell(f"{name}: {error}; full copies begin anew")
+                self._must_copy = True
+                return
+
+    def _take_piece(self, file: BinaryIO) -> None:
+        reader = ArchiveReader(file, PieceHeader)
+        for _ in reader.sections():
+            pass
+        self._history, self._nodes = reader.header.history, reader.header.nodes
+        self._users_digest = reader.header.users_digest
+        self._take_ends(reader.ends)
+
+    def _take_copy(self, file: BinaryIO) -> None:
+        header = ArchiveReader(file, CopyHeader).header
+        if header.history != self._history:
+            self._positions = {}
+        self._history, self._nodes = header.history, header.nodes
+        self._copied[header.group] = header.position
+
+    def _take_ends(self, ends: dict[int, GroupEnd]) -> None:
+        """Go on behind a piece."""
+        self._positions = {group: end.position for group, end in ends.items()}
+        self._copied, self._quiet = {}, {}
+        self._has_more = any(end.has_more for end in ends.values())
+
+    @property
+    def _is_copying(self) -> bool:
+        """Whether no piece follows the newest copies, of which some may be missing."""
+        return self._folder.newest_copies_ms > self._folder.newest_piece_ms
+
+    def _follow(self, view: ClusterView) -> None:
+        """Begin a new history if this is another cluster than before."""
+        if self._is_other_cluster(view):
+            self._tell(
+                "this is another cluster than before: full copies begin anew, and the files of the "
+                "earlier cluster stay until you remove them"
+            )
+            self._history = ""
+            self._positions = {}
+            self._must_copy = True
+        self._nodes = view.nodes or self._nodes
+        self._history = self._history or secrets.token_hex(8)
+
+    def _is_other_cluster(self, view: ClusterView) -> bool:
+        return bool(self._nodes and view.nodes) and {*self._nodes}.isdisjoint(view.nodes)
+
+    def _jump(self, gone: LogGone) -> None:
+        """Go on behind the newest copies, if no piece follows them; otherwise have others made.
+
+        All groups do, since no moment can be restored from copies before the gap.
+        """
+        if self._is_copying and self._positions != self._copied:
+            self._positions = self._copied.copy()
+            return
+        self._tell(f"{gone}: full copies begin anew")
+        self._positions = {}
+        self._must_copy = True
+
+    # Full copies ------------------------------------------------------------------------------
+
+    def _copy_groups(self, view: ClusterView) -> None:
+        """Make the full copies that are due, or go on with them."""
+        folder = self._folder
+        moment_ms = folder.newest_copies_ms
+        now_ms = self._source.now_ms()
+        is_due = not self._is_copying and now_ms >= moment_ms + self._copy_milliseconds
+        if self._must_copy or not moment_ms or is_due:
+            moment_ms = max(now_ms, folder.last_ms + 1)
+            self._copied = {}
+            self._must_copy = True  # until the first of them is written
+        elif not self._is_copying:
+            return
+        self._add_copies(moment_ms, view, view.owners)
+
+    def _add_copies(self, moment_ms: int, view: ClusterView, groups: Iterable[int]) -> None:
+        """Copy those of some groups that the full copies of a time lack."""
+        for group in groups:
+            if group not in self._folder.copies.get(moment_ms, ()):
+                # With all that is archived, so that nothing before these copies is needed.
+                least = self._positions.get(group, Position(1, 0)).index
+                if group in view.groups:
+                    least = max(least, view.groups[group].commit)
+                self._copied[group] = self._copy(moment_ms, group, least, len(view.owners))
+                self._must_copy = False
+        self._positions = self._copied | self._positions
+
+    def _copy(self, moment_ms: int, group: int, least: int, groups: int) -> Position:
+        tries = 0
+        while True:
+            snapshot = self._source.snapshot(group, least)
+            header = CopyHeader(
+                moment_ms,
+                self._history,
+                self._nodes,
+                group,
+                snapshot.position,
+                RAFTER_VERSION,
+                groups=groups,
+            )
+            name = copy_name(moment_ms, group)
+            try:
+                with self._folder.store.write(name) as file:
+                    writer = ArchiveWriter(file, header)
+                    writer.begin(group, snapshot.position)
+                    for chunk in snapshot.chunks:
+                        writer.add(chunk)
+                    writer.finish({})
+            except SnapshotGone as error:
+                tries += 1
+                if tries == _TRIES:
+                    raise Unavailable(str(error)) from error
+            else:
+                self._folder.copies.setdefault(moment_ms, {})[group] = name
+                return snapshot.position
+
+    # Pieces -----------------------------------------------------------------------------------
+
+    def _mark(self, view: ClusterView) -> Mark:
+        """Return a mark in groups that all have a copy from before it."""
+        folder = self._folder
+        for _ in range(_MARKS_MAX):
+            mark = self._source.mark(len(view.owners))
+            copied = mark.indexes.keys() & folder.copies[folder.newest_copies_ms].keys()
+            if not copied <= self._positions.keys():
+                self._must_copy = True  # a group has slots again, after a gap in its archived log
+            elif len(copied) == len(mark.indexes):
+                return mark
+            view = self._look_again()
+            self._copy_groups(view)
+            self._add_copies(folder.newest_copies_ms, view, mark.indexes)
+        raise Unavailable("slots move to new groups faster than these are copied")
+
+    def _look_again(self) -> ClusterView:
+        view = self._source.look()
+        if self._is_other_cluster(view):
+            raise Unavailable("another cluster has replaced the one that was being archived")
+        return view
+
+    def _is_quiet(self, view: ClusterView, is_last: bool) -> bool:
+        """Tell whether no key has changed since the last piece. Wakes no group."""
+        if self._copied or self._has_more or self._positions.keys() != {*view.owners}:
+            return False
+        for group, since in self._positions.items():
+            found = view.groups[group]
+            if found.commit <= max(since.index, self._quiet.get(group, 0)) and not is_last:
+                continue
+            data, end = self._source.first_entries(group, since)
+            if end < found.commit or any(
+                _changes_keys(payload) for _, payload in read_entries(since, [data])
+            ):
+                return False
+            self._quiet[group] = end
+        return True
+
+    def _read_users(self) -> tuple[list[bytes] | None, bytes]:
+        """Return the users of the cluster, and their digest."""
+        users = self._source.users(self._warn_once)
+        return users, b"" if users is None else sha256(b"\n".join(users)).digest()
+
+    def _warn_once(self, warning: str) -> None:
+        if warning != self._warning:
+            self._warning = warning
+            self._tell(warning)
+
+    def _write_piece(self, mark: Mark) -> Written:
+        folder = self._folder
+        moment_ms = max(mark.moment_ms, folder.last_ms + 1)
+        users, digest = self._read_users()
+        header = PieceHeader(
+            moment_ms,
+            self._history,
+            self._nodes,
+            mark.name,
+            len(mark.indexes),
+            RAFTER_VERSION,
+            users_digest=digest,
+            users=users if self._is_copying or digest != self._users_digest else None,
+        )
+        ends: dict[int, GroupEnd] = {}
+        name = piece_name(moment_ms)
+        with folder.store.write(name) as file:
+            writer = ArchiveWriter(file, header)
+            for group, last in mark.indexes.items():
+                since = self._positions[group]
+                writer.begin(group, since)
+                ends[group] = _write_all(self._source.entries(group, since, last), writer)
+            self._look_again()  # requests are retried, and may have outlasted the cluster
+            writer.finish(ends)
+        folder.pieces[moment_ms] = name
+        self._users_digest = digest
+        self._take_ends(ends)
+        return Written(moment_ms, writer.size_bytes)
+
+
+def _changes_keys(payload: bytes) -> bool:
+    """Tell whether an entry does more than to end transactions, or to let time pass."""
+    if not payload:
+        return False
+    items = unpack_payload(payload).items
+    return is_in_pieces(items) or any(
+        step_of(unpack_commands(blob))[0] != FORGET
+        for blob in items[_BATCH_FIELDS - 1 :: _BATCH_FIELDS]
+    )
+
+
+def _write_all(chunks: Generator[bytes, None, GroupEnd], writer: ArchiveWriter) -> GroupEnd:
+    """Write the entries up to a mark, and return where they end."""
+    last = b""
+    while True:
+        try:
+            last = next(chunks)
+        except StopIteration as stop:
+            end: GroupEnd = stop.value
+            return msgspec.structs.replace(end, has_more=_has_others(last))
+        writer.add(last)
+
+
+def _has_others(chunk: bytes) -> bool:
+    """Tell whether the last entry, that of a mark, may have commands behind the mark."""
+    *_, (_, payload) = read_entries(Position(0, 0), [chunk])
+    items = unpack_payload(payload).items
+    if is_in_pieces(items):
+        return True
+    commands = unpack_commands(items[_BATCH_FIELDS - 1])
+    is_last = step_of(commands)[0] in (DECIDE, FINISH) or commands[-1][0] == _MARK
+    return len(items) > _BATCH_FIELDS or not is_last

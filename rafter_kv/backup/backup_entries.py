@@ -1,0 +1,129 @@
+"""What is in the image of a group: keys for an import, scripts and libraries of functions."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, TypeAlias
+
+from rafter_kv.backup.blocks import BackupError
+from rafter_kv.data_commands.plain_streams import plain_stream
+from rafter_kv.data_commands.plain_values import plain_value, with_moved_deadlines
+from rafter_kv.rdb.file_reader import Entry
+from rafter_kv.rdb.values import StreamData, StreamEntry, Value
+from rafter_kv.state.image_frames import SnapshotError
+from rafter_kv.state.snapshots import FrameKind, read_frames
+from rafter_kv.values.kinds import KINDS, NAMES
+from rafter_kv.values.stream import ENTRIES, Stream, unpack_fields
+
+Commands: TypeAlias = list[tuple[bytes, ...]]
+
+_STRING: Final = "string"
+
+
+class ImageCounts:
+    """Counts what images have, and checks them meanwhile."""
+
+    def __init__(self) -> None:
+        self.by_database: Counter[int] = Counter()
+        self.by_type: Counter[str] = Counter()
+        self.scripts: set[bytes] = set()
+        self.libraries: set[bytes] = set()
+
+    @property
+    def keys(self) -> int:
+        """All keys."""
+        return self.by_database.total()
+
+    def take(self, chunks: Iterable[bytes]) -> None:
+        """Read an image. Raises BackupError."""
+        database = 0
+        for kind, *fields in _sound_frames(chunks):
+            if kind == FrameKind.KEYS:
+                count = len(fields[0]) // 3
+                self.by_database[database] += count
+                self.by_type[_STRING] += count
+            elif kind == FrameKind.COLLECTION:
+                self.by_database[database] += 1
+                self.by_type[NAMES[fields[0]]] += 1
+            elif kind == FrameKind.DATABASE:
+                (database,) = fields
+            elif kind == FrameKind.SCRIPTS:
+                self.scripts.update(fields[0])
+            elif kind == FrameKind.LIBRARIES:
+                self.libraries.update(fields[0][::2])
+
+
+def image_content(chunks: Iterable[bytes], ahead_ms: int) -> Iterator[Entry | Commands]:
+    """Yield the keys of an image, and the commands that load its scripts and functions.
+
+    `ahead_ms` is taken from each time to live. Raises BackupError.
+    """
+    frames = _sound_frames(chunks)
+    database = 0
+    for kind, *fields in frames:
+        if kind == FrameKind.KEYS:
+            items = iter(fields[0])
+            for key, value, deadline_ms in zip(items, items, items, strict=True):
+                yield Entry(database, key, _moved(deadline_ms, ahead_ms), value, iter(()))
+        elif kind == FrameKind.COLLECTION:
+            number, key, deadline_ms, part, is_last = fields
+            parts = _values(number, part, is_last, frames, ahead_ms)
+            value = next(parts)
+            yield Entry(database, key, _moved(deadline_ms, ahead_ms), value, parts)
+            for _ in parts:
+                pass
+        elif kind == FrameKind.DATABASE:
+            (database,) = fields
+        elif kind == FrameKind.SCRIPTS:
+            yield [(b"SCRIPT", b"LOAD", source) for source in fields[0]]
+        elif kind == FrameKind.LIBRARIES:
+            yield [(b"FUNCTION", b"LOAD", b"REPLACE", source) for source in fields[0][1::2]]
+
+
+def _moved(deadline_ms: int | None, ahead_ms: int) -> int | None:
+    return None if deadline_ms is None else max(1, deadline_ms - ahead_ms)
+
+
+def _sound_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
+    try:
+        yield from read_frames(chunks)
+    except SnapshotError as error:
+        raise BackupError(f"the image of a group cannot be read: {error}") from error
+
+
+def _values(
+    number: int, part: list[Any], is_last: bool, frames: Iterator[list[Any]], ahead_ms: int
+) -> Iterator[Value]:
+    """Yield a value by its parts, whose further ones are in the next frames."""
+    stream = Stream()
+    while True:
+        value = KINDS[number]()
+        if isinstance(value, Stream):
+            yield _part_of_stream(part, is_last, stream)
+        else:
+            value.take_part(part)
+            yield with_moved_deadlines(plain_value(value), -ahead_ms)
+        if is_last:
+            return
+        _, part, is_last = next(frames)
+
+
+def _part_of_stream(part: list[Any], is_last: bool, stream: Stream) -> Value:
+    """Return the entries of a part, and with the last of them all else, which `stream` gathers."""
+    entries: list[StreamEntry] = []
+    for kind, *items in part:
+        if kind == ENTRIES:
+            for _, *run in items:
+                fields = iter(run)
+                entries += [
+                    StreamEntry((ms, sequence), unpack_fields(packed))
+                    for ms, sequence, packed in zip(fields, fields, fields, strict=True)
+                ]
+        else:
+            stream.take_part([[kind, *items]])
+    if not is_last:
+        return StreamData(entries)
+    whole = plain_stream(stream)
+    whole.entries = entries
+    return whole

@@ -1,0 +1,113 @@
+"""A backup file: blocks with a snapshot of each group; docs/guides/backup.md has the format."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import BinaryIO, Final, NamedTuple
+
+import msgspec
+
+from rafter_kv.backup.blocks import (
+    BlockReader,
+    BlockWriter,
+    Damage,
+    Kind,
+    check_format,
+    damage_in,
+    unpacked,
+)
+
+MAGIC: Final = b"rafter backup\n"
+FORMAT: Final = 1
+
+
+class Header(msgspec.Struct, frozen=True):
+    """What is known before the keys."""
+
+    moment_ms: int
+    """Unix time of the moment that the backup is of."""
+    groups: int
+    version: str
+    """That of rafter."""
+    format: int = FORMAT
+    nodes: list[str] = []
+    """The incarnations of the nodes, which identify the cluster. Older files have none."""
+    users: list[bytes] | None = None
+    """See `backup_users`. None if the backup does not include them."""
+
+
+class GroupStart(msgspec.Struct, frozen=True):
+    """What is known of a group before its image."""
+
+    ahead_ms: int
+    """By how much the times in the image are ahead of the time of day."""
+
+
+class Totals(msgspec.Struct, frozen=True):
+    """What is known at the end."""
+
+    keys: int
+
+
+class GroupImage(NamedTuple):
+    """A group of a backup. `chunks` are to be taken before the next group."""
+
+    group: int
+    ahead_ms: int
+    chunks: Iterator[bytes]
+
+
+class BackupWriter(BlockWriter):
+    """Writes a backup to a file, which may be a pipe. Takes memory for one block."""
+
+    def __init__(self, file: BinaryIO, header: Header) -> None:
+        super().__init__(file, MAGIC, header)
+
+    def begin_group(self, group: int, ahead_ms: int) -> None:
+        """Begin with the image of a group."""
+        self.start_group(group, GroupStart(ahead_ms))
+
+    def finish(self, totals: Totals) -> None:
+        """Write the end, without which no file counts as whole."""
+        self.end(totals)
+
+
+class BackupReader:
+    """Reads a backup from the beginning, once. Raises BackupError wherever it is not sound."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._blocks = BlockReader(file, MAGIC)
+        self.header = self._blocks.block.decoded(Header)
+        check_format(self.header.format, FORMAT, self.header.version)
+
+    @property
+    def users(self) -> list[bytes] | None:
+        """The users, if the backup includes them."""
+        return self.header.users
+
+    @property
+    def moment_ms(self) -> int:
+        """The moment that the backup is of."""
+        return self.header.moment_ms
+
+    @property
+    def offset(self) -> int:
+        """How many bytes were read."""
+        return self._blocks.offset
+
+    def groups(self) -> Iterator[GroupImage]:
+        """Yield the groups in their order, and read to the end of the file."""
+        block = self._blocks.next()
+        while block.kind == Kind.GROUP:
+            start = block.decoded(GroupStart)
+            chunks = unpacked(self._blocks.parts())
+            yield GroupImage(block.group, start.ahead_ms, chunks)
+            for _ in chunks:
+                pass
+            block = self._blocks.block
+        self.totals = self._blocks.finish(Totals)
+
+
+def find_damage(file: BinaryIO) -> Iterator[Damage]:
+    """Look at each block of a backup: see `damage_in`."""
+    return damage_in(file, MAGIC)

@@ -1,0 +1,232 @@
+"""A backup as a cluster gives it: images of all groups, of one moment.
+
+RAFTER.IMAGE in a transaction has each group keep an image, at the node that leads it. The images
+are then read in parts, through any node. One that nobody reads is dropped after a minute, so those
+whose turn has not come are asked for now and then.
+
+Slots may move between the status and the transaction. The images cover every slot exactly once if
+each expected group has one, and the transaction counted no others. Otherwise it is repeated.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple, Self
+
+from rafter_kv.backup.all_groups import (
+    check_count,
+    execute_together,
+    incarnations,
+    milliseconds,
+    slot_owners,
+)
+from rafter_kv.client.client import Client
+from rafter_kv.client.cluster_status import ClusterStatus, fetch_status, members_of, number_of
+from rafter_kv.client.connection import (
+    RafterError,
+    ServerError,
+    TimedOut,
+    Unavailable,
+    UnknownOutcome,
+)
+
+PATIENCE_SECONDS: Final = 30.0
+"""How long a cluster, or a node with an image, may not answer before the backup ends."""
+RETRY_SECONDS: Final = 1.0
+"""Between two tries to have images kept, each of which holds all groups."""
+KEEP_SECONDS: Final = 10.0
+_SEARCH_SECONDS: Final = 3.0
+_PAUSE_SECONDS: Final = 0.1
+_MISCOUNTS_MAX: Final = 5
+"""After so many, with the same groups and no resharding, a shard's port is the explanation."""
+_LET_GO: Final = -1
+_BEHIND_THE_END: Final = (1 << 63) - 1
+"""At this offset an image has no bytes, but it counts as read."""
+
+
+class ImagePart(NamedTuple):
+    """The reply to RAFTER.IMAGEPART."""
+
+    data: bytes
+    size_bytes: int
+    """Of the image, as far as it is made."""
+    is_complete: int
+    ahead_ms: int
+
+
+class BackupSource:
+    """The images of one backup; to be used in a `with` block, which lets go of them."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self.nodes: list[str] = []
+        """The incarnations of the cluster's nodes, after `prepare`."""
+        self._name = ""
+        self._miscounts = Counter[tuple[int, ...]]()
+        # By group, the node that keeps its image.
+        self._nodes: dict[int, int] = {}
+        self._kept_seconds = time.monotonic()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for group in self.groups:
+            self._let_go(group)
+
+    @property
+    def groups(self) -> list[int]:
+        """The groups whose image was not read to its end."""
+        return [*self._nodes]
+
+    def prepare(self) -> int:
+        """Have all groups keep an image, and return the Unix time of that moment in milliseconds.
+
+        Raises RafterError.
+        """
+        end = time.monotonic() + PATIENCE_SECONDS
+        while True:
+            try:
+                return self._prepare_once()
+            except (Unavailable, UnknownOutcome, TimedOut) as error:
+                # A leader has changed, slots have moved, or many transactions are in flight.
+                if time.monotonic() > end:
+                    raise Unavailable(f"no images of one moment can be made: {error}") from error
+                time.sleep(RETRY_SECONDS)
+
+    def ahead_ms(self, group: int) -> int:
+        """Return by how much the times in an image are ahead of the time of day."""
+        return self._part(group, _BEHIND_THE_END).ahead_ms
+
+    def chunks(self, group: int) -> Iterator[bytes]:
+        """Yield the image of a group as it is being made, and let it go."""
+        offset = 0
+        while True:
+            part = self._part(group, offset)
+            offset += len(part.data)
+            if part.data:
+                yield part.data
+            elif not part.is_complete:
+                time.sleep(_PAUSE_SECONDS)
+            if part.is_complete and offset >= part.size_bytes:
+                break
+            self._keep_others()
+        self._let_go(group)
+
+    def _let_go(self, group: int) -> None:
+        """Tell the node that keeps an image that nobody needs it; it notices that anyway."""
+        with contextlib.suppress(RafterError):
+            self._ask(group, self._nodes.pop(group), _LET_GO)
+
+    def _prepare_once(self) -> int:
+        status = fetch_status(self._client)
+        owners, members = tuple(slot_owners(status)), _members(status)
+        self.nodes = incarnations(status)
+        try:
+            moment_ms, count = self._keep_images()
+            self._check_count(count, owners, bool(status.others.get("resharding")))
+            self._nodes = {group: self._find(group, members[group]) for group in owners}
+        except (RafterError, KeyboardInterrupt):
+            self._abandon(members)
+            raise
+        return moment_ms
+
+    def _check_count(self, count: int, owners: tuple[int, ...], is_resharding: bool) -> None:
+        """During a resharding, the status may list a merged group long after its handover."""
+        if count != len(owners):
+            self._miscounts[owners] += not is_resharding
+            if count < len(owners) and self._miscounts[owners] >= _MISCOUNTS_MAX:
+                check_count(count, len(owners))
+            raise Unavailable("slots have moved to other groups")
+
+    def _abandon(self, members: dict[int, list[int]]) -> None:
+        """Drop the images of a failed attempt wherever they are: they would block the next."""
+        with contextlib.suppress(RafterError):
+            members = members | _members(fetch_status(self._client))
+        unreachable: set[int] = set()
+        for group, nodes in members.items():
+            for node in {*nodes} - unreachable:
+                try:
+                    self._ask(group, node, _LET_GO)
+                except ServerError:
+                    continue
+                except RafterError:
+                    unreachable.add(node)
+
+    def _keep_images(self) -> tuple[int, int]:
+        """Return the time of the images, and their number."""
+        self._name = secrets.token_hex(8)
+        reply = execute_together(self._client, [[b"TIME"], [b"RAFTER.IMAGE", self._name]])
+        match reply:
+            case [[bytes(seconds), bytes(microseconds)], int(groups)]:
+                return milliseconds(seconds, microseconds), groups
+        raise _unexpected(reply)
+
+    def _find(self, group: int, nodes: Sequence[int]) -> int:
+        """Return the node that keeps the image of a group."""
+        for node in nodes:
+            try:
+                self._ask_patiently(group, node, _BEHIND_THE_END, _SEARCH_SECONDS)
+            except ServerError as error:
+                if error.code != "NOIMAGE":
+                    raise
+            except (Unavailable, TimedOut):
+                continue
+            else:
+                return node
+        raise Unavailable(f"no node keeps an image of group {group}: its leader or slots changed")
+
+    def _part(self, group: int, offset: int) -> ImagePart:
+        node = self._nodes[group]
+        try:
+            return self._ask_patiently(group, node, offset, PATIENCE_SECONDS)
+        except ServerError as error:
+            if error.code != "NOIMAGE":
+                raise
+            raise Unavailable(
+                f"node {node} has lost its image of group {group}: it was started anew, or nobody "
+                "has read for a minute; begin the backup again"
+            ) from error
+
+    def _keep_others(self) -> None:
+        """Read nothing of each image, often enough that none is dropped."""
+        if time.monotonic() - self._kept_seconds > KEEP_SECONDS:
+            for group in self._nodes:
+                self._part(group, _BEHIND_THE_END)
+            self._kept_seconds = time.monotonic()
+
+    def _ask_patiently(self, group: int, node: int, offset: int, seconds: float) -> ImagePart:
+        end = time.monotonic() + seconds
+        while True:
+            try:
+                return self._ask(group, node, offset)
+            except (Unavailable, TimedOut):
+                if time.monotonic() > end:
+                    raise
+                time.sleep(_PAUSE_SECONDS)
+
+    def _ask(self, group: int, node: int, offset: int) -> ImagePart:
+        reply = self._client.call(
+            b"RAFTER.IMAGEPART", self._name, group, node, offset, read_only=True
+        )
+        match reply:
+            case [bytes(data), int(size_bytes), int(is_complete), int(ahead_ms)]:
+                return ImagePart(data, size_bytes, is_complete, ahead_ms)
+        raise _unexpected(reply)
+
+
+def _members(status: ClusterStatus) -> dict[int, list[int]]:
+    """Return the nodes of each group, its leader first."""
+    members: dict[int, list[int]] = {}
+    for record in status.groups:
+        nodes = dict.fromkeys([number_of(record.get("leader")), *members_of(record)])
+        members[number_of(record.get("group"))] = [*filter(None, nodes)]
+    return members
+
+
+def _unexpected(reply: object) -> ServerError:
+    return ServerError(f"ERR unexpected reply to a command of backups: {reply!r:.100}")

@@ -1,0 +1,228 @@
+"""Folders for backups, wherever they are."""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
+
+from rafter_kv.command_line.whole_file import sync_directory, written_whole
+
+if TYPE_CHECKING:
+    from rafter_kv.backup.s3_bucket import Bucket
+
+_PARTIAL: Final = ".partial"
+_S3: Final = "s3://"
+
+
+class StoredFile(NamedTuple):
+    """A file of a `FileStore`."""
+
+    name: str
+    size_bytes: int
+
+
+class FileStore(ABC):
+    """A folder.
+
+    A name may have folders in front (`first/second/file`), which are made when they are needed; the
+    folder of the store itself has to be there. All methods, and the files that they open, raise
+    OSError, whose `strerror` says what is wrong. They block as long as the disk or the network
+    takes.
+    """
+
+    @abstractmethod
+    def names(self, prefix: str = "") -> list[StoredFile]:
+        """Return the whole files whose names begin with `prefix`, sorted by name.
+
+        Only those directly in one folder: `first/` is for all in `first`, without its folders.
+        """
+
+    @abstractmethod
+    def write(self, name: str) -> AbstractContextManager[BinaryIO]:
+        """Open a file to be written from its beginning to its end.
+
+        It takes the place of an older one when the block ends, and is durable then; if the block
+        fails, nothing changes. A process that is killed may leave an unfinished file.
+        """
+
+    @abstractmethod
+    def read(self, name: str) -> BinaryIO:
+        """Open a file, which can seek. The caller closes it."""
+
+    @abstractmethod
+    def remove(self, name: str) -> None:
+        """Remove a file."""
+
+    @abstractmethod
+    def unfinished(self, prefix: str = "") -> list[str]:
+        """Return the names of files that are being written, or were when a process was killed.
+
+        Which ones, and their order: as with `names`.
+        """
+
+    @abstractmethod
+    def remove_unfinished(self, name: str) -> None:
+        """Remove what is there of a file that nobody writes any more; the whole one stays."""
+
+
+class LocalFolder(FileStore):
+    """A directory. An unfinished file is called `NAME.partial`."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    def names(self, prefix: str = "") -> list[StoredFile]:
+        """See `FileStore`."""
+        return [found for found in self._list(prefix) if not found.name.endswith(_PARTIAL)]
+
+    @contextmanager
+    def write(self, name: str) -> Iterator[BinaryIO]:
+        """See `FileStore`. A symbolic link stays, and its target is replaced."""
+        self._make_folders(name)
+        path = os.path.realpath(self._path_of(name))
+        with written_whole(path, path + _PARTIAL) as file:
+            yield file
+
+    def read(self, name: str) -> BinaryIO:
+        """See `FileStore`."""
+        return open(self._path_of(name), "rb")
+
+    def remove(self, name: str) -> None:
+        """See `FileStore`."""
+        os.unlink(self._path_of(name))
+
+    def unfinished(self, prefix: str = "") -> list[str]:
+        """See `FileStore`."""
+        names = (found.name for found in self._list(prefix))
+        return [name.removesuffix(_PARTIAL) for name in names if name.endswith(_PARTIAL)]
+
+    def remove_unfinished(self, name: str) -> None:
+        """See `FileStore`."""
+        os.unlink(self._path_of(name) + _PARTIAL)
+
+    def _path_of(self, name: str) -> str:
+        return os.path.join(self._path, name)
+
+    def _list(self, prefix: str) -> list[StoredFile]:
+        folder, slash, start = prefix.rpartition("/")
+        path = self._path_of(folder) or "."
+        if folder and not os.path.isdir(path) and os.path.isdir(self._path or "."):
+            return []
+        found = []
+        for name in os.listdir(path):
+            if name.startswith(start):
+                with suppress(FileNotFoundError):  # it was removed meanwhile
+                    status = os.stat(os.path.join(path, name))
+                    if stat.S_ISREG(status.st_mode):
+                        found.append(StoredFile(folder + slash + name, status.st_size))
+        return sorted(found)
+
+    def _make_folders(self, name: str) -> None:
+        """Make those in front of a name. All are durable, also after a crash in between."""
+        path = self._path
+        for folder in name.split("/")[:-1]:
+            above, path = path, os.path.join(path, folder)
+            with suppress(FileExistsError):
+                os.mkdir(path, 0o700)
+            sync_directory(above)
+
+
+class S3Folder(FileStore):
+    """The objects of a bucket whose keys begin with a prefix and a slash.
+
+    An unfinished upload is invisible, but takes room until it is removed.
+    """
+
+    def __init__(self, bucket: Bucket, prefix: str) -> None:
+        self._bucket = bucket
+        self._prefix = prefix.rstrip("/") + "/" if prefix else ""
+
+    def names(self, prefix: str = "") -> list[StoredFile]:
+        """See `FileStore`."""
+        return sorted(
+            StoredFile(key.removeprefix(self._prefix), size_bytes)
+            for key, size_bytes in self._bucket.objects(self._prefix + prefix)
+        )
+
+    def has_folder(self, name: str) -> bool:
+        """Return whether there is something in a folder, and no object has its name.
+
+        Who may only read objects cannot know of folders.
+        """
+        key = self._prefix + name
+        try:
+            first, _ = next(self._bucket.objects(key), ("", 0))
+            return first != key and next(self._bucket.objects(f"{key}/"), None) is not None
+        except PermissionError:
+            return False
+
+    def write(self, name: str) -> AbstractContextManager[BinaryIO]:
+        """See `FileStore`."""
+        return self._bucket.upload(self._prefix + name)
+
+    def read(self, name: str) -> BinaryIO:
+        """See `FileStore`."""
+        return self._bucket.download(self._prefix + name)
+
+    def remove(self, name: str) -> None:
+        """See `FileStore`. That there is none is no error."""
+        self._bucket.remove(self._prefix + name)
+
+    def unfinished(self, prefix: str = "") -> list[str]:
+        """See `FileStore`."""
+        keys = {key for key, _ in self._bucket.unfinished(self._prefix + prefix)}
+        return sorted(key.removeprefix(self._prefix) for key in keys)
+
+    def remove_unfinished(self, name: str) -> None:
+        """See `FileStore`."""
+        for key, upload in self._bucket.unfinished(self._prefix + name):
+            if key == self._prefix + name:
+                self._bucket.abort(key, upload)
+
+
+def file_store(location: str) -> FileStore:
+    """Return the folder at a path, or at an address such as `s3://bucket/prefix`."""
+    return _s3_folder(location) if is_remote(location) else LocalFolder(location)
+
+
+def _s3_folder(address: str) -> S3Folder:
+    try:
+        from rafter_kv.backup.s3_bucket import Bucket
+    except ModuleNotFoundError as error:
+        needed = (
+            f"S3 addresses need the package {error.name}. "
+            "In a clone of rafter's repository, run: pip install '.[server,s3]'"
+        )
+        raise OSError(errno.ENOSYS, needed) from error
+    bucket, _, prefix = address[len(_S3) :].partition("/")
+    return S3Folder(Bucket(bucket), prefix)
+
+
+def is_remote(location: str) -> bool:
+    """Return whether a file or folder is not in the file system, but has an address."""
+    return location[: len(_S3)].lower() == _S3
+
+
+def is_folder(location: str) -> bool:
+    """Return whether there is a folder, and no file of this name. Raises OSError."""
+    if not is_remote(location):
+        return os.path.isdir(location)
+    folder, name = split_location(location)
+    return not name or _s3_folder(folder).has_folder(name)
+
+
+def split_location(location: str) -> tuple[str, str]:
+    """Return the folder of a file, for `file_store`, and the name in there.
+
+    The name is empty if `location` can only be a folder.
+    """
+    if not is_remote(location):
+        return os.path.split(location)
+    bucket, _, key = location[len(_S3) :].partition("/")
+    prefix, _, name = key.rpartition("/")
+    return f"{_S3}{bucket}/{prefix}", name

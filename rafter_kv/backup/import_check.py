@@ -1,0 +1,85 @@
+"""Read a dump to its end before anything is written, and name what cannot be imported."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from typing import Final, Protocol
+
+from rafter_kv.command_line.output import escaped
+from rafter_kv.command_line.printing import complain, printable
+from rafter_kv.rdb.errors import RdbError, RdbFileError
+from rafter_kv.rdb.file_reader import NAMED_KEYS_MAX, Entry
+from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, StreamData, Value
+
+DATABASES: Final = 16
+KEY_BYTES_DEFAULT: Final = 64 << 10
+VALUE_BYTES_DEFAULT: Final = 8 << 20
+
+
+class Dump(Protocol):
+    """An `RdbFile`, or what is read like one."""
+
+    passed_over: Counter[str]
+    unread_keys: list[bytes]
+    libraries: list[bytes]
+
+    @property
+    def offset(self) -> int:
+        """How many bytes were read."""
+
+    def entries(self) -> Iterator[Entry]:
+        """Yield the keys."""
+
+
+def check_entries(entries: Iterable[tuple[Entry, int]]) -> None:
+    """Read entries with their target databases, and warn of those above the default limits.
+
+    Raises RdbError.
+    """
+    warnings = 0
+    for entry, database in entries:
+        if database >= DATABASES:
+            raise RdbError(
+                f"it has keys in database {database}, and rafter has 0 to {DATABASES - 1}; "
+                "choose others with --db and --to-db"
+            )
+        longest = max(map(_longest_member, chain([entry.value], entry.more)))
+        for setting, size, default in (
+            ("key_bytes_max", len(entry.key), KEY_BYTES_DEFAULT),
+            ("value_bytes_max", longest, VALUE_BYTES_DEFAULT),
+        ):
+            if size > default and warnings < NAMED_KEYS_MAX:
+                warnings += 1
+                complain(f"{escaped(entry.key[:100])}: needs client.{setting} of {size} or more")
+
+
+def _longest_member(value: Value) -> int:
+    members: Iterable[bytes] = ()  # a string is sent in pieces
+    match value:
+        case ListData(members) | SetData(members) | SortedSetData(members):
+            pass
+        case HashData(fields):
+            members = chain(fields, fields.values())
+        case StreamData(entries):
+            members = chain.from_iterable(entry.fields for entry in entries)
+    return max(map(len, members), default=0)
+
+
+def name_omissions(dump: Dump) -> None:
+    """Print what a dump that was read holds besides keys and functions that can be imported."""
+    for what, count in dump.passed_over.items():
+        complain(f"not imported: {what} ({count:,})")
+    for key in dump.unread_keys:
+        complain(f"not imported: {escaped(key)}")
+
+
+def fault_text(error: RdbError | OSError) -> str:
+    """Say why a dump cannot be read, and where."""
+    if isinstance(error, RdbFileError):
+        at_key = "" if error.key is None else f", in the value of {escaped(error.key)}"
+        return f"{printable(error.reason)} (byte {error.offset}{at_key})"
+    if isinstance(error, OSError):
+        return printable(f"{error.filename or 'it'} cannot be read: {error.strerror}")
+    return printable(str(error))

@@ -1,0 +1,303 @@
+"""Sending the keys of a file to a cluster: in pipelines, over several connections at once.
+
+Each key is made by one command, and can be sent again: so a cluster may change its leaders
+meanwhile, and an import that was interrupted can be begun again. A large value is built beside its
+key, and has its name when it is whole.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import queue
+import re
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from itertools import chain
+from types import TracebackType
+from typing import Final, Self
+
+from rafter_kv.backup.import_commands import (
+    BATCH_BYTES_MAX,
+    BATCH_COMMANDS_MAX,
+    Command,
+    batches,
+    commands_of,
+    name_beside,
+    whole_key,
+)
+from rafter_kv.client.client import Client
+from rafter_kv.client.connection import (
+    RafterError,
+    ServerError,
+    Unavailable,
+    UnknownOutcome,
+)
+from rafter_kv.rdb.file_reader import Entry
+from rafter_kv.rdb.values import HashData, StreamData, Value
+
+CONNECTIONS: Final = 4
+ARGUMENT_BYTES_MAX: Final = 4 << 20
+"""Longer strings and payloads are sent in parts: servers take arguments of 8 MiB by default."""
+PATIENCE_SECONDS: Final = 60.0
+"""How long nothing may go on before the import ends. An election takes a few seconds."""
+_PAUSE_SECONDS: Final = 0.2
+
+FOR_ALL_KEYS: Final = frozenset({"MISCONF", "NOAUTH", "NOPERM", "OOM", "READONLY"})
+"""Errors that any further key would meet."""
+_FAILURES_MAX: Final = 10
+
+
+@dataclass
+class Outcome:
+    """How many keys ended in which way."""
+
+    imported: int = 0
+    existing: int = 0
+    """Left as they are."""
+    failed: int = 0
+    failures: list[tuple[bytes, str]] = field(default_factory=list)
+    """The first keys that failed, and why."""
+
+    def fail(self, key: bytes, reason: str) -> None:
+        """Count a key that the server refused."""
+        self.failed += 1
+        if len(self.failures) < _FAILURES_MAX:
+            self.failures.append((key, reason))
+
+    def add(self, other: Outcome) -> None:
+        """Add what became of other keys."""
+        self.imported += other.imported
+        self.existing += other.existing
+        self.failed += other.failed
+        self.failures += other.failures[: _FAILURES_MAX - len(self.failures)]
+
+
+@dataclass
+class _Batch:
+    database: int
+    keys: list[bytes] = field(default_factory=list)
+    commands: list[Command] = field(default_factory=list)
+    size_bytes: int = 0
+
+
+class _Sender:
+    """One connection to each database; used by one thread at a time."""
+
+    def __init__(self, connect: Callable[[int], Client], stopping: threading.Event) -> None:
+        self._connect = connect
+        self._stopping = stopping
+        self._clients: dict[int, Client] = {}
+
+    def client(self, database: int) -> Client:
+        """Return the client of a database."""
+        if database not in self._clients:
+            self._clients[database] = self._connect(database)
+        return self._clients[database]
+
+    def close(self) -> None:
+        """Close the connections."""
+        for client in self._clients.values():
+            client.close()
+
+    def send(self, batch: _Batch) -> Outcome:
+        """Make the keys of a batch; commands whose outcome is unknown are sent again.
+
+        Raises RafterError if nothing goes on for PATIENCE_SECONDS, and for FOR_ALL_KEYS.
+        """
+        outcome = Outcome()
+        client = self.client(batch.database)
+        left = list(zip(batch.keys, batch.commands, strict=True))
+        end = time.monotonic() + PATIENCE_SECONDS
+        while left:
+            failure: RafterError | None = None
+            unsettled = left
+            try:
+                replies = client.call_many([command for _, command in left])
+            except (Unavailable, UnknownOutcome) as error:
+                failure = error
+            else:
+                unsettled = []
+                for (key, command), reply in zip(left, replies, strict=True):
+                    if isinstance(reply, RafterError) and is_to_be_repeated(reply):
+                        failure = reply
+                        unsettled.append((key, command))
+                    else:
+                        _settle(outcome, key, reply)
+            if len(unsettled) < len(left):
+                end = time.monotonic() + PATIENCE_SECONDS
+            left = unsettled
+            if failure and (time.monotonic() > end or self._stopping.wait(_PAUSE_SECONDS)):
+                raise failure
+        return outcome
+
+
+def is_to_be_repeated(error: RafterError) -> bool:
+    """Tell whether a command was not executed, or may not have been, for a reason that passes."""
+    if isinstance(error, ServerError):
+        return error.code == "BUSY"
+    return isinstance(error, Unavailable | UnknownOutcome)
+
+
+def _settle(outcome: Outcome, key: bytes, reply: object) -> None:
+    """Count a key by the reply to SET, RESTORE or RENAMENX."""
+    if isinstance(reply, ServerError):
+        if reply.code in FOR_ALL_KEYS:
+            raise reply
+        if reply.code != "BUSYKEY":
+            outcome.fail(key, reply.message)
+            return
+        outcome.existing += 1
+    elif reply is None or reply == 0:
+        outcome.existing += 1
+    else:
+        outcome.imported += 1
+
+
+class Importer:
+    """Takes entries one by one, and sends them meanwhile; to be used in a `with` block.
+
+    `connect` returns a new client for a database. Errors of earlier entries may be raised by any
+    later call: RafterError when the import cannot go on. `outcome` is complete after `finish`.
+    """
+
+    def __init__(self, connect: Callable[[int], Client], *, replace: bool) -> None:
+        self.outcome = Outcome()
+        self._replace = replace
+        self._stopping = threading.Event()
+        self._pool = ThreadPoolExecutor(CONNECTIONS)
+        self._senders = [_Sender(connect, self._stopping) for _ in range(CONNECTIONS)]
+        # Whoever is free, with what became of the batch before.
+        self._free: queue.SimpleQueue[tuple[_Sender, Outcome | BaseException]] = queue.SimpleQueue()
+        for sender in self._senders:
+            self._free.put((sender, Outcome()))
+        self._batch = _Batch(0)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self._stopping.set()
+        self._pool.shutdown()
+        for sender in self._senders:
+            sender.close()
+
+    def add(self, entry: Entry, database: int) -> None:
+        """Import an entry, sooner or later; takes all of its parts."""
+        second = next(entry.more, None)
+        if second is not None:
+            self._import_parts(entry, database, chain((entry.value, second), entry.more))
+            return
+        command = whole_key(entry.key, entry.value, entry.expires_ms, self._replace)
+        if max(len(text) for text in command if isinstance(text, bytes)) > ARGUMENT_BYTES_MAX:
+            self._import_parts(entry, database, iter((entry.value,)))
+            return
+        batch = self._batch
+        if batch.database != database:
+            self._send_batch()
+            batch = self._batch = _Batch(database)
+        batch.keys.append(entry.key)
+        batch.commands.append(command)
+        batch.size_bytes += sum(len(text) for text in command if isinstance(text, bytes))
+        if len(batch.keys) >= BATCH_COMMANDS_MAX or batch.size_bytes >= BATCH_BYTES_MAX:
+            self._send_batch()
+
+    def finish(self) -> None:
+        """Wait until all entries have been sent and answered."""
+        self._send_batch()
+        for _ in self._senders:
+            self._take_sender()
+
+    def _send_batch(self) -> None:
+        batch, self._batch = self._batch, _Batch(self._batch.database)
+        if batch.keys:
+            self._pool.submit(self._run, self._take_sender(), batch)
+
+    def _take_sender(self) -> _Sender:
+        """Wait for a sender that is free, and count what it has done."""
+        sender, result = self._free.get()
+        if isinstance(result, BaseException):
+            self._free.put((sender, Outcome()))
+            raise result
+        self.outcome.add(result)
+        return sender
+
+    def _run(self, sender: _Sender, batch: _Batch) -> None:
+        result: Outcome | BaseException
+        try:
+            result = sender.send(batch)
+        except BaseException as error:  # noqa: BLE001 - raised in the thread that waits for it
+            result = error
+        self._free.put((sender, result))
+
+    def _import_parts(self, entry: Entry, database: int, parts: Iterator[Value]) -> None:
+        sender = self._take_sender()
+        outcome = Outcome()
+        try:
+            reply = _build(sender.client(database), entry, parts, self._replace)
+            _settle(outcome, entry.key, reply)
+        except (Unavailable, UnknownOutcome) as error:
+            # Parts cannot be repeated: a list would have them twice.
+            outcome.fail(entry.key, f"{error}; begin the import again")
+        finally:
+            self._free.put((sender, outcome))
+
+
+def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) -> object:
+    """Build a large value beside its key, and then give it its name; return the last reply."""
+    key = entry.key
+    if not replace and client.call(b"EXISTS", key):
+        return None
+    name = name_beside(key)
+    try:
+        client.call(b"DEL", name)
+        is_stream = isinstance(entry.value, StreamData)
+        for some in [parts] if is_stream else (iter([part]) for part in parts):
+            execute(client, commands_of(name, some))
+        if entry.expires_ms is not None:
+            client.call(b"PEXPIREAT", name, entry.expires_ms)
+        reply = client.call(b"RENAME" if replace else b"RENAMENX", name, key)
+        if reply == 0:
+            client.call(b"DEL", name)
+        return reply
+    except RafterError as error:
+        with contextlib.suppress(RafterError):
+            client.call(b"DEL", name)
+        if type(error) is ServerError:
+            may_expire = entry.expires_ms or (
+                isinstance(entry.value, HashData) and entry.value.deadlines
+            )
+            return b"OK" if may_expire and error.message == "ERR no such key" else error
+        raise
+
+
+def execute(client: Client, commands: Iterable[Command]) -> None:
+    """Execute commands in their order; raise the first error."""
+    for batch in batches(commands):
+        for reply in client.call_many(batch):
+            if isinstance(reply, RafterError):
+                raise reply
+
+
+def load_libraries(
+    connect: Callable[[int], Client], sources: Sequence[bytes], *, replace: bool
+) -> int:
+    """Load function libraries; return how many, without those that exist. Raises RafterError."""
+    count = 0
+    with connect(0) as client:
+        for source in sources:
+            try:
+                client.call(b"FUNCTION", b"LOAD", *([b"REPLACE"] if replace else []), source)
+                count += 1
+            except ServerError as error:
+                if not re.fullmatch("ERR Library .* already exists", error.message):
+                    first_line = source[:100].partition(b"\n")[0].decode(errors="replace")
+                    raise ServerError(f"{error.message} (loading {first_line})") from error
+    return count

@@ -1,0 +1,107 @@
+"""`--keep`: removal of old backups and restore points.
+
+A folder may hold files of several clusters, such as a lost one and its empty successor. A file is
+removed only if its header proves that it belongs to the cluster that was just backed up.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Final
+
+from rafter_kv.backup.archive_folder import ArchiveFolder
+from rafter_kv.backup.backup_file import BackupReader
+from rafter_kv.backup.blocks import BackupError
+from rafter_kv.backup.file_store import FileStore
+from rafter_kv.command_line.printing import complain, printable
+
+_DATED_NAME: Final = re.compile(r"rafter-\d{8}T\d{6}Z\.backup")
+_ABANDONED_MILLISECONDS: Final = 20 * 3_600_000
+"""A younger unfinished backup may be that of another cluster, and still in progress."""
+
+
+def dated_name(moment_ms: int) -> str:
+    """Return the name of a backup in a folder."""
+    return f"rafter-{datetime.fromtimestamp(moment_ms / 1000, UTC):%Y%m%dT%H%M%SZ}.backup"
+
+
+def unused_name(store: FileStore, moment_ms: int) -> str:
+    """Return the first `dated_name` from a time on that no file is known to have."""
+    taken: set[str] = set()
+    with suppress(OSError):  # pruning reports it, once the backup is safe
+        taken.update(file.name for file in store.names())
+        taken.update(store.unfinished())
+    while dated_name(moment_ms) in taken:
+        moment_ms += 1000
+    return dated_name(moment_ms)
+
+
+def remove_unfinished(store: FileStore, is_abandoned: Callable[[str], bool]) -> None:
+    """Remove what killed processes have left. A failure is only a warning."""
+    try:
+        for name in filter(is_abandoned, store.unfinished()):
+            store.remove_unfinished(name)
+    except OSError as error:
+        complain(f"Warning: unfinished files cannot be removed: {error.strerror}")
+
+
+def prune_backups(
+    store: FileStore, keep: int, written: str, moment_ms: int, nodes: Iterable[str]
+) -> bool:
+    """Keep `keep` backups of the cluster with these node incarnations, including `written`.
+
+    Returns whether that succeeded; failures are printed.
+    """
+    abandoned = dated_name(moment_ms - _ABANDONED_MILLISECONDS)
+    remove_unfinished(store, lambda name: bool(_DATED_NAME.fullmatch(name)) and name < abandoned)
+    try:
+        names = {file.name for file in store.names() if _DATED_NAME.fullmatch(file.name)}
+    except OSError as error:
+        complain(f"Older backups cannot be listed: {error.strerror}")
+        return False
+    known = {*nodes}
+    own, others, is_done = 1, 0, True
+    for name in sorted(names - {written}, reverse=True):
+        try:
+            found = _nodes_of(store, name)
+            if known.isdisjoint(found):
+                others += 1
+                continue
+            known.update(found)  # nodes are replaced over time
+            own += 1
+            if own > keep:
+                store.remove(name)
+        except OSError as error:
+            complain(f"{printable(name)} cannot be checked or removed: {error.strerror}")
+            is_done = False
+    if others:
+        complain(f"{others:,} backups of another or an unknown cluster stay until you remove them")
+    return is_done
+
+
+def _nodes_of(store: FileStore, name: str) -> list[str]:
+    with store.read(name) as file, suppress(BackupError):
+        return BackupReader(file).header.nodes
+    return []
+
+
+def prune_archive(folder: ArchiveFolder, keep: int, age_ms: int) -> None:
+    """Remove old restore points of the cluster that was archived last. Raises OSError.
+
+    The newest `keep` full copies that a piece follows stay, and so does all that is needed to
+    restore any time within `age_ms` before the newest restore point.
+    """
+    if len(folder.copies) <= keep:
+        return
+    own = next((each for each in folder.clusters() if folder.newest_copies_ms in each), [])
+    points = folder.points()
+    used = [each for each in own if points[each]]
+    old = [each for each in used if points[each][0] <= folder.newest_piece_ms - age_ms]
+    if len(used) > keep and old:
+        first_ms = min(used[-keep], old[-1])
+        for copies_ms in reversed(own):
+            if copies_ms < first_ms:
+                folder.remove(copies_ms)

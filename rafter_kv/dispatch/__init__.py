@@ -1,0 +1,1 @@
+"""Sends a command to its groups: fan-out, SCAN and blocking commands."""

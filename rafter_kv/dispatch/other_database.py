@@ -1,0 +1,35 @@
+"""The groups as a connection sees them that has selected another database than 0."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rafter_kv.dispatch.relayed_groups import RelayedGroups
+from rafter_kv.state.databases import MARKS
+
+if TYPE_CHECKING:
+    from rafter_kv.front_end.front_end import Groups
+    from rafter_kv.front_end.reply_slot import Replies
+
+
+class OtherDatabase(RelayedGroups):
+    """Implements `rafter_kv.front_end.front_end.Groups`: it marks each command."""
+
+    def __init__(self, groups: Groups, number: int) -> None:
+        super().__init__(groups, number)
+        self._mark = MARKS[number]
+
+    def submit(
+        self, group: int, command: list[bytes], is_write: bool, slot: Replies, position: int
+    ) -> None:
+        """See `Groups`."""
+        command.insert(0, self._mark)
+        self._groups.submit(group, command, is_write, slot, position)
+
+    def submit_together(
+        self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
+    ) -> None:
+        """See `Groups`."""
+        for command in commands:
+            command.insert(0, self._mark)
+        self._groups.submit_together(group, commands, is_write, slot, first)

@@ -1,0 +1,225 @@
+"""Detours: further routes to a group, for the connections that wait for locked keys.
+
+Many connections share a batch, and the batches of a route keep their order. So when the leader
+reports that a batch waits for a lock, the router stops sending on that route and *recalls* what
+waits. Once the leader has handed all of it back, the connections that touch locked keys move to a
+detour, and the others go on. All unanswered commands of a connection are always on one route.
+
+Detour 1 takes those that wait briefly, as under contention. For a long wait the lock chooses the
+detour. Needs feature level 2.
+"""
+
+from collections.abc import Callable
+from typing import Final, cast
+
+from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
+from rafter_kv.machine.steps import TOO_LATE
+from rafter_kv.state.sessions import IDLE_MILLISECONDS_MAX
+from rafterd.library.routing.outbound import OutboundBatch, Route
+from rafterd.library.routing.requests import BRIEF_LOCK
+
+DETOURS_MAX: Final = 32
+ASIDE: Final = DETOURS_MAX + 1
+"""Marks writes on lanes and inquiries, so that no connection waits behind them."""
+STAY_SECONDS: Final = 0.25
+"""Connections stay on a detour for so long after it has met a lock: they may meet the next."""
+_FAILED: Final = -1
+
+
+class _Commands:
+    """Commands on their way to another route, in the form of its queue."""
+
+    def __init__(self, since_seconds: float) -> None:
+        self.since_seconds = since_seconds
+        self.commands: list[list[bytes]] = []
+        self.slots: list[Replies] = []
+        self.positions: list[int] = []
+        self.writes: list[bool] = []
+        self.units: list[tuple[int, int]] = []
+
+    def divide(self, numbers: dict[CommandSource, int], by_detour: "dict[int, _Commands]") -> None:
+        """Append each command to those for the detour of its connection, by default 0."""
+        sizes = dict(self.units)
+        for at, slot in enumerate(self.slots):
+            number = numbers.get(slot.connection, 0)
+            part = by_detour.get(number)
+            if part is None:
+                part = by_detour[number] = _Commands(self.since_seconds)
+            part.since_seconds = min(part.since_seconds, self.since_seconds)
+            if at in sizes:
+                part.units.append((len(part.commands), sizes[at]))
+            part.commands.append(self.commands[at])
+            part.slots.append(slot)
+            part.positions.append(self.positions[at])
+            part.writes.append(self.writes[at])
+
+    def put_first(self, route: Route) -> None:
+        """Put the commands before those that wait on a route."""
+        count, since_seconds = len(self.commands), self.since_seconds
+        if route.commands:
+            later = [(place + count, seconds) for place, seconds in route.arrivals]
+            route.arrivals = [(count, route.waiting_since_seconds), *later]
+            since_seconds = min(since_seconds, route.waiting_since_seconds)
+        route.waiting_since_seconds = since_seconds
+        route.units = self.units + [(first + count, size) for first, size in route.units]
+        route.packed, route.packed_count = [], 0
+        route.commands = self.commands + route.commands
+        route.slots = self.slots + route.slots
+        route.positions = self.positions + route.positions
+        route.writes = self.writes + route.writes
+
+
+class Detours:
+    """Decides which connections of a router take which detour. It sends nothing itself."""
+
+    def __init__(self, node: int, timeout_seconds: float, new_session: Callable[[], int]) -> None:
+        self._node = node
+        self._timeout_seconds = timeout_seconds
+        self._new_session = new_session
+
+    def take_report(self, outbound: OutboundBatch, locks: list[int], now_seconds: float) -> bool:
+        """Note that a batch waits for `locks`; tell whether its route is to be recalled."""
+        route = outbound.route
+        outbound.sent_seconds = route.locked_seconds = now_seconds
+        if route.main is None or not route.detour:
+            return route.main is not None
+        if not locks or route.outstanding[0] is not outbound:
+            return False
+        if route.detour == 1:
+            return True
+        if not _is_divisible(route, 1):
+            return False
+        numbers: dict[CommandSource, int] = {}
+        _choose(outbound, locks, numbers)
+        is_mixed = len({numbers.get(each, 0) for each in connections_on(route)}) > 1
+        return is_mixed or any(self._is_late(each, now_seconds) for each in route.outstanding)
+
+    def divert(self, route: Route, tickets: dict[int, OutboundBatch], now_seconds: float) -> None:
+        """Redistribute the commands of a route whose batches were all handed back.
+
+        Batches that are taken apart leave `tickets`. Connections whose time is nearly over get an
+        error, while it is certain that nothing was executed.
+        """
+        main = route.main
+        assert main is not None, "only the routes of connections are recalled"
+        route.doubt_seconds = 0.0  # the recall has removed what had timed out
+        numbers: dict[CommandSource, int] = {}
+        recalled: dict[int, _Commands] = {}
+        if _is_divisible(route, 0):
+            for outbound in route.outstanding:
+                if self._is_late(outbound, now_seconds):
+                    numbers.update({slot.connection: _FAILED for slot in outbound.slots})
+                _choose(outbound, outbound.locks, numbers)
+            route.sequence = route.acknowledged_below() - 1
+            for outbound in route.outstanding:
+                del tickets[outbound.ticket]
+                self._commands_of(outbound).divide(numbers, recalled)
+            route.outstanding.clear()
+        elif not self._move_session(main, route, numbers):
+            return
+        unsent: dict[int, _Commands] = {}
+        _take_unsent(route).divide(numbers, unsent)
+        _release(main, route, set())
+        for connection, number in numbers.items():
+            if number != _FAILED:
+                detour = main.diverted[connection] = self._route(main, number)
+                detour.connections.append(connection)
+                detour.locked_seconds = now_seconds
+        failed = [each.pop(_FAILED) for each in (recalled, unsent) if _FAILED in each]
+        for number, part in unsent.items():
+            part.put_first(self._route(main, number))
+        for number, part in recalled.items():
+            part.put_first(self._route(main, number))
+            self._route(main, number).recalled_count += len(part.commands)
+        for part in failed:
+            deliver(part.slots, part.positions, [TOO_LATE] * len(part.slots))
+
+    def _move_session(self, main: Route, route: Route, numbers: dict[CommandSource, int]) -> bool:
+        """Move whole batches with their session to an unused detour; False if there is none."""
+        for number in range(2, DETOURS_MAX + 1):
+            detour = self._route(main, number)
+            if not detour.connections:
+                detour.session, route.session = route.session, detour.session
+                detour.sequence, route.sequence = route.sequence, detour.sequence
+                detour.outstanding, route.outstanding = route.outstanding, detour.outstanding
+                for outbound in detour.outstanding:
+                    outbound.route = detour
+                    numbers.update({slot.connection: number for slot in outbound.slots})
+                return True
+        return False
+
+    def _route(self, main: Route, number: int) -> Route:
+        route = main.detours.get(number) if number else main
+        if route is None:
+            route = Route(main.group, main.members, self._node, self._new_session())
+            route.main, route.detour, route.epoch = main, number, main.epoch
+            main.detours[number] = route
+        route.learn(main.leader, main.term)
+        return route
+
+    def _is_late(self, outbound: OutboundBatch, now_seconds: float) -> bool:
+        return outbound.deadline_seconds - now_seconds < min(0.5, self._timeout_seconds / 3)
+
+    def _commands_of(self, outbound: OutboundBatch) -> _Commands:
+        taken = _Commands(outbound.deadline_seconds - self._timeout_seconds)
+        count, written = len(outbound.slots), outbound.batch.write_positions
+        taken.commands = cast("list[list[bytes]]", outbound.batch.commands)
+        taken.slots, taken.positions = outbound.slots, outbound.positions
+        taken.writes = [written is None] * count
+        for at in written or ():
+            taken.writes[at] = True
+        if outbound.is_unit:
+            taken.units.append((0, count))
+        return taken
+
+
+def note_timeout(route: Route, now_seconds: float) -> None:
+    """Keep the connections of a detour behind its timed-out batches, until the leader answers."""
+    route.doubt_seconds = now_seconds + IDLE_MILLISECONDS_MAX / 1000
+
+
+def return_idle(detour: Route, now_seconds: float) -> None:
+    """Return the connections without commands to the main route, once locks are out of the way."""
+    is_over = now_seconds > max(detour.locked_seconds + STAY_SECONDS, detour.doubt_seconds)
+    is_overdue = now_seconds > max(detour.swept_seconds + 10, detour.doubt_seconds)
+    if (is_over or is_overdue) and detour.main is not None:
+        detour.swept_seconds = now_seconds  # closed connections must not pile up under contention
+        _release(detour.main, detour, connections_on(detour))
+
+
+def _release(main: Route, route: Route, staying: set[CommandSource]) -> None:
+    for connection in route.connections:
+        if connection not in staying:
+            del main.diverted[connection]
+    route.connections = [each for each in route.connections if each in staying]
+
+
+def connections_on(route: Route) -> set[CommandSource]:
+    """Return the connections that have unanswered commands on a route."""
+    found = {slot.connection for outbound in route.outstanding for slot in outbound.slots}
+    return found | {slot.connection for slot in route.slots}
+
+
+def _is_divisible(route: Route, waiting_attempts: int) -> bool:
+    """Tell whether no attempt of any batch can be executed, except those known to wait."""
+    for each in route.outstanding:
+        is_overtaken = bool(each.poisoned) and not each.poisoned_after
+        if is_overtaken or (each.unresolved > waiting_attempts and not each.is_read):
+            return False
+    return True
+
+
+def _choose(outbound: OutboundBatch, locks: list[int], numbers: dict[CommandSource, int]) -> None:
+    """Choose the detour of each connection by the first lock that it meets."""
+    for at in range(0, len(locks), 2):
+        position, lock = locks[at], locks[at + 1]
+        if position < len(outbound.slots):
+            number = 1 if lock == BRIEF_LOCK else 2 + lock % (DETOURS_MAX - 1)
+            numbers.setdefault(outbound.slots[position].connection, number)
+
+
+def _take_unsent(route: Route) -> _Commands:
+    taken = _Commands(route.waiting_since_seconds)
+    taken.units = route.units
+    taken.commands, taken.slots, taken.positions, taken.writes = route.take(len(route.commands))
+    return taken

@@ -1,0 +1,185 @@
+"""Ends the transactions over several groups that nobody else ends: their process may have gone.
+
+When the lease of a hold expires, the leader of its group asks the transaction's home, which decides
+against the transaction unless it has executed it. At feature level 1 nobody renews leases, so the
+coordinator of an executed transaction gets another second to finish it and collect the results.
+An outcome that grows old makes the leader of home tell the other groups to finish, and forget it
+then. Somebody may have done a step before; each counts once.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, cast
+
+from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults, TransactionLanes
+from rafter_kv.machine.steps import FINISH, RESOLVE, TOGETHER, UNKNOWN, timing
+from rafter_kv.results import OK, Arguments, Result
+from rafter_kv.state.transactions import Outcome
+from rafterd.kv_service.lanes import NO_CLIENT
+from rafterd.library.routing.group_service import GroupService
+
+OUTCOME_MILLISECONDS: Final = 5000
+"""The age from which on an outcome is ended, which delays nobody; looked at once a second."""
+
+
+class UnfinishedTransactions:
+    """Looks after the groups that lead on one shard. On its loop."""
+
+    def __init__(self, lanes: TransactionLanes, services: Mapping[int, GroupService]) -> None:
+        self._lanes = lanes
+        self._services = services
+        self._under_way: set[tuple[int, int]] = set()
+        # Group and number of holds whose transactions were found executed at the last look.
+        self._executed: set[tuple[int, int]] = set()
+        # The groups that had leases at the last look. No other lease expires before the next.
+        self._leasing: list[int] = []
+        self.holding_count = 0
+        """Transactions that held keys at the last look."""
+        self.waiting_count = 0
+        """Batches that waited for such keys then."""
+
+    def look(self) -> None:
+        """Begin to end what has grown old. Called once a second."""
+        self.holding_count = self.waiting_count = 0
+        executed, self._executed = self._executed, set()
+        self._leasing = []
+        for group, service in self._services.items():
+            if service.has_transactions:
+                self.holding_count += service.holding_count
+                self.waiting_count += service.waiting_count
+                if service.holding_count and service.has_leases:
+                    self._leasing.append(group)
+                self._resolve_expired(group, service, executed)
+                for number, outcome in service.old_outcomes(OUTCOME_MILLISECONDS):
+                    if self._may_begin(group, number):
+                        ending = _Ending(self._lanes, group, number, self._ended)
+                        ending.finish(outcome, outcome.stamp_ms - service.time.ahead_ms)
+
+    def tick(self) -> None:
+        """Begin to end the holds whose leases have expired since the last look."""
+        for group in self._leasing:
+            service = self._services.get(group)
+            if service is not None and service.has_transactions:
+                self._resolve_expired(group, service, set())
+
+    def _resolve_expired(
+        self, group: int, service: GroupService, executed: set[tuple[int, int]]
+    ) -> None:
+        for number, home in service.old_holds():
+            if self._may_begin(group, number):
+                ending = _Ending(self._lanes, group, number, self._ended)
+                is_patient = not service.has_leases and (group, number) not in executed
+                ending.resolve(home, self._found_executed if is_patient else None)
+
+    def _may_begin(self, group: int, number: int) -> bool:
+        if (group, number) in self._under_way:
+            return False
+        self._under_way.add((group, number))
+        return True
+
+    def _found_executed(self, group: int, number: int) -> None:
+        self._executed.add((group, number))
+
+    def _ended(self, group: int, number: int) -> None:
+        self._under_way.discard((group, number))
+
+
+class _Ending:
+    """The end of one transaction, as a group sees to it that has a hold or the outcome."""
+
+    __slots__ = (
+        "_commands",
+        "_end",
+        "_found_executed",
+        "_group",
+        "_lane",
+        "_lanes",
+        "_number",
+        "_others",
+        "_timestamp_ms",
+    )
+
+    def __init__(
+        self,
+        lanes: TransactionLanes,
+        group: int,
+        number: int,
+        end: Callable[[int, int], None],
+    ) -> None:
+        self._lanes = lanes
+        self._lane = lanes.take()
+        self._group = group
+        self._number = number
+        self._end = end
+        self._found_executed: Callable[[int, int], None] | None = None
+        self._timestamp_ms = 0
+        self._others: list[int] = []
+        self._commands: Mapping[int, Sequence[Arguments]] = {}
+
+    def resolve(self, home: int, found_executed: Callable[[int, int], None] | None) -> None:
+        """Ask home about a hold, and finish as it says.
+
+        If the transaction was executed, only call `found_executed`, unless that is None.
+        """
+        self._found_executed = found_executed
+        words = [RESOLVE, b"%d" % self._number, b"%d" % self._group]
+        self._submit(home, words, self._resolved)
+
+    def _resolved(self, _home: int, results: list[Result]) -> None:
+        answer, timestamp_ms = results[1], results[-1]
+        self._timestamp_ms = timestamp_ms if isinstance(timestamp_ms, int) else 0
+        if isinstance(answer, list) and answer[0] and self._found_executed is not None:
+            self._found_executed(self._group, self._number)
+            self._leave()
+        elif isinstance(answer, list):
+            words = [FINISH, b"%d" % self._number, b"1" if answer[0] else b"0"]
+            commands = cast("list[list[bytes]]", answer[1] if answer[0] else [])
+            self._submit(self._group, words, self._freed, commands)
+        else:  # home has no leader, or no room: the next look begins again
+            self._leave()
+
+    def _freed(self, _group: int, _results: list[Result]) -> None:
+        self._leave()
+
+    def finish(self, outcome: Outcome, timestamp_ms: int) -> None:
+        """Tell the other groups that the transaction was executed, and forget it."""
+        self._timestamp_ms = timestamp_ms
+        self._others = [*outcome.groups]
+        self._commands = outcome.commands
+        self._finish_next()
+
+    def _finish_next(self) -> None:
+        if self._others:
+            group = self._others[-1]
+            commands = [[*command] for command in self._commands.get(group, ())]
+            words = [FINISH, b"%d" % self._number, b"1"]
+            self._submit(group, words, self._finished, commands)
+        else:
+            self._lanes.forget(self._group, self._number)
+            self._leave()
+
+    def _finished(self, _group: int, results: list[Result]) -> None:
+        if results[0] in (OK, UNKNOWN):
+            self._others.pop()
+            self._finish_next()
+        else:
+            self._leave()
+
+    def _submit(
+        self,
+        group: int,
+        step: list[bytes],
+        take: TakeResults,
+        commands: Sequence[list[bytes]] = (),
+    ) -> None:
+        if self._lane:
+            if self._lanes.has_timing():
+                commands = [timing(self._timestamp_ms), *commands]
+            slot = StepResults(NO_CLIENT, group, 2 + len(commands), take)
+            self._lanes.submit(self._lane, group, [[TOGETHER], step, *commands], slot)
+        else:
+            self._end(self._group, self._number)
+
+    def _leave(self) -> None:
+        if self._lane:
+            self._lanes.give_back(self._lane)
+        self._end(self._group, self._number)

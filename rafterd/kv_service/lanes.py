@@ -1,0 +1,164 @@
+"""The lanes on which transactions over several groups reach the leaders.
+
+A lane has a session of its own with each group that it has led to. Lanes that were given back last
+are taken first, so there are no more sessions than there have been transactions at a time.
+
+The lanes also renew the leases of the transactions that are prepared on them.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from rafter_kv.front_end.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults, TransactionLanes
+from rafter_kv.machine.steps import DECIDE, FINISH, FORGET, HOLD, TOGETHER, step_of
+from rafter_kv.script_requests import EFFECTS_LEVEL, LEASE
+from rafter_kv.state.transactions import HOLD_SECONDS_MAX
+from rafterd.library.routing.clock import Clock
+from rafterd.library.routing.router import Router
+
+UNUSED_SECONDS: Final = 60
+"""A lane that was free for this long, or up to twice as long, keeps no sessions."""
+LANES_MAX: Final = 1024
+"""Transactions over several groups that one shard has under way."""
+FORGOTTEN_MAX: Final = 1024
+"""Transactions in one FORGET."""
+NO_CLIENT: Final = CommandSource(False)
+"""Where steps come from that no client waits for."""
+RENEWAL_MILLISECONDS: Final = 200
+"""Leases are renewed this often. Most transactions end sooner, and need no renewal."""
+_LEASE_LANE: Final = -1
+
+
+class _Lease:
+    """A transaction that may have locks, and its last step in each group."""
+
+    __slots__ = ("began_ms", "name", "number", "steps")
+
+    def __init__(self, number: int, began_ms: int) -> None:
+        self.number = number
+        self.began_ms = began_ms
+        self.name = HOLD
+        """Of the last step."""
+        self.steps: dict[int, Replies] = {}
+
+
+class RouterLanes(TransactionLanes):
+    """The lanes of one shard. On its loop."""
+
+    def __init__(
+        self, router: Router, clock: Clock, random_bits: Callable[[int], int], bytes_max: int
+    ) -> None:
+        super().__init__(bytes_max)
+        self._router = router
+        self._clock = clock
+        self._random_bits = random_bits
+        self._free: list[int] = []
+        self._count = 0
+        self._finished: dict[int, list[int]] = {}
+        self._seconds = 0
+        self._used: set[int] = set()
+        self._leases: dict[int, _Lease] = {}
+        self._renewed_ms = 0
+
+    @property
+    def under_way(self) -> int:
+        """The number of lanes that are taken."""
+        return self._count - len(self._free)
+
+    def take(self) -> int:
+        """See `TransactionLanes`."""
+        if self._free:
+            lane = self._free.pop()
+            self._used.add(lane)
+        elif self._count < LANES_MAX:
+            lane = self._count = self._count + 1
+        else:
+            return 0
+        self._router.begin_lane(lane)
+        return lane
+
+    def give_back(self, lane: int) -> None:
+        """See `TransactionLanes`."""
+        self._leases.pop(lane, None)
+        self._free.append(lane)
+
+    def new_number(self) -> int:
+        """See `TransactionLanes`."""
+        return self._random_bits(63) | 1
+
+    def now_ms(self) -> int:
+        """See `TransactionLanes`."""
+        return self._clock.elapsed_ms() + self._clock.epoch_ms
+
+    def has_timing(self) -> bool:
+        """See `TransactionLanes`."""
+        return self._router.feature_level >= EFFECTS_LEVEL
+
+    def submit(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
+        """See `TransactionLanes`."""
+        name, number = step_of(commands)
+        lease = self._leases.get(lane)
+        if name == HOLD and (lease is None or lease.number != number):
+            lease = self._leases[lane] = _Lease(number, self._clock.elapsed_ms())
+        if lease is not None and name in (HOLD, DECIDE, FINISH):
+            lease.name, lease.steps[group] = name, slot
+        self._router.submit_on_lane(lane, group, commands, slot)
+
+    def call(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
+        """See `TransactionLanes`."""
+        self._router.call_on_lane(lane, group, commands, slot)
+
+    def forget(self, home: int, number: int) -> None:
+        """See `TransactionLanes`."""
+        self._finished.setdefault(home, []).append(number)
+
+    def tick(self) -> None:
+        """Renew leases, and tell the groups which of their transactions are finished."""
+        if self._leases and self.has_timing():
+            self._renew(self._clock.elapsed_ms())
+        for home in [*self._finished]:
+            lane = self.take()
+            if not lane:
+                return
+            numbers = self._finished[home]
+            told, rest = numbers[:FORGOTTEN_MAX], numbers[FORGOTTEN_MAX:]
+            if rest:
+                self._finished[home] = rest
+            else:
+                del self._finished[home]
+            words = [b"%d" % number for number in told]
+            slot = StepResults(NO_CLIENT, home, 2, self._told(lane))
+            self.submit(lane, home, [[TOGETHER], [FORGET, *words]], slot)
+
+    def _renew(self, now_ms: int) -> None:
+        if now_ms < self._renewed_ms + RENEWAL_MILLISECONDS:
+            return
+        self._renewed_ms = now_ms
+        requests: dict[int, list[bytes]] = {}
+        for lane, lease in self._leases.items():
+            is_due = RENEWAL_MILLISECONDS <= now_ms - lease.began_ms < 1000 * HOLD_SECONDS_MAX
+            if is_due and self._is_in_progress(lane, lease):
+                for group in lease.steps:
+                    requests.setdefault(group, [LEASE]).append(b"%d" % lease.number)
+        for group, request in requests.items():
+            slot = StepResults(NO_CLIENT, group, 1, lambda _group, _results: None)
+            self.call(_LEASE_LANE, group, [request], slot)
+
+    def _is_in_progress(self, lane: int, lease: _Lease) -> bool:
+        """Tell whether a transaction may keep its locks: not while it waits for a failed group."""
+        unanswered = [group for group, slot in lease.steps.items() if slot.waiting]
+        if lease.name != HOLD:
+            return bool(unanswered)
+        return not any(self._router.is_unreachable(lane, group) for group in unanswered)
+
+    def housekeep(self) -> None:
+        """Let go of what unused lanes keep. Called once a second."""
+        self._seconds += 1
+        if self._seconds % UNUSED_SECONDS == 0:
+            self._router.close_lanes({lane for lane in self._free if lane not in self._used})
+            self._used.clear()
+
+    def _told(self, lane: int) -> TakeResults:
+        # If the answer was lost, the leader of home asks again.
+        return lambda _group, _results: self.give_back(lane)

@@ -1,0 +1,331 @@
+"""Keeps a shard's slot table, and sends commands again that an outdated table has routed.
+
+When a group's slots change, its route is *drained*: it takes no new commands until those it has are
+answered. All of them carry the old epoch, so once the group has refused one it refuses the rest.
+Then each connection's refused commands are submitted again, in order and before its later ones.
+They go to one group at a time. A command that now needs several groups goes to the coordinator, and
+so does a stretch of commands that alternates between groups.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.front_end.jobs import Job, Step
+from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
+from rafter_kv.machine.steps import ONLY_KEY, TOGETHER, TRANSACTION, keys_of
+from rafter_kv.results import OK
+from rafter_kv.script_requests import RUN, is_run
+from rafter_kv.slot_table import MOVED
+from rafter_kv.slots import slot_of
+from rafter_kv.state.databases import without_mark
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from rafter_kv.front_end.jobs import JobRunner
+    from rafter_kv.results import Result
+    from rafter_kv.slot_table import SlotTable
+    from rafterd.library.routing.outbound import OutboundBatch
+    from rafterd.library.routing.router import Router
+
+COMMANDS_PER_ROUND: Final = 4096
+"""A round begins with no further connection after it has submitted so many commands again."""
+_JOB_COMMANDS_MAX: Final = 256
+
+
+class _Submission:
+    """One command, one small transaction, or a unit: commands that are a batch of their own."""
+
+    __slots__ = (
+        "commands",
+        "group",
+        "has_moved",
+        "is_unit",
+        "is_write",
+        "positions",
+        "slot",
+        "table",
+    )
+
+    def __init__(
+        self, table: SlotTable | None, group: int, is_write: bool, slot: Replies, is_unit: bool
+    ) -> None:
+        self.table = table
+        """The table that chose `group`; None if that has refused it."""
+        self.group = group
+        self.has_moved = False
+        """Whether `group` is another than its connection believes."""
+        self.is_write = is_write
+        self.slot = slot
+        self.is_unit = is_unit
+        self.commands: list[list[bytes]] = []
+        self.positions: list[int] = []
+
+    @property
+    def has_header(self) -> bool:
+        """Whether it is a transaction, whose first command only says so."""
+        return self.commands[0][0] in (TOGETHER, TRANSACTION)
+
+
+class _Backlog:
+    """What one connection has submitted and no route has."""
+
+    __slots__ = ("in_flight", "source", "waiting")
+
+    def __init__(self) -> None:
+        self.waiting: deque[_Submission] = deque()
+        self.in_flight = 0
+        """The submissions that must be answered before the next one is sent."""
+        self.source = CommandSource(False)
+        """Stands for the connection in those, so that they do not wait here."""
+
+
+class _Relay(Replies):
+    """Passes the results of submissions on, and then lets their backlog continue."""
+
+    __slots__ = ("_backlog", "_schedule", "_submissions")
+
+    def __init__(
+        self, backlog: _Backlog, submissions: list[_Submission], schedule: Callable[[], None]
+    ) -> None:
+        super().__init__(backlog.source, sum([len(each.commands) for each in submissions]))
+        self.protocol = submissions[0].slot.protocol
+        self._backlog = backlog
+        self._submissions = submissions
+        self._schedule = schedule
+        backlog.in_flight += 1
+
+    def reads_values(self) -> bool:
+        """See `Replies`."""
+        return any(each.slot.reads_values() for each in self._submissions)
+
+    def needs_outcome(self) -> bool:
+        """See `Replies`."""
+        return self._submissions[0].slot.needs_outcome()
+
+    def replans(self) -> bool:
+        """See `Replies`."""
+        return self._submissions[0].slot.replans()
+
+    def complete(self) -> None:
+        """See `Replies`."""
+        slots = [each.slot for each in self._submissions for _ in each.positions]
+        deliver(slots, [at for each in self._submissions for at in each.positions], self.replies)
+        self._backlog.in_flight -= 1
+        self._schedule()
+
+
+class Rerouter:
+    """Stands between the connections of a shard and its router. On the shard's loop.
+
+    The flow control of connections bounds what waits here; the router's timeout bounds a drain.
+    """
+
+    def __init__(self, router: Router, table: SlotTable) -> None:
+        self._router = router
+        self.table = table
+        self.listeners: list[Callable[[SlotTable], None]] = []
+        """Called with each new table, before any command is routed by it."""
+        self.coordinator: JobRunner | None = None
+        self._draining: set[int] = set()
+        self._backlogs: dict[CommandSource, _Backlog] = {}
+        self._is_busy = False
+
+    def learn(self, table: SlotTable) -> None:
+        """Use a committed table from the next round on, unless a newer one is known."""
+        self._router.learn(table)
+
+    def submit(
+        self, group: int, command: list[bytes], is_write: bool, slot: Replies, position: int
+    ) -> None:
+        """Do as `Router.submit`; `group` must have been chosen by `table`."""
+        if self._is_busy and self._must_wait(group, slot):
+            waiting = self._backlog_of(slot.connection).waiting
+            _add(waiting, _Submission(self.table, group, is_write, slot, False), command, position)
+        else:
+            self._router.submit(group, command, is_write, slot, position)
+
+    def submit_together(
+        self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
+    ) -> None:
+        """Do as `Router.submit_together`; `group` must have been chosen by `table`."""
+        if self._is_busy and self._must_wait(group, slot):
+            unit = _Submission(self.table, group, is_write, slot, True)
+            unit.commands, unit.positions = commands, [*range(first, first + len(commands))]
+            self._backlog_of(slot.connection).waiting.append(unit)
+        else:
+            self._router.submit_together(group, commands, is_write, slot, first)
+
+    def _must_wait(self, group: int, slot: Replies) -> bool:
+        return group in self._draining or slot.connection in self._backlogs
+
+    def _backlog_of(self, connection: CommandSource) -> _Backlog:
+        if connection not in self._backlogs:
+            self._backlogs[connection] = _Backlog()
+        return self._backlogs[connection]
+
+    def advance(self) -> None:
+        """Install a new table, and submit what need wait no longer. Call it before each round."""
+        router, newer = self._router, self._router.newer_table
+        if not (self._is_busy or router.refused or newer is not None):
+            return
+        self._is_busy = True
+        self._draining.update([outbound.route.group for outbound in router.refused])
+        if newer is not None:
+            self._install(newer)
+        if not router.end_drain(self._draining):
+            return
+        self._draining.clear()
+        refused, router.refused = router.refused, []
+        for outbound in sorted(refused, key=lambda each: -each.ticket):
+            for each in reversed(_refused_in(outbound)):
+                self._backlog_of(each.slot.connection).waiting.appendleft(each)
+        count, busy = 0, router.busy_connections()
+        for connection, backlog in [*self._backlogs.items()]:
+            if count >= COMMANDS_PER_ROUND:
+                router.scheduler.schedule()
+                break
+            if connection in busy:  # its backlog may take another route, and would overtake
+                router.is_draining = True
+            elif not backlog.in_flight:
+                count += self._continue(backlog)
+            if not (backlog.in_flight or backlog.waiting):
+                del self._backlogs[connection]
+        self._is_busy = bool(self._backlogs)
+
+    def _install(self, table: SlotTable) -> None:
+        self._draining.update([each.group for each in {*table.ranges} ^ {*self.table.ranges}])
+        self.table, self._router.epoch, self._router.newer_table = table, table.epoch, None
+        for listener in self.listeners:
+            listener(table)
+
+    def _continue(self, backlog: _Backlog) -> int:
+        """Submit the first commands of a backlog to one group, or as a job; count them."""
+        ready: list[_Submission] = []
+        waiting = backlog.waiting
+        while waiting:
+            head = waiting[0]
+            if head.table is not self.table and head.slot.replans():
+                self._replan(backlog)
+            elif self._route(head) and (not ready or head.group == ready[0].group):
+                ready.append(waiting.popleft())
+            else:
+                break
+        if waiting and (not ready or self._alternates(ready, waiting)):
+            waiting.extendleft(reversed(ready))
+            return self._start_job(backlog)
+        is_awaited = bool(waiting) or any(each.has_moved for each in ready)
+        for each in ready:
+            slot, positions = each.slot, each.positions
+            if is_awaited:
+                slot = _Relay(backlog, [each], self._router.scheduler.schedule)
+                positions = [*range(len(positions))]
+            if each.is_unit:
+                self._router.submit_together(
+                    each.group, each.commands, each.is_write, slot, positions[0]
+                )
+            else:
+                for command, position in zip(each.commands, positions, strict=True):
+                    self._router.submit(each.group, command, each.is_write, slot, position)
+        return len(ready)
+
+    def _alternates(self, ready: list[_Submission], waiting: deque[_Submission]) -> bool:
+        """Tell whether one job is likely to take fewer commits than one group after the other."""
+        if len(waiting) < 3 or 4 * len(ready) > _JOB_COMMANDS_MAX:
+            return False
+        return all(self._joins_job(ready[0], each) for each in [*ready, *islice(waiting, 3)])
+
+    def _joins_job(self, first: _Submission, later: _Submission) -> bool:
+        if not _may_share_job(first, later) or later.slot.replans():
+            return False
+        is_plain = not later.is_unit and without_mark(later.commands[0])[1][0] in ONLY_KEY
+        return is_plain or not self._route(later)
+
+    def _replan(self, backlog: _Backlog) -> None:
+        """Answer the first submission with MOVED. What its owner submits now takes its place."""
+        head = backlog.waiting.popleft()
+        before, count = len(backlog.waiting), len(head.positions)
+        deliver([head.slot] * count, head.positions, [MOVED] * count)
+        backlog.waiting.rotate(len(backlog.waiting) - before)
+
+    def _route(self, submission: _Submission) -> bool:
+        """Choose the group of a submission by the current table; False if it needs several."""
+        table = self.table
+        if submission.table is not table:
+            groups = table.groups
+            if len(groups) > 1 and not any(map(_is_script, submission.commands)):
+                keys = keys_of(submission.commands) or ()
+                groups = [*{table.group_by_slot[slot_of(key)] for key in keys}]
+            if len(groups) != 1:
+                return False
+            submission.has_moved = submission.has_moved or submission.group != groups[0]
+            submission.table, submission.group = table, groups[0]
+        return True
+
+    def _start_job(self, backlog: _Backlog) -> int:
+        waiting = backlog.waiting
+        taken = [waiting.popleft()]
+        while waiting and len(taken) < _JOB_COMMANDS_MAX:
+            if not self._joins_job(taken[0], waiting[0]):
+                break
+            taken.append(waiting.popleft())
+        relay = _Relay(backlog, taken, self._router.scheduler.schedule)
+        job, first = Job(relay), taken[0]
+        for at, marked in enumerate([command for each in taken for command in each.commands]):
+            database, command = without_mark(marked)
+            if command[0] == RUN:
+                job.user, command = command[1], command[2:]
+            if at or not first.has_header:
+                job.steps.append(Step(database, [*command], at))
+        if first.has_header:
+            job.is_multi, job.end = True, partial(_end_transaction, relay)
+            if first.commands[0][0] == TOGETHER:
+                job.watched = {first.group: first.commands[0][1:]}
+        assert self.coordinator is not None, "slots move only where clients are served"
+        self.coordinator.submit(job)
+        return len(job.steps)
+
+
+def _add(waiting: deque[_Submission], new: _Submission, command: list[bytes], at: int) -> None:
+    """Add a command to the small transaction that it belongs to, or else as `new`."""
+    last = waiting[-1].commands if waiting else None
+    if last is None or last[0][0] != TRANSACTION or len(last) > int(last[0][1]):
+        waiting.append(new)
+    waiting[-1].commands.append(command)
+    waiting[-1].positions.append(at)
+
+
+def _refused_in(outbound: OutboundBatch) -> deque[_Submission]:
+    batch, slots = outbound.batch, outbound.slots
+    found: deque[_Submission] = deque()
+    if outbound.is_unit:
+        found.append(_Submission(None, batch.group, not outbound.is_read, slots[0], True))
+        found[0].commands = [[*command] for command in batch.commands]
+        found[0].positions = outbound.positions
+        return found
+    writes = {*(range(len(slots)) if batch.write_positions is None else batch.write_positions)}
+    for at in outbound.moved:
+        new = _Submission(None, batch.group, at in writes, slots[at], False)
+        _add(found, new, [*batch.commands[at]], outbound.positions[at])
+    return found
+
+
+def _is_script(marked: list[bytes]) -> bool:
+    return is_run(marked) or without_mark(marked)[1][0] in RUNNING_SCRIPTS
+
+
+def _may_share_job(first: _Submission, later: _Submission) -> bool:
+    """Tell whether both are single commands of one read, and so of one user and protocol."""
+    is_single = len(first.commands) == len(later.commands) == 1
+    return is_single and later.slot is first.slot and not (first.has_header or later.has_header)
+
+
+def _end_transaction(relay: _Relay, outcome: Result) -> None:
+    """Give the header the outcome; and all commands, if none was executed."""
+    count = 1 if outcome == OK else len(relay.replies)
+    deliver([relay] * count, range(count), [outcome] * count)

@@ -1,0 +1,226 @@
+"""Scripts at the leader of a group: each runs once, before the entry with its effects is proposed.
+
+An evaluation begins when no entry is in flight, so the applied state is the state that its entry
+will meet. The batches that have queued up meanwhile share one overlay.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable
+from functools import partial
+from typing import Final
+
+from rafter_core.slices import Slices
+from rafter_kv.evaluation.evaluator import Claim, Evaluator
+from rafter_kv.evaluation.fiber import Fiber
+from rafter_kv.evaluation.overlay import AppliedState, Overlay
+from rafter_kv.evaluation.script_run import ScriptEnvironment
+from rafter_kv.machine.batch import REFUSED, Batch
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.steps import TOGETHER, step_of
+from rafter_kv.machine.wall_times import with_group_times
+from rafter_kv.results import Arguments, LongCommand, Result, in_parts
+from rafter_kv.script_requests import KILL, LOST
+from rafterd.kv_service.script_hooks import ScriptHooks
+from rafterd.kv_service.workspaces import Workspaces
+from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.engine.replica import Replica
+from rafterd.library.routing.group_service import ENTRY_BYTES_MAX, GroupService
+from rafterd.library.routing.requests import ReplyStatus, Request
+
+TICK_SECONDS: Final = 0.1
+BATCHES_MAX: Final = 256
+"""Batches in one evaluation."""
+
+
+class ScriptService(ScriptHooks):
+    """The scripts and workspaces of one group.
+
+    `owns_slot` is for the slots that it was founded with, and None if these are all.
+    """
+
+    def __init__(
+        self,
+        service: GroupService,
+        replica: Replica,
+        environment: ScriptEnvironment,
+        owns_slot: Callable[[int], bool] | None,
+        scheduler: RoundScheduler,
+        slices: Slices,
+    ) -> None:
+        super().__init__()
+        machine = replica.machine
+        assert isinstance(machine, KeyValueMachine), "only data groups have scripts"
+        self._service = service
+        self._replica = replica
+        self._machine = machine
+        self._environment = environment
+        self._owns_slot = owns_slot
+        self._scheduler = scheduler
+        self._slices = slices
+        self._new_number = environment.front_end.lanes.new_number
+        self._fiber: Fiber | None = None
+        self._is_ticking = False
+        self._workspaces = Workspaces(service, machine, slices, self._new_number)
+        machine.run_read_only = self._run_read_only
+
+    def _evaluator(self, now_ms: int, fiber: Fiber, claim: Claim) -> Evaluator:
+        base = AppliedState(self._machine.databases)
+        overlay = Overlay(base, now_ms, self._new_number(), fiber)
+        overlay.let_go = self._slices.let_go
+        table = self._machine.migration.table
+        return Evaluator(
+            self._environment,
+            overlay,
+            owns_slot=self._owns_slot if table is None else table.owner_test(self._replica.group),
+            claim=claim,
+            ahead_ms=self._service.time.ahead_ms,
+            is_full=not self._service.may_grow,
+        )
+
+    # Scripts of this group --------------------------------------------------------------------
+
+    def evaluate(self, queue: Iterable[Request], now_ms: int) -> None:
+        """See `ScriptHooks`."""
+        requests: list[Request] = []
+        for request in queue:
+            if not request.is_read:
+                if requests and (len(requests) == BATCHES_MAX or not _may_follow(request)):
+                    break
+                requests.append(request)
+        while not requests[-1].has_scripts:
+            requests.pop()
+        for request in requests:
+            request.stamp_ms = now_ms
+        self.is_evaluating = True
+        fiber = self._fiber = Fiber(self._slices)
+        fiber.start(partial(self._evaluate, requests, now_ms, fiber))
+        if not fiber.is_done:
+            self._keep_ticking()
+
+    def _evaluate(self, requests: list[Request], now_ms: int, fiber: Fiber) -> None:
+        """Evaluate batches for as long as it is certain which of them their sessions will run."""
+        evaluator = self._evaluator(now_ms, fiber, self._service.held_keys.are_free)
+        overlay, sessions = evaluator.overlay, self._machine.sessions
+        last_sequences: dict[int, int] = {}
+        is_certain = True
+        try:
+            for request in requests:
+                batch = request.batch
+                size_bytes = overlay.written_bytes + evaluator.reply_bytes
+                if not is_certain or size_bytes > ENTRY_BYTES_MAX:
+                    request.stamp_ms = 0
+                    continue
+                last = last_sequences.get(batch.session) or sessions.last_sequence(batch.session)
+                is_certain = sessions.has_room(batch.session, batch.acknowledged_below, now_ms)
+                if batch.sequence == last + 1 or not is_certain:
+                    last_sequences[batch.session] = batch.sequence
+                    request.replace(_evaluated(evaluator, batch))
+                else:  # a duplicate, or there is a gap before it
+                    request.replace(_without_writes(batch))
+        finally:
+            overlay.close()
+            self.is_evaluating, self._fiber = False, None
+        self._scheduler.mark(self._replica)
+
+    def _run_read_only(self, database: int, command: Arguments, now_ms: int) -> Result:
+        """Run a script as a read, at its place between the entries."""
+        fiber = Fiber(self._slices)
+        evaluator = self._evaluator(now_ms, fiber, self._may_read)
+        results: list[Result] = []
+
+        def run() -> None:
+            results.append(fiber.finish(in_parts(evaluator.execute(database, command))))
+            evaluator.overlay.close()
+
+        def finish() -> Generator[int, None, Result]:
+            yield from fiber.rest()
+            return results[0]
+
+        return LongCommand(finish()) if fiber.begin(run) else results[0]
+
+    def _may_read(self, keys: Iterable[bytes] | None) -> bool:
+        """Tell whether keys are free. A long read may outlast the leadership, and so the locks."""
+        return self._service.is_settled and self._service.held_keys.are_free(keys)
+
+    # Cross-group transactions -----------------------------------------------------------------
+
+    def receive(self, request: Request) -> None:
+        """See `ScriptHooks`."""
+        header = request.batch.commands[0]
+        if header[0] == KILL:
+            kind = int(header[1])
+            count = self._environment.kill(kind) + self._workspaces.kill(kind)
+            self._service.answer(request, ReplyStatus.DONE, [count])
+        else:
+            self._keep_ticking()
+            self._workspaces.receive(request, self._evaluator)
+
+    def lock_wait_ended(self, request: Request) -> None:
+        """See `ScriptHooks`."""
+        self._keep_ticking()
+        self._environment.workspaces[self._replica.group] = self._workspaces
+        self._workspaces.lock_wait_ended(request)
+
+    def prepare(self, request: Request) -> None:
+        """See `ScriptHooks`."""
+        self._workspaces.prepare(request)
+
+    def feature_level(self) -> int:
+        """See `ScriptHooks`."""
+        return self._machine.feature_level()
+
+    def expiry_ms(self, now_ms: int) -> int:
+        """See `ScriptHooks`."""
+        return self._workspaces.expiry_ms(now_ms)
+
+    def writes_ended(self) -> None:
+        """See `ScriptHooks`."""
+        self._workspaces.writes_ended()
+
+    def leadership_lost(self) -> None:
+        """See `ScriptHooks`."""
+        if self._fiber is not None:
+            self._fiber.cancel()
+        self._workspaces.clear()
+        self._environment.workspaces.pop(self._replica.group, None)
+
+    def _keep_ticking(self) -> None:
+        if not self._is_ticking:
+            self._is_ticking = True
+            self._scheduler.call_later(TICK_SECONDS, self._tick)
+
+    def _tick(self) -> None:
+        """Expire leases and lock waits, even in a group that sleeps, and send keepalives."""
+        self._is_ticking = False
+        service, workspaces = self._service, self._workspaces
+        if not service.is_settled:
+            return
+        workspaces.tick(self.is_evaluating)
+        service.keep_time()
+        if self.is_evaluating or workspaces.has_long_script:
+            service.keep_waiting_alive()
+        if self.is_evaluating or not service.held_keys.is_idle:
+            self._keep_ticking()
+
+
+def _may_follow(request: Request) -> bool:
+    """Tell whether a batch can join an evaluation: the overlay knows neither WATCH nor steps."""
+    commands = request.batch.commands
+    if commands[0][0] == TOGETHER and (len(commands[0]) > 1 or step_of(commands)[0]):
+        return False
+    return request.size_bytes <= ENTRY_BYTES_MAX
+
+
+def _evaluated(evaluator: Evaluator, batch: Batch) -> Batch:
+    if evaluator.ahead_ms:
+        batch = with_group_times(batch, evaluator.ahead_ms)
+    return batch.with_commands(evaluator.rewrite(batch.commands, batch.write_positions))
+
+
+def _without_writes(batch: Batch) -> Batch:
+    """Return a batch that its session will not run, with refusals in place of its writes."""
+    commands, positions = [*batch.commands], batch.write_positions
+    for at in range(len(commands)) if positions is None else positions:
+        commands[at] = (REFUSED, LOST.encode())
+    return batch.with_commands(commands)

@@ -1,0 +1,359 @@
+"""Workspaces: the locks and overlays of interactive transactions at the leader of a group.
+
+A workspace lives in the leader's memory only. Each request names it by a token that changes with
+every call, so a transaction notices a new leader, an expired lease and a repeated request alike,
+and starts again. `rafter_kv.script_requests` lists the requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+from functools import partial
+from typing import Any, Final
+
+from rafter_core.slices import Slices
+from rafter_kv.evaluation.evaluator import Claim, Evaluator
+from rafter_kv.evaluation.fiber import Fiber
+from rafter_kv.evaluation.script_run import LocalWorkspaces
+from rafter_kv.machine.effects import EFFECTS, pack_effects, time_of
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.steps import HELD, TOGETHER, keys_of, step_of
+from rafter_kv.machine.wall_times import in_group_time
+from rafter_kv.results import CHANGED, OK, Arguments, CommandError, Portions, Result, in_parts
+from rafter_kv.script_requests import (
+    CALL,
+    CLOSE,
+    CROSS_GROUP,
+    KILLED,
+    LOCKED_KEYS_MAX,
+    LOST,
+    OPEN,
+    RUN,
+)
+from rafter_kv.scripting.runtime import ScriptStopped
+from rafter_kv.state.databases import without_mark
+from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN
+from rafterd.library.routing.group_service import GroupService
+from rafterd.library.routing.requests import ReplyStatus, Request
+
+LEASE_MILLISECONDS: Final = 1000
+"""A workspace whose coordinator is silent for this long is discarded."""
+
+MakeEvaluator = Callable[[int, Fiber, Claim], Evaluator]
+
+
+class _Workspace:
+    """One transaction in one group."""
+
+    def __init__(self, number: int, token: int, now_ms: int) -> None:
+        self.number = number
+        self.token = token
+        self.now_ms = now_ms
+        """The time at which it sees the keys; before the first call, when it was opened."""
+        self.heard_ms = now_ms
+        self.keys: dict[bytes, None] | None = {}
+        """The keys that it has locked; None for all."""
+        self.blockers: list[Request] = []
+        """Writes to these keys that were admitted before the locks, and may still be pending."""
+        self.evaluator: Evaluator | None = None
+        self.call: tuple[Request | None, Fiber] | None = None
+        """The call in progress; one from this shard may have no request."""
+        self.is_blocked = False
+        self.long_kind = 0
+        self.is_killed = False
+
+    @property
+    def request(self) -> Request | None:
+        """The CALL in progress."""
+        return None if self.call is None else self.call[0]
+
+
+class Workspaces(LocalWorkspaces):
+    """The workspaces of one group. On the shard's loop."""
+
+    def __init__(
+        self,
+        service: GroupService,
+        machine: KeyValueMachine,
+        slices: Slices,
+        new_number: Callable[[], int],
+    ) -> None:
+        self._service = service
+        self._machine = machine
+        self._slices = slices
+        self._new_number = new_number
+        self._held = service.held_keys
+        self._open: dict[int, _Workspace] = {}
+        # By transaction, the time of effects that are proposed, or about to be.
+        self._prepared: dict[int, int] = {}
+
+    @property
+    def has_long_script(self) -> bool:
+        """Whether a long-running script has locked keys."""
+        return any(
+            each.long_kind or (each.call is not None and not each.is_blocked)
+            for each in self._open.values()
+        )
+
+    def receive(self, request: Request, make_evaluator: MakeEvaluator) -> None:
+        """Answer OPEN, CALL, RENEW or CLOSE, now or later."""
+        header = request.batch.commands[0]
+        name, number = header[0], int(header[1])
+        workspace = self._open.get(number)
+        if name == OPEN:
+            self._lock(request, number)
+        elif workspace is None:
+            self._answer(request, LOST)
+        elif name == CLOSE:
+            self._close(request, workspace)
+        elif workspace.is_killed:
+            self._answer(request, KILLED)
+        elif name != CALL:
+            workspace.heard_ms, workspace.long_kind = self._service.now_ms(), int(header[2])
+            self._answer(request, OK)
+        elif (earlier := workspace.request) is not None and earlier.ticket == request.ticket:
+            earlier.attempt = request.attempt
+        elif workspace.call is not None or int(header[2]) != workspace.token:
+            self._answer(request, LOST)
+        else:
+            fiber = Fiber(self._slices)
+            workspace.call, workspace.long_kind = (request, fiber), int(header[3])
+            fiber.start(partial(self._call, request, workspace, fiber, make_evaluator))
+
+    def _answer(self, request: Request, result: Result) -> None:
+        self._service.answer(request, ReplyStatus.DONE, [result] * len(request.batch.commands))
+
+    # Locks ------------------------------------------------------------------------------------
+
+    def _lock(self, request: Request, number: int) -> None:
+        earlier, header = self._held.find(request), request.batch.commands[0]
+        if earlier is not None:
+            earlier.join(request)
+        elif self._held.is_held(number):
+            self._answer(request, LOST)
+        else:
+            may_wait, now_ms = header[2] == b"1", self._service.now_ms()
+            self._service.enqueue(
+                self._held.lock(request, number, _named(header), may_wait, now_ms)
+            )
+
+    def lock_wait_ended(self, request: Request) -> None:
+        """Open the workspace of an OPEN that has its locks, or pass on its refusal."""
+        service, number = self._service, request.opens
+        now_ms = service.now_ms()
+        if request.refusal:
+            service.enqueue(self._held.unlock(number, now_ms))
+            self._answer(request, request.refusal)
+            return
+        workspace = self._open[number] = _Workspace(number, 1 + self._new_number() // 8, now_ms)
+        workspace.keys = _named(request.batch.commands[0])
+        self._find_blockers(workspace, workspace.keys)
+        wall_ms = now_ms - service.time.ahead_ms
+        self._answer(request, [workspace.token, wall_ms, int(not service.may_grow)])
+
+    def _claim(self, workspace: _Workspace, keys: Iterable[bytes] | None) -> bool:
+        """Lock further keys unless that means waiting; then wait until they are up to date."""
+        held = workspace.keys
+        if held is not None:
+            if keys is None:
+                return False
+            more = {key: None for key in keys if key not in held}
+            if more:
+                is_allowed = len(held) + len(more) <= LOCKED_KEYS_MAX
+                if not (is_allowed and self._held.extend(workspace.number, more)):
+                    return False
+                held.update(more)
+                self._find_blockers(workspace, more)
+        assert workspace.call is not None, "only calls claim keys"
+        fiber = workspace.call[1]
+        while True:
+            workspace.is_blocked = self._is_blocked(workspace)
+            if workspace.is_blocked:
+                fiber.wait()
+            elif self._machine.is_mid_entry:
+                fiber.pause()
+            else:
+                return True
+
+    def _find_blockers(self, workspace: _Workspace, keys: Collection[bytes] | None) -> None:
+        if keys is None or keys:
+            pending = self._service.pending_writes()
+            workspace.blockers += [request for request in pending if request.may_touch(keys)]
+
+    def _is_blocked(self, workspace: _Workspace) -> bool:
+        """Tell whether pending entries may still change the locked keys, or remove expired ones."""
+        if workspace.blockers:
+            pending = set(self._service.pending_writes())
+            workspace.blockers = [each for each in workspace.blockers if each in pending]
+        return bool(workspace.blockers) or any(
+            entry.expiry_ms > workspace.now_ms for entry in self._service.in_flight
+        )
+
+    # Commands ---------------------------------------------------------------------------------
+
+    def _call(
+        self, request: Request, workspace: _Workspace, fiber: Fiber, make_evaluator: MakeEvaluator
+    ) -> None:
+        service, commands = self._service, request.batch.commands
+        evaluator = workspace.evaluator
+        if evaluator is None:
+            workspace.now_ms = self._group_time(int(commands[0][4]), int(commands[0][5]))
+            evaluator = make_evaluator(workspace.now_ms, fiber, partial(self._claim, workspace))
+            workspace.evaluator = evaluator
+        evaluator.overlay.fiber = fiber
+        workspace.token += 1
+        results: list[Any] = [None]
+        try:
+            results += [self._execute(workspace, evaluator, each) for each in commands[1:]]
+            results[0] = [workspace.token, int(evaluator.overlay.written_bytes > 0)]
+        except (CommandError, ScriptStopped) as error:
+            results = [error.line] * len(commands)
+        if any(isinstance(result, Portions) for result in results):
+            fiber.finish(service.answer_portions(request, results))
+        else:
+            service.answer(request, ReplyStatus.DONE, results)
+        workspace.call, workspace.heard_ms = None, service.now_ms()
+
+    def call_here(self, number: int, token: int, marked: Arguments, caller: Fiber) -> list[Result]:
+        """See `LocalWorkspaces`. It gets its own fiber, which a lost leadership can cancel."""
+        workspace = self._open.get(number)
+        evaluator = None if workspace is None else workspace.evaluator
+        if workspace is None or evaluator is None or workspace.token != token:
+            return []
+        if workspace.is_killed or workspace.blockers or evaluator.ahead_ms:
+            return []
+        fiber = evaluator.overlay.fiber = Fiber(self._slices)
+        workspace.call = None, fiber
+        results: list[Result] = [LOST, None]
+
+        def run() -> None:
+            try:
+                results[1] = evaluator.overlay.whole(self._execute(workspace, evaluator, marked))
+                results[0] = evaluator.overlay.written_bytes
+            except (CommandError, ScriptStopped) as error:
+                results[0] = error.line
+            finally:
+                workspace.call = None
+
+        fiber.run_within(caller, run)
+        caller.spend(32)
+        return results
+
+    def _group_time(self, wall_ms: int, age_ms: int) -> int:
+        """Return a transaction's timestamp in group time, as far as this leader's clock agrees."""
+        now_ms = self._service.now_ms()
+        earliest_ms = now_ms - age_ms - LEAP_MILLISECONDS_MIN
+        return max(earliest_ms, min(wall_ms + self._service.time.ahead_ms, now_ms))
+
+    def _execute(self, workspace: _Workspace, evaluator: Evaluator, marked: Arguments) -> Result:
+        """Return a result that later commands do not change. Raises to fail the whole call."""
+        if not self._claim(workspace, keys_of([marked])):
+            raise CommandError(HELD)
+        database, command = without_mark(marked)
+        if command[0] == TOGETHER:
+            return OK if self._machine.are_unchanged(command[1:], workspace.now_ms) else CHANGED
+        if evaluator.ahead_ms:
+            command = in_group_time(command, evaluator.ahead_ms)
+        result, fiber = evaluator.execute(database, command), evaluator.overlay.fiber
+        evaluator.check_size()
+        if isinstance(result, Portions):
+            return fiber.finish(result.kept())
+        if isinstance(result, list) and command[0] in (RUN, b"KEYS"):
+            parted: Result = fiber.finish(in_parts(result))
+            return parted
+        if result == CROSS_GROUP:
+            raise CommandError(CROSS_GROUP)
+        return result
+
+    # The end of a workspace -------------------------------------------------------------------
+
+    def prepare(self, request: Request) -> None:
+        """See `ScriptHooks`. The locks pass to the step of two-phase commit."""
+        commands = request.batch.commands
+        workspace = self._open.get(step_of(commands)[1])
+        if workspace is None or int(commands[-1][1]) != workspace.token:
+            request.refuse(LOST)
+        elif workspace.is_killed:
+            request.refuse(KILLED)
+        else:
+            evaluator = workspace.evaluator
+            chunks = [] if evaluator is None else evaluator.overlay.chunks_since(0)
+            effects = pack_effects(workspace.now_ms, workspace.keys, OK, chunks)
+            request.replace(request.batch.with_commands([*commands[:-1], effects]))
+            self._prepared[workspace.number] = workspace.now_ms
+            self._discard(workspace)
+
+    def _close(self, request: Request, workspace: _Workspace) -> None:
+        is_current = int(request.batch.commands[0][2]) == workspace.token
+        self._unlock(workspace)
+        if workspace.is_killed or not is_current:
+            self._answer(request, KILLED if workspace.is_killed else LOST)
+        else:  # an empty read, which is answered when the leadership is confirmed
+            request.replace(request.batch.with_commands([(TOGETHER,)]))
+            self._service.enqueue([request])
+
+    def _unlock(self, workspace: _Workspace) -> None:
+        self._discard(workspace)
+        self._service.enqueue(self._held.unlock(workspace.number, self._service.now_ms()))
+
+    def _discard(self, workspace: _Workspace) -> None:
+        del self._open[workspace.number]
+        call, workspace.call = workspace.call, None
+        if call is not None:
+            call[1].cancel()
+            if call[0] is not None:
+                self._answer(call[0], LOST)
+        if workspace.evaluator is not None:
+            workspace.evaluator.overlay.close()
+            workspace.evaluator = None
+
+    def clear(self) -> None:
+        """Discard all workspaces: the leadership, and with it the locks, are lost."""
+        for workspace in [*self._open.values()]:
+            self._discard(workspace)
+        self._prepared.clear()
+
+    def writes_ended(self) -> None:
+        """Wake the calls that wait for earlier writes; forget transactions without locks."""
+        if self._prepared:
+            for number in [each for each in self._prepared if not self._held.is_held(each)]:
+                del self._prepared[number]
+        if self._open:
+            for workspace in [*self._open.values()]:
+                if not self._held.is_held(workspace.number):
+                    self._discard(workspace)
+                elif workspace.call is not None:
+                    workspace.call[1].wake()
+
+    def tick(self, is_evaluating: bool) -> None:
+        """Expire leases, and send keepalives for the calls that work or wait for a script."""
+        now_ms = self._service.now_ms()
+        self.writes_ended()
+        for workspace in [*self._open.values()]:
+            if workspace.call is None:
+                if workspace.heard_ms + LEASE_MILLISECONDS < now_ms:
+                    self._unlock(workspace)
+            elif workspace.request is not None and (is_evaluating or not workspace.is_blocked):
+                self._service.keep_alive(workspace.request)
+
+    def kill(self, kind: int) -> int:
+        """Refuse all further work for long-running scripts of a kind; return how many there are."""
+        found = [each for each in self._open.values() if each.long_kind == kind]
+        for workspace in found:
+            workspace.is_killed = True
+        return len(found)
+
+    def expiry_ms(self, now_ms: int) -> int:
+        """See `ScriptHooks`. A leader before this one may have prepared some transactions."""
+        if self._held.is_idle:
+            return now_ms
+        times = [now_ms, *self._prepared.values(), *[each.now_ms for each in self._open.values()]]
+        if self._service.has_leases:
+            times.append(self._held.expiry_ms(self._machine.databases, now_ms))
+        kept = [hold.commands[0] for hold in self._machine.holds.values() if hold.commands]
+        return min(times + [time_of(command) for command in kept if command[0] == EFFECTS])
+
+
+def _named(header: Arguments) -> dict[bytes, None] | None:
+    """Return the keys that an OPEN asks for; None for all."""
+    return None if header[3] == b"1" else dict.fromkeys(header[4:])

@@ -1,0 +1,94 @@
+"""What a program can hear of its node: `async for event in node.events()`."""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
+from typing import TypeAlias
+
+from rafterd.library.host.events import GroupEvent
+
+QUEUED_MAX = 1024
+"""Events that wait for one reader; the oldest go first."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerUp:
+    """Another node can be reached."""
+
+    node: int
+
+
+@dataclass(frozen=True, slots=True)
+class PeerDown:
+    """The connection to another node is lost."""
+
+    node: int
+
+
+@dataclass(frozen=True, slots=True)
+class EventsLost:
+    """The reader was too slow: so many events before the next are missing."""
+
+    count: int
+
+
+Event: TypeAlias = GroupEvent | PeerUp | PeerDown | EventsLost
+
+
+class EventStream(AsyncIterator[Event]):
+    """The events since it was made; `async for` reads them. It ends when the node is closed."""
+
+    def __init__(self, check_loop: Callable[[], None] = lambda: None) -> None:
+        self._check_loop = check_loop
+        self._queue: asyncio.Queue[Event | None] = asyncio.Queue()
+        self._lost = 0
+
+    def put(self, event: Event | None) -> None:
+        """Add an event; None ends the stream behind those that wait."""
+        if self._queue.qsize() >= QUEUED_MAX:
+            self._queue.get_nowait()
+            self._lost += 1
+        self._queue.put_nowait(event)
+
+    async def __anext__(self) -> Event:
+        """Return the next event, or how many are missing before it."""
+        self._check_loop()
+        if self._lost:
+            lost, self._lost = self._lost, 0
+            return EventsLost(lost)
+        event = await self._queue.get()
+        if event is None:
+            self._queue.put_nowait(None)
+            raise StopAsyncIteration
+        return event
+
+
+class Notices:
+    """Hands events to all streams that somebody still has. On the loop of the node."""
+
+    def __init__(self, check_loop: Callable[[], None] = lambda: None) -> None:
+        self._check_loop = check_loop
+        self._streams: weakref.WeakSet[EventStream] = weakref.WeakSet()
+        self._is_closed = False
+
+    def stream(self) -> EventStream:
+        """Return the events from now on."""
+        stream = EventStream(self._check_loop)
+        if self._is_closed:
+            stream.put(None)
+        self._streams.add(stream)
+        return stream
+
+    def tell(self, event: Event) -> None:
+        """Let every reader have an event."""
+        for stream in self._streams:
+            stream.put(event)
+
+    def close(self) -> None:
+        """End all streams behind what is in them."""
+        self._is_closed = True
+        for stream in self._streams:
+            stream.put(None)

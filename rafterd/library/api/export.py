@@ -1,0 +1,24 @@
+"""States that leave a node as files, and begin other groups."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from rafter_storage.file_system import REAL_FILE_SYSTEM
+from rafter_storage.snapshot_files import read_manifest
+from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
+from rafterd.library.api.session_machine import split_header
+from rafterd.library.snapshot.taker import IMAGE_NAME
+
+
+def read_export(path: Path) -> Iterator[bytes]:
+    """Yield the state that `Group.export` has written to `path`, in chunks for `Machine.restore`.
+
+    Every chunk is verified. Raises `rafter_storage.errors.StorageError` for what is no export, or
+    is damaged.
+    """
+    files = REAL_FILE_SYSTEM
+    with SnapshotReader(files, SnapshotInfo(path, read_manifest(files, path))) as reader:
+        _, state = split_header(reader.chunks(IMAGE_NAME))
+        yield from state

@@ -1,0 +1,331 @@
+"""One group, as a program uses it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from rafter_core import Membership
+from rafterd.library.api.calls import Call, Room, value_of
+from rafterd.library.api.config import NodeConfig, check_node_id, parse_address
+from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
+from rafterd.library.api.machine import Result
+from rafterd.library.api.members import LEARNER, NOTHING, VOTER, is_as_wanted
+from rafterd.library.api.session_machine import COMMAND, QUERY, WANT, WANTED, SessionMachine
+from rafterd.library.api.values import pack_value
+from rafterd.library.engine.replica import Replica
+
+T = TypeVar("T")
+
+COMMAND_BYTES_MAX = 16 << 20
+CALL_BYTES = 512
+"""What a call takes besides its command, about."""
+CONFIRM_SECONDS = 5.0
+"""The timeout of one attempt to confirm that this node leads."""
+
+
+class SnapshotInfo(NamedTuple):
+    """A snapshot of a group's state on this node."""
+
+    group: int
+    index: int  # type: ignore[assignment]  # shadows tuple.index on purpose
+
+
+class GroupNode(Protocol):
+    """What a group uses of the node that it is open on: `rafterd.library.api.node.Node`."""
+
+    config: NodeConfig
+    room: Room
+
+    def check_loop(self) -> None:
+        """Raise RuntimeError if the calling coroutine is not on the node's event loop."""
+
+    def submit(self, number: int, command: list[bytes], is_write: bool, call: Call) -> None:
+        """Send a command to the leader of a group. Raises NodeClosed."""
+
+    def replica_of(self, number: int) -> Replica:
+        """Return this node's replica of a group. Raises GroupFailed."""
+
+    def machine_of(self, number: int) -> SessionMachine:
+        """Return the machine of this node's replica of a group. Raises GroupFailed."""
+
+    def leader_of(self, number: int) -> int | None:
+        """Return the node that leads a group, None while that is not known."""
+
+    def ask_to_lead(self, node: int, number: int) -> bool:
+        """Ask a node to take a group over; False if it cannot be reached."""
+
+    def ask_snapshot(self, number: int) -> None:
+        """Have a snapshot of a group taken soon."""
+
+    async def export(self, number: int, path: Path) -> None:
+        """Copy the newest snapshot of a group to a directory. Raises StorageError."""
+
+    async def next_look(self) -> None:
+        """Wait until the node has looked again at what has changed. Raises NodeClosed."""
+
+
+class Group:
+    """A group that is open on this node. All methods are called on the node's loop.
+
+    Every call that awaits may be cancelled. A command that was cancelled may still be executed.
+    """
+
+    def __init__(self, node: GroupNode, number: int) -> None:
+        self._node = node
+        self.number = number
+
+    def __repr__(self) -> str:
+        return f"<Group {self.number} on node {self._node.config.node_id}>"
+
+    @property
+    def leader(self) -> int | None:
+        """The node that leads the group, as far as this one knows."""
+        return self._node.leader_of(self.number)
+
+    @property
+    def members(self) -> Membership:
+        """The members, by what this node has applied. Raises GroupFailed."""
+        return self._node.replica_of(self.number).node.membership
+
+    async def propose(self, command: bytes, *, timeout: float = 5.0) -> Result:
+        """Have all replicas execute a command, once, and return the result of the machine.
+
+        When it returns, the command is on the disks of a majority, and every `read` that begins
+        later, on any node, sees what it did. Raises NotExecuted if it was not and will not be
+        executed, and OutcomeUnknown if nobody can tell, both after `timeout` seconds at most.
+        """
+        if len(command) > COMMAND_BYTES_MAX:
+            raise ValueError(
+                f"a command has {len(command)} bytes, {COMMAND_BYTES_MAX} are allowed: keep large "
+                "values elsewhere, or divide them"
+            )
+        result: Result = await self._call([COMMAND, bytes(command)], timeout, is_write=True)
+        return result
+
+    async def read(self, question: object, *, stale: bool = False, timeout: float = 5.0) -> Result:
+        """Have the machine answer a question.
+
+        The answer is of a state that has all commands whose `propose` had returned when this was
+        called, on any node. With `stale`, it is that of this node as it is, at once.
+        `question` is a value like a `Result`; ValueError says what is wrong with others. Raises
+        NotExecuted when no answer comes in time, and GroupError when the machine raises.
+        """
+        self._node.check_loop()
+        packed = pack_value(question)
+        if stale:
+            result: Result = value_of(self._node.machine_of(self.number).answer(packed))
+        else:
+            result = await self._call([QUERY, packed], timeout, is_write=False)
+        return result
+
+    async def wait_for(
+        self, question: object, condition: Callable[[Any], object] = bool, *, timeout: float = 60.0
+    ) -> Result:
+        """Wait until this replica's answer to `question` meets `condition`, and return the answer.
+
+        The machine is asked at once, then every two ticks if it has applied commands, so
+        intermediate states can be missed. Raises NotExecuted after `timeout` seconds.
+        """
+        self._node.check_loop()
+        seen = -1
+        async with _in_time(timeout, NotExecuted("the condition was not met in time")):
+            while True:
+                replica = self._node.replica_of(self.number)
+                if replica.node.applied != seen and not replica.is_installing:
+                    seen = replica.node.applied
+                    answer = await self.read(question, stale=True)
+                    if condition(answer):
+                        return answer
+                await self._node.next_look()
+
+    async def while_leading(self, task: Callable[[int], Awaitable[T]]) -> T:
+        """Run `task(term)` whenever this node leads the group, and cancel it when that ends.
+
+        The task starts once this replica has applied all commands of earlier terms. A deposed
+        leader may learn of it late, so pass the term to other systems as a fencing token. If the
+        task returns or raises while this node leads, so does this call. Raises NodeClosed or
+        GroupFailed, after the task has ended, when the node or the group is closed.
+        """
+        self._node.check_loop()
+        while True:
+            term = await self._wait_elected()
+            running = asyncio.ensure_future(task(term))
+            watch = asyncio.ensure_future(self._wait_deposed(term))
+            try:
+                await asyncio.wait([running, watch], return_when=asyncio.FIRST_COMPLETED)
+                if running.done():
+                    return running.result()
+            finally:
+                running.cancel()
+                watch.cancel()
+                await asyncio.wait([running, watch])
+            if not running.cancelled():
+                running.result()  # raises if its cleanup failed
+
+    async def add(
+        self, node: int, address: str, *, learner: bool = False, timeout: float = 60.0
+    ) -> None:
+        """Make a node a member, once it has the state; it must have opened the group.
+
+        `address` is "host:port", as in `NodeConfig.peers`. A learner gets all commands, and does
+        not count for majorities. If this raises OutcomeUnknown, or the node that called it crashes,
+        the group goes on with it nevertheless.
+        """
+        parse_address(address, "address")
+        await self._want(node, address, LEARNER if learner else VOTER, timeout)
+
+    async def remove(self, node: int, *, timeout: float = 60.0) -> None:
+        """Take a node out of the group. Keep it running until this returns."""
+        await self._want(node, "", NOTHING, timeout)
+
+    async def transfer(self, to: int | None = None, *, timeout: float = 10.0) -> int:
+        """Have another node lead the group, and return which one does.
+
+        Raises NotExecuted if it does not within `timeout`; the group has a leader all the same.
+        """
+        self._node.check_loop()
+        before = self.leader
+        candidates = (
+            [node for node in self.members.voters if node != before] if to is None else [to]
+        )
+        if not candidates:
+            raise NotExecuted(f"group {self.number} has no other voter that could lead it")
+        node = self._node
+        async with _in_time(timeout, NotExecuted("no other node has taken the group over")):
+            while True:
+                for candidate in candidates:
+                    node.ask_to_lead(candidate, self.number)
+                    if await self._comes_soon(lambda: self.leader == candidate):  # noqa: B023
+                        return candidate
+
+    async def snapshot(self, *, timeout: float = 60.0) -> SnapshotInfo:
+        """Save the state of this node's replica now, so that the next start begins there.
+
+        Raises GroupError if the machine raises, and NotExecuted after `timeout` seconds, as with a
+        full disk.
+        """
+        self._node.check_loop()
+        node = self._node
+        applied = node.replica_of(self.number).node.applied
+        machine = node.machine_of(self.number)
+        machine.snapshot_failure = ""
+
+        def is_settled() -> bool:
+            return node.replica_of(self.number).snapshot_index >= applied or bool(
+                machine.snapshot_failure
+            )
+
+        async with _in_time(timeout, NotExecuted("no snapshot was taken in time")):
+            while not is_settled():
+                node.ask_snapshot(self.number)
+                await self._comes_soon(is_settled)
+        if machine.snapshot_failure:
+            raise GroupError(f"no snapshot: the machine raised {machine.snapshot_failure}")
+        return SnapshotInfo(self.number, node.replica_of(self.number).snapshot_index)
+
+    async def export(self, path: Path, *, timeout: float = 60.0) -> SnapshotInfo:
+        """Save the state of this node's replica in the directory `path`, which must not exist.
+
+        `read_export` reads it: to look at it elsewhere, or to begin another group with it.
+        """
+        taken = await self.snapshot(timeout=timeout)
+        async with _in_time(timeout, NotExecuted("the state was not exported in time")):
+            await self._node.export(self.number, path)
+        return taken
+
+    def _leading_term(self) -> int:
+        """Return the current term if this node leads, else 0."""
+        replica = self._node.replica_of(self.number)
+        return replica.node.term if replica.is_leader else 0
+
+    async def _wait_elected(self) -> int:
+        """Return a term in which this node leads and has served a linearizable read."""
+        while True:
+            if term := self._leading_term():
+                with contextlib.suppress(NotExecuted, OutcomeUnknown):
+                    await self._call([WANTED], CONFIRM_SECONDS, is_write=False)
+                    if self._leading_term() == term:
+                        return term
+            await self._node.next_look()
+
+    async def _wait_deposed(self, term: int) -> None:
+        """Return when this node no longer leads in `term`, or the node or group is closed."""
+        with contextlib.suppress(NotExecuted):
+            while self._leading_term() == term:
+                await self._node.next_look()
+
+    async def _comes_soon(self, is_there: Callable[[], bool]) -> bool:
+        """Wait a while for something that was asked for; False if it has to be asked for again."""
+        for _ in range(10):
+            if is_there():
+                return True
+            await self._node.next_look()
+        return False
+
+    async def _want(self, node: int, address: str, role: str, timeout: float) -> None:
+        check_node_id(node)
+        command = [WANT, b"%d" % node, address.encode(), role.encode()]
+        async with _in_time(timeout, OutcomeUnknown(f"node {node} is not yet what it is to be")):
+            await self._call(command, timeout, is_write=True)
+            while True:
+                answer: Any = await self._call([WANTED], timeout, is_write=False)
+                if is_as_wanted(_membership(answer), node, role):
+                    break
+                await self._node.next_look()
+            own = self._node.config.node_id
+            while own in self.members.nodes and not is_as_wanted(self.members, node, role):
+                await self._node.next_look()  # this replica is about to hear of it
+
+    async def _call(
+        self,
+        command: list[bytes],
+        timeout: float,
+        *,
+        is_write: bool,
+    ) -> Any:  # noqa: ANN401 - a result of any kind
+        """Send a command to the leader, again as long as it was certainly not executed."""
+        self._node.check_loop()
+        size_bytes = CALL_BYTES + sum(map(len, command))
+        unanswered = "no answer in time"
+        error: GroupError = NotExecuted(f"{unanswered}: too many commands wait")
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout
+        try:
+            async with asyncio.timeout_at(deadline):
+                while True:
+                    await self._node.room.take(size_bytes)
+                    call = Call(loop.create_future(), size_bytes, self._node.room)
+                    error = OutcomeUnknown(unanswered) if is_write else NotExecuted(unanswered)
+                    self._node.submit(self.number, command, is_write, call)
+                    answer = await call.future
+                    try:
+                        return value_of(answer)
+                    except NotExecuted as failure:
+                        error = failure
+                    except OutcomeUnknown as failure:
+                        if is_write:
+                            raise
+                        error = failure
+                    await self._node.next_look()
+        except TimeoutError:
+            raise error from None
+
+
+def _membership(answer: list[list[int]]) -> Membership:
+    """Return the members as a leader has told them."""
+    voters, outgoing, learners, learners_next = map(tuple, answer)
+    return Membership(voters, outgoing, learners, learners_next)
+
+
+@contextlib.asynccontextmanager
+async def _in_time(seconds: float, error: GroupError) -> AsyncIterator[None]:
+    """Raise an error of ours when the time is up."""
+    try:
+        async with asyncio.timeout(seconds):
+            yield
+    except TimeoutError:
+        raise error from None

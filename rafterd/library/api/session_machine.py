@@ -1,0 +1,401 @@
+"""What stands between the log of a group and the machine of a user.
+
+Routers repeat a batch of commands when its outcome is in doubt; sessions see to it that it is
+executed once. The entries have the form of those of the key-value groups, so the same routers and
+group services bring commands to both. A command is `(kind, argument, …)`:
+
+    (COMMAND, command)              for the machine of the user
+    (WANT, node, address, role)     what a node is to be in this group
+    (FOUND, members)                who founded the group
+
+The result of a command is a packed value, or None if the state has it and the result is lost, as
+after a restart of a machine on disk. Errors, also those of routers, are texts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from itertools import chain
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import msgpack
+from xxhash import xxh3_64_intdigest
+
+from rafter_core.state_machine import Update
+from rafter_kv.machine.batch import Batch, BatchError, BatchOutcome, unpack_commands, unpack_payload
+from rafter_kv.machine.served_machine import ServedMachine
+from rafter_kv.state.image_frames import SnapshotError
+from rafter_kv.state.sessions import BatchStatus, Session, Sessions
+from rafter_storage.errors import CorruptionError, Damage
+from rafterd.library.api.machine import Capture, DurableMachine, Machine
+from rafterd.library.api.values import ValueRefused, pack_value, unpack_value
+
+COMMAND: Final = b"command"
+WANT: Final = b"want"
+FOUND: Final = b"found"
+QUERY: Final = b"query"
+WANTED: Final = b"wanted"
+
+FAILED: Final = "-MACHINE"
+"""Begins an error that concerns the machine of the user; a repetition would not help."""
+REASON_LENGTH_MAX: Final = 1000
+
+_WRITES: Final = {COMMAND: 2, WANT: 4, FOUND: 2}
+_READS: Final = {QUERY: 2, WANTED: 1}
+
+FORMAT: Final = "rafter-library"
+FORMAT_VERSION: Final = 1
+_LENGTH_BYTES: Final = 8
+
+
+class MachineError(CorruptionError):
+    """The machine of a user cannot go on.
+
+    As with a damaged log, this replica is out of service until the next start, and no other.
+    """
+
+    def __init__(self, group: int, reason: str) -> None:
+        super().__init__(Damage(Path("state machine"), 0, reason), group)
+
+    def __str__(self) -> str:
+        return self.damage.reason
+
+
+class Wanted(NamedTuple):
+    """What a node is to be in the group: "voter", "learner", or "" for nothing."""
+
+    address: str
+    role: str
+
+
+class _Prepared(NamedTuple):
+    """A snapshot that has begun: the part of this module, and that of the user's machine."""
+
+    header: bytes
+    state: Capture | list[bytes]
+
+
+class _FailedCapture:
+    """Stands for the state when the machine could not hold it still."""
+
+    def __init__(self, error: Exception) -> None:
+        self._error = error
+
+    def chunks(self) -> Iterable[bytes]:
+        """Raise what the machine raised."""
+        raise self._error
+
+    def close(self) -> None:
+        """Do nothing: nothing is held."""
+
+
+def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
+    """Refuse commands of another process that no router would send. Raises BatchError."""
+    known = _WRITES if is_write else _READS
+    for command in commands:
+        if not command or known.get(command[0]) != len(command):
+            raise BatchError(f"{command!r:.100} is no command of a library's group")
+
+
+def pack_nodes(nodes: Iterable[int]) -> bytes:
+    """Return the founders of a group as the argument of FOUND."""
+    return b",".join(b"%d" % node for node in sorted(nodes))
+
+
+class SessionMachine(ServedMachine):
+    """Implements `rafter_core.StateMachine` for the machine of a user.
+
+    `founders` are those that this node was told; an entry says who they are for all. `on_wanted`
+    hears what a node is to be, from entries and from snapshots.
+    """
+
+    def __init__(
+        self,
+        group: int,
+        machine: Machine | DurableMachine,
+        founders: Iterable[int],
+        on_wanted: Callable[[int, Wanted], None],
+    ) -> None:
+        self.group = group
+        self.machine = machine
+        self.wanted: dict[int, Wanted] = {}
+        self.founders = b""
+        """As the log says, empty until it does."""
+        self.told_founders = pack_nodes(founders)
+        """By this node's own program."""
+        self.snapshot_failure = ""
+        """What the machine raised in the last snapshot, empty if it raised nothing."""
+        self._on_wanted = on_wanted
+        self.read_members: Callable[[], list[Any]] = list
+        """Returns the members by what the replica has applied, for WANTED."""
+        self._sessions = Sessions()
+        self._stamp_ms = 0
+        self._index = 0
+        self._stored_index = machine.applied_index() if isinstance(machine, DurableMachine) else 0
+
+    # Applying ---------------------------------------------------------------------------------
+
+    def open(self) -> int:
+        """Start from nothing: sessions are in the snapshot, and in the log behind it."""
+        return 0
+
+    def update(self, updates: list[Update]) -> list[object]:
+        """Apply entries in order; for each, return the list of its batches' outcomes."""
+        return [self._apply(update) for update in updates]
+
+    def _apply(self, update: Update) -> list[BatchOutcome]:
+        self._index = update.index
+        if not update.payload:
+            return []
+        stamp_ms, items, _ = unpack_payload(update.payload)
+        self._stamp_ms = max(self._stamp_ms, stamp_ms)
+        self._sessions.evict(self._stamp_ms)
+        outcomes: list[BatchOutcome] = []
+        commands: list[bytes] = []
+        places: list[tuple[list[Any], int]] = []
+        for at in range(0, len(items), 4):
+            identity, sequence, acknowledged_below, blob = items[at : at + 4]
+            status, session = self._sessions.admit(
+                identity, sequence, acknowledged_below, self._stamp_ms
+            )
+            if session is None:
+                outcomes.append(BatchOutcome(status, []))
+                continue
+            if status is BatchStatus.RUN:
+                written = unpack_commands(blob)
+                results: list[Any] = [None] * len(written)
+                # Kept now and filled below: the machine gets all commands of an entry in one call.
+                session.record(sequence, results)
+                for position, command in enumerate(written):
+                    if command[0] == COMMAND:
+                        commands.append(command[1])
+                        places.append((results, position))
+                    else:
+                        self._manage(command)
+                        results[position] = pack_value(None)
+            outcomes.append(BatchOutcome(status, session.results[sequence]))
+        if commands and update.index > self._stored_index:
+            for (results, position), result in zip(places, self._run(commands), strict=True):
+                results[position] = _packed_result(result)
+        batches: Any = update.context
+        if batches is None:
+            return outcomes
+        return [self._with_reads(*pair) for pair in zip(batches, outcomes, strict=True)]
+
+    def _run(self, commands: list[bytes]) -> Sequence[Any]:
+        """Execute the commands of one entry."""
+        machine = self.machine
+        try:
+            if isinstance(machine, DurableMachine):
+                results = [*machine.apply_at(self._index, commands)]
+            else:
+                results = [*machine.apply(commands)]
+        except Exception as error:
+            raise MachineError(self.group, f"it raised {error!r} at entry {self._index}") from error
+        if len(results) != len(commands):
+            raise MachineError(
+                self.group,
+                f"it returned {len(results)} results for {len(commands)} commands at entry "
+                f"{self._index}",
+            )
+        return results
+
+    def _manage(self, command: tuple[bytes, ...]) -> None:
+        """Take in a command that is not for the machine of the user."""
+        if command[0] == WANT:
+            self._want(int(command[1]), Wanted(command[2].decode(), command[3].decode()))
+        elif not self.founders:
+            self.founders = command[1]
+            self._check_founders()
+
+    def _want(self, node: int, wanted: Wanted) -> None:
+        self.wanted[node] = wanted
+        self._on_wanted(node, wanted)
+
+    def _check_founders(self) -> None:
+        if self.founders and self.founders != self.told_founders:
+            raise MachineError(
+                self.group,
+                f"the group was founded by the nodes {self.founders.decode()}, and opened here "
+                f"with members={self.told_founders.decode()}: they must be the same on all nodes",
+            )
+
+    def _with_reads(self, batch: Batch, outcome: BatchOutcome) -> BatchOutcome:
+        """Return the outcome with a result for each command, those of reads among the others.
+
+        All commands of a batch are under way together, so reads may come behind the writes.
+        """
+        positions = batch.write_positions
+        if positions is None or outcome.status not in (BatchStatus.RUN, BatchStatus.DUPLICATE):
+            return outcome
+        results = self._read(batch.commands) if len(positions) < len(batch.commands) else []
+        for position, result in zip(positions, outcome.results, strict=True):
+            results[position] = result
+        return BatchOutcome(outcome.status, results)
+
+    # Reading ----------------------------------------------------------------------------------
+
+    def lookup(self, query: object) -> list[Any]:
+        """Answer reads: `query` is (commands, time), and the result has one value for each."""
+        assert isinstance(query, tuple), "a query is (commands, time)"
+        return self._read(query[0])
+
+    def _read(self, commands: Sequence[Sequence[bytes]]) -> list[Any]:
+        """Answer the reads among some commands; the places of others stay empty."""
+        results: list[Any] = [None] * len(commands)
+        for position, command in enumerate(commands):
+            if command[0] == QUERY:
+                results[position] = self.answer(command[1])
+            elif command[0] == WANTED:
+                results[position] = pack_value(self.read_members())
+        return results
+
+    def answer(self, question: bytes) -> bytes | str:
+        """Answer a packed question by a packed value, or by the text of an error."""
+        try:
+            return pack_value(self.machine.query(unpack_value(question)))
+        except ValueRefused as error:
+            return f"{FAILED} the answer cannot be sent: {error}"
+        except Exception as error:  # noqa: BLE001 - whoever asked hears of it, nobody else
+            return f"{FAILED} the machine raised {_reason(error)}"
+
+    # What the service of the group asks ---------------------------------------------------------
+
+    @property
+    def stamp_ms(self) -> int:
+        """The log's time: the latest stamp of an applied entry."""
+        return self._stamp_ms
+
+    @property
+    def next_deadline_ms(self) -> int | None:
+        """Nothing here expires by itself."""
+        return None
+
+    @property
+    def session_count(self) -> int:
+        """Count the sessions that are remembered."""
+        return len(self._sessions)
+
+    def forgets(self, session: int, now_ms: int) -> bool:
+        """Tell whether a session was forgotten lately; see `Sessions.forgets`."""
+        return self._sessions.forgets(session, now_ms)
+
+    # Snapshots --------------------------------------------------------------------------------
+
+    def prepare_snapshot(self) -> object:
+        """Hold the state still, between two entries."""
+        sessions = [
+            [
+                identity,
+                session.last_sequence,
+                session.acknowledged_below,
+                session.last_stamp_ms,
+                [session.results[sequence] for sequence in sorted(session.results)],
+            ]
+            for identity, session in self._sessions.items()
+        ]
+        wanted = [[node, *role] for node, role in self.wanted.items()]
+        # A leader turns away what comes again of a forgotten session, also one that began here.
+        forgotten = self._sessions.forgotten
+        header = msgpack.packb(
+            [
+                FORMAT, FORMAT_VERSION, self._index, self._stamp_ms, self.founders, wanted,
+                sessions, forgotten,
+            ]
+        )  # fmt: skip
+        self.snapshot_failure = ""
+        try:
+            state = self.machine.snapshot()
+            return _Prepared(header, state if isinstance(state, Capture) else list(state))
+        except Exception as error:  # noqa: BLE001 - it costs a snapshot, and not the node
+            return _Prepared(header, _FailedCapture(error))
+
+    def save_snapshot(self, prepared: object) -> Generator[bytes, None, None]:
+        """Yield the header behind its length, then the chunks of the user's machine.
+
+        What the machine raises goes on to the caller, and stays in `snapshot_failure`.
+        """
+        assert isinstance(prepared, _Prepared), "that was not prepared here"
+        try:
+            yield len(prepared.header).to_bytes(_LENGTH_BYTES, "little") + prepared.header
+            yield from _chunks(prepared.state)
+        except Exception as error:
+            self.snapshot_failure = _reason(error)
+            raise
+
+    def recover_from_snapshot(self, chunks: Iterable[bytes]) -> None:
+        """Replace the state; that of a machine on disk only if the snapshot is newer."""
+        header, rest = split_header(iter(chunks))
+        name, version, *fields = msgpack.unpackb(header)
+        if (name, version) != (FORMAT, FORMAT_VERSION):
+            raise SnapshotError(f"the snapshot has the form {name} {version}, unknown here")
+        index, stamp_ms, founders, wanted, sessions, forgotten = fields
+        machine = self.machine
+        if not isinstance(machine, DurableMachine) or machine.applied_index() < index:
+            machine.restore(rest)
+        else:
+            for _ in rest:
+                pass  # its checksums are still to be seen
+        self._index, self._stamp_ms, self.founders = index, stamp_ms, founders
+        self._sessions = Sessions()
+        for identity, last_sequence, acknowledged_below, last_stamp_ms, results in sessions:
+            session = Session(last_sequence - len(results), acknowledged_below, last_stamp_ms)
+            for sequence, kept in enumerate(results, session.last_sequence + 1):
+                session.record(sequence, kept)
+            self._sessions.restore(identity, session)
+        self._sessions.restore_forgotten(forgotten)
+        self._check_founders()
+        for node, address, role in wanted:
+            self._want(node, Wanted(address, role))
+
+    def close(self) -> None:
+        """Let the machine of the user close its files, if it has a method for that."""
+        close = getattr(self.machine, "close", None)
+        if close is not None:
+            close()
+
+    def hash(self) -> int:
+        """Return a digest of the snapshot: equal where the machine writes equal states equally."""
+        prepared = self.prepare_snapshot()
+        digest = 0
+        for chunk in self.save_snapshot(prepared):
+            digest = xxh3_64_intdigest(chunk, seed=digest)
+        return digest
+
+
+def _chunks(state: Capture | list[bytes]) -> Generator[bytes, None, None]:
+    """Yield what the machine has returned for a snapshot, and let go of it."""
+    try:
+        for chunk in state.chunks() if isinstance(state, Capture) else state:
+            if not isinstance(chunk, bytes | bytearray | memoryview):
+                raise TypeError(f"a chunk of a snapshot is bytes, not {type(chunk).__name__}")
+            yield bytes(chunk)
+    finally:
+        if isinstance(state, Capture):
+            state.close()
+
+
+def _reason(error: Exception) -> str:
+    """Return an exception of the user's machine as text that can be sent."""
+    return repr(error)[:REASON_LENGTH_MAX].encode(errors="backslashreplace").decode()
+
+
+def _packed_result(result: object) -> bytes | str:
+    """Return what a command has led to, for the program that proposed it."""
+    try:
+        return pack_value(result)
+    except ValueRefused as error:
+        return f"{FAILED} the command was executed, but its result cannot be sent: {error}"
+
+
+def split_header(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:
+    """Return the header of a snapshot, and the state of the user's machine behind it."""
+    buffered = b""
+    for chunk in chunks:
+        buffered += chunk
+        end = _LENGTH_BYTES + int.from_bytes(buffered[:_LENGTH_BYTES], "little")
+        if len(buffered) >= _LENGTH_BYTES and len(buffered) >= end:
+            rest = buffered[end:]
+            return buffered[_LENGTH_BYTES:end], chain([rest] if rest else [], chunks)
+    raise SnapshotError("the snapshot ends within its header")

@@ -1,0 +1,55 @@
+"""What a shard takes from the machine, apart from its event loop and sockets.
+
+It is in one place so that the simulation of whole clusters can replace it and run real shards.
+"""
+
+import asyncio
+import functools
+import secrets
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
+from rafterd.library.engine.flusher import Flusher, OnDone, make_flusher
+from rafterd.library.engine.resources import Resources, read_resources
+
+
+class MakeFlusher(Protocol):
+    """Makes a flusher for `storage.sync`, as `rafterd.library.engine.flusher.make_flusher` does."""
+
+    def __call__(self, mode: str, loop: asyncio.AbstractEventLoop, on_done: OnDone, /) -> Flusher:
+        """Return a flusher that announces what it has done on `loop`."""
+
+
+Buggify = Callable[[str], bool]
+"""Tells, at a named point of the code, whether to take a path that is correct but rare: a small
+batch, a late write, a refusal. A simulation draws it (after FoundationDB's macro of that name)."""
+
+
+def never(_point: str) -> bool:
+    """Take the usual way everywhere, as production does."""
+    return False
+
+
+elapsed_seconds: Callable[[], float] = functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)
+"""Returns the time since the machine was started, including the time in which it was suspended.
+
+The time of an event loop is that of the beginning of its turn, so it does not show a pause."""
+
+
+@dataclass(frozen=True, slots=True)
+class Environment:
+    """The machine of one shard; by default the real one.
+
+    `random_bits(n)` returns n random bits.
+    """
+
+    files: FileSystem = REAL_FILE_SYSTEM
+    wall_seconds: Callable[[], float] = time.time
+    elapsed_seconds: Callable[[], float] = elapsed_seconds
+    random_bits: Callable[[int], int] = secrets.randbits
+    make_flusher: MakeFlusher = make_flusher
+    buggify: Buggify = never
+    resources: Callable[[], Resources] = read_resources

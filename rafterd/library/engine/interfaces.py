@@ -1,0 +1,77 @@
+"""What the engine offers to the services of its groups, and what it asks of its surroundings.
+
+Each class says who implements it. Those that are called in every round are native classes, which
+compiled code calls directly; the others are protocols.
+"""
+
+from collections.abc import Callable
+from typing import Protocol
+
+from mypy_extensions import mypyc_attr
+
+from rafter_core import Message, Snapshot
+from rafter_storage.errors import CorruptionError
+from rafterd.library.engine.replica import Replica
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class RoundScheduler:
+    """Runs rounds; implemented by `Engine`. Called on the loop by services, router and waves."""
+
+    def schedule(self) -> None:
+        """Run a round soon; calling it again before then changes nothing."""
+        raise NotImplementedError
+
+    def schedule_flush(self) -> None:
+        """Have frames and replies sent soon: at the end of the round that runs, or of another."""
+        self.schedule()
+
+    def mark(self, replica: Replica) -> None:
+        """Advance `replica` in the coming round."""
+        raise NotImplementedError
+
+    def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:
+        """Call `callback` on the loop when that time has passed; return what cancels that."""
+        raise NotImplementedError
+
+    @property
+    def is_disk_full(self) -> bool:
+        """Whether the log may soon have no room for another write: refuse what can be refused."""
+        raise NotImplementedError
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class EngineOwner:
+    """Takes part in the rounds of an engine; implemented by `GroupHost`."""
+
+    def begin_round(self) -> None:
+        """Submit what has gathered for the groups; they are advanced next."""
+        raise NotImplementedError
+
+    def end_round(self) -> None:
+        """Send the replies of the round. Messages to other shards have left."""
+        raise NotImplementedError
+
+    def group_condemned(self, replica: Replica, error: CorruptionError) -> None:
+        """Take note that a replica is out of service for good, as its log is damaged."""
+        raise NotImplementedError
+
+
+@mypyc_attr(native_class=False)
+class SnapshotHandler(Protocol):
+    """Moves snapshots for the engine; implemented by `SnapshotCourier`.
+
+    Called on the loop, within a round.
+    """
+
+    def send(self, group: int, message: Message) -> None:
+        """Bring the snapshot that `message` speaks of to its receiver, and the message with it.
+
+        `Engine.report_snapshot` is called when that has ended, and never from within this call.
+        """
+
+    def install(self, replica: Replica, snapshot: Snapshot) -> None:
+        """Let the state machine recover from a snapshot, on another thread.
+
+        `Engine.snapshot_installed` is called when it has, and never from within this call.
+        """

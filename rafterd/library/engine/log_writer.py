@@ -1,0 +1,258 @@
+"""What waits for the log of a shard, and when it is written.
+
+While one job runs, everything else that must be written gathers here and becomes the next job: one
+write and one sync for all groups. When nothing was written for a while, the log puts itself in
+order.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from rafter_core import HardState, Ready
+from rafter_core.entries import new_tuple
+from rafter_core.log_event import LogEvent
+from rafter_storage.errors import DiskFull
+from rafter_storage.group_state import GroupChange, GroupWrite
+from rafter_storage.segment_manager import SegmentManager
+from rafter_storage.write_job import WriteJob
+from rafterd.library.counters import Counter
+from rafterd.library.engine.environment import Buggify, MakeFlusher
+from rafterd.library.engine.flusher import Flusher, Job, OnDone
+from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.engine.replica import Replica
+
+logger: Final = logging.getLogger(f"rafter.{__name__}")
+
+IDLE_SECONDS: Final = 0.02
+"""How long nothing is written before housekeeping has the disk: a write that came meanwhile would
+wait for it, and a client that has just written is likely to go on."""
+
+
+class PendingReady:
+    """A Ready on its way to the log, with the hard state as it was when the Ready was taken."""
+
+    __slots__ = ("hard_state", "ready", "replica")
+
+    def __init__(self, replica: Replica, ready: Ready, hard_state: HardState) -> None:
+        self.replica = replica
+        self.ready = ready
+        self.hard_state = hard_state
+
+
+class _PendingChange(NamedTuple):
+    """A change of a group's log, and the caller's function for its end."""
+
+    change: GroupChange
+    on_end: Callable[[bool], None]
+
+
+class LogWriter:
+    """Gathers the writes of one engine and hands them to its flusher. On the loop only."""
+
+    def __init__(
+        self,
+        *,
+        loop: asyncio.AbstractEventLoop,
+        store: SegmentManager,
+        scheduler: RoundScheduler,
+        counters: memoryview,
+        sync_mode: str,
+        make_flusher: MakeFlusher,
+        on_done: OnDone,
+        buggify: Buggify,
+    ) -> None:
+        """Begin with nothing to write. `on_done` has to hand each job that ended to `complete`."""
+        self._loop = loop
+        self._store = store
+        self._scheduler = scheduler
+        self._counters = counters
+        self._buggify = buggify
+        self._flusher: Flusher = make_flusher(sync_mode, loop, on_done)
+        # What the next write job takes along, in the order of the Readys.
+        self._waiting: list[PendingReady] = []
+        self._must_sync = False
+        self._changes: list[_PendingChange] = []
+        self._in_job: list[PendingReady] = []
+        self._changes_in_job: list[_PendingChange] = []
+        # A write that found no room on the disk: it stays the next one until there is.
+        self._stalled: WriteJob | None = None
+        self._bytes_since_chore = 0
+        self._written_seconds = 0.0
+        self._is_idle_timed = False
+        self._is_disk_full_logged = False
+        self.other_disk_users = 0
+        """Threads of the shard that work on other files, such as snapshots."""
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a job runs."""
+        return self._flusher.is_busy
+
+    # What waits -------------------------------------------------------------------------------
+
+    def add(self, pending: PendingReady) -> None:
+        """Take a Ready along with the next job; `begin` or `complete` returns it when it may go on.
+
+        Also a Ready without records of its own, if it speaks of entries that are being synced.
+        """
+        self._must_sync = self._must_sync or must_be_written(pending.ready)
+        self._waiting.append(pending)
+
+    def add_change(self, change: GroupChange, on_end: Callable[[bool], None]) -> None:
+        """Take a change of a group's log along; see `Engine.change`."""
+        self._changes.append(_PendingChange(change, on_end))
+
+    def drop_changes(self, group: int) -> None:
+        """Give up the changes that no job has begun: their log does not count any more."""
+        dropped = [each for each in self._changes if each.change.group == group]
+        if dropped:
+            self._changes = [each for each in self._changes if each.change.group != group]
+            for _, on_end in dropped:
+                on_end(False)
+
+    def drop_readies(self, replica: Replica) -> None:
+        """Forget the Readys of a replica that is out of service."""
+        self._waiting = [pending for pending in self._waiting if pending.replica is not replica]
+
+    # Jobs -------------------------------------------------------------------------------------
+
+    def begin(self) -> list[PendingReady]:
+        """Start one write for everything that waits, unless one is running.
+
+        Returns the Readys that need no write: they may go on at once.
+        """
+        if self._flusher.is_busy:
+            return []
+        if self._stalled is not None or not (self._waiting or self._changes):
+            self._begin_housekeeping()
+            return []
+        if self._bytes_since_chore >= self._store.chore_bytes and self._begin_chore():
+            return []
+        if self._buggify("engine.late_write"):
+            self._scheduler.schedule()
+            return []
+        waiting = self._waiting
+        self._waiting = []
+        if not (self._must_sync or self._changes):
+            return waiting
+        self._must_sync = False
+        self._in_job = waiting
+        self._changes_in_job, self._changes = self._changes, []
+        # A commit index alone is not worth a sync; it rides along with the next record.
+        writes = [
+            new_tuple(
+                GroupWrite,
+                (
+                    pending.replica.group,
+                    pending.hard_state,
+                    pending.ready.entries,
+                    pending.ready.snapshot,
+                ),
+            )
+            for pending in waiting
+            if must_be_written(pending.ready)
+        ]
+        job = self._store.begin(writes, [each.change for each in self._changes_in_job])
+        # Changes alone would only be written; they are rare, and what follows them must wait.
+        job.must_sync = job.must_sync or bool(self._changes_in_job)
+        job.shares_disk = self.other_disk_users > 0
+        self._flusher.submit(job)
+        self._counters[Counter.ROUNDS_TOTAL] += 1
+        self._bytes_since_chore += job.end - job.offset
+        self._written_seconds = self._loop.time()
+        return []
+
+    def complete(self, job: Job, error: Exception | None) -> list[PendingReady]:
+        """Take note that a job has ended; return the Readys that it has made durable.
+
+        Raises the error of a write that failed, unless the disk was full: then the write is tried
+        again.
+        """
+        if not isinstance(job, WriteJob):
+            self._store.complete_chore(job, error)
+            return []
+        if isinstance(error, DiskFull):
+            self._store.disk_is_full(job)
+            self._stalled = job
+            return []
+        if error is not None:
+            raise error
+        self._store.complete(job)
+        durable, self._in_job = self._in_job, []
+        changed, self._changes_in_job = self._changes_in_job, []
+        for _, on_end in changed:
+            on_end(True)
+        return durable
+
+    # Housekeeping -----------------------------------------------------------------------------
+
+    def _begin_housekeeping(self) -> None:
+        """Let the log put itself in order once nothing was written for a while."""
+        if self._is_idle_timed:
+            return
+        store = self._store
+        needs_cleaning = self._stalled is None and store.needs_cleaning
+        if not needs_cleaning and store.chore() is None:
+            return
+        missing_seconds = self._written_seconds + IDLE_SECONDS - self._loop.time()
+        if missing_seconds > 0:
+            self._is_idle_timed = True
+            self._loop.call_later(missing_seconds, self._idle_time_ended)
+        elif not self._begin_chore() and needs_cleaning:
+            self._flusher.submit(store.begin([]))
+
+    def _idle_time_ended(self) -> None:
+        self._is_idle_timed = False
+        self._scheduler.schedule()
+
+    def _begin_chore(self) -> bool:
+        self._bytes_since_chore = 0
+        chore = self._store.chore()
+        if chore is not None:
+            self._flusher.submit(chore)
+        return chore is not None
+
+    def housekeep(self) -> None:
+        """Try again what found the disk full, or failed. Called about once a second."""
+        self._store.resume()
+        self._log_full_disk()
+        if not self._flusher.is_busy and self._stalled is not None:
+            job, self._stalled = self._stalled, None
+            self._flusher.submit(job)
+        else:
+            self._scheduler.schedule()
+
+    def _log_full_disk(self) -> None:
+        if self._store.is_disk_full == self._is_disk_full_logged:
+            return
+        self._is_disk_full_logged = not self._is_disk_full_logged
+        if self._is_disk_full_logged:
+            logger.error(LogEvent("disk is full", effect="writes are refused until there is room"))
+        else:
+            logger.warning(LogEvent("disk has room again", effect="writes are taken"))
+
+    def publish(self) -> None:
+        """Store the counters of the log. Called about once a second."""
+        statistics = self._store.statistics()
+        counters = self._counters
+        counters[Counter.WAL_BYTES_TOTAL] = statistics.appended_bytes
+        counters[Counter.WAL_SYNCS_TOTAL] = statistics.syncs
+        counters[Counter.WAL_SYNC_MICROSECONDS_TOTAL] = int(statistics.sync_seconds * 1_000_000)
+        counters[Counter.WAL_SEGMENTS] = statistics.segments
+        counters[Counter.WAL_DISK_BYTES] = statistics.disk_bytes
+        counters[Counter.WAL_LIVE_BYTES] = statistics.live_bytes
+        counters[Counter.WAL_COPIED_BYTES_TOTAL] = statistics.copied_bytes
+        counters[Counter.WAL_OLDEST_GROUP] = statistics.oldest_group or 0
+        counters[Counter.WAL_IS_DISK_FULL] = statistics.is_disk_full
+        counters[Counter.WAL_TAIL_BYTES] = statistics.tail_bytes
+
+    def close(self) -> None:
+        """Wait for a job that is running."""
+        self._flusher.close()
+
+
+def must_be_written(ready: Ready) -> bool:
+    """Return whether a Ready has anything that must be durable before it goes on."""
+    return ready.must_sync or ready.snapshot is not None

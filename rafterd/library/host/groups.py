@@ -1,0 +1,367 @@
+"""The groups that have a replica in this process: how each is opened, watched and closed.
+
+A shard of the server opens its groups here, and `rafterd.Node` those of another program. They
+differ in the state machines, and in who founded a group.
+"""
+
+import asyncio
+import logging
+import random
+from collections.abc import Callable
+from typing import Any
+
+from rafter_core import Membership
+from rafter_core.log_event import LogEvent
+from rafter_kv.machine.served_machine import ServedMachine
+from rafter_storage.errors import CorruptionError
+from rafter_storage.snapshot_store import SnapshotStore
+from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.engine.engine import Engine
+from rafterd.library.engine.replica import Replica, ReplicaListener
+from rafterd.library.host.events import (
+    GroupStopped,
+    LeaderChanged,
+    MembershipChanged,
+    SnapshotTaken,
+)
+from rafterd.library.host.interfaces import HostOwner, Surroundings
+from rafterd.library.host.replica_making import Machine, RecoveredReplica, Unservable, make_replica
+from rafterd.library.leaders.leadership import Leadership
+from rafterd.library.leaders.peer_watch import PeerWatch
+from rafterd.library.placement import nodes_of
+from rafterd.library.routing.group_service import GroupService
+from rafterd.library.routing.router import Router
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+WRITE_SECONDS = 0.001
+"""How often it is seen whether a write has ended that a group has to wait for."""
+
+MakeListener = Callable[[RecoveredReplica[Machine]], ReplicaListener]
+"""Returns what hears of the entries and reads of a replica."""
+
+
+class Groups:
+    """Opens, watches and closes the groups of one host. All methods are called on its loop.
+
+    `serve` returns the service through which the routers of all nodes send commands to a group.
+    `services` are those of the open groups, which this class keeps up to date.
+    """
+
+    def __init__(
+        self,
+        surroundings: Surroundings,
+        owner: HostOwner,
+        *,
+        snapshot_store: SnapshotStore,
+        engine: Engine,
+        leadership: Leadership,
+        router: Router,
+        watch: PeerWatch,
+        services: dict[int, GroupService],
+        serve: Callable[[Replica, ServedMachine], GroupService],
+    ) -> None:
+        self._surroundings = surroundings
+        self._owner = owner
+        self._node = surroundings.config.node.id
+        self._loop = surroundings.loop
+        self._shared = surroundings.shared
+        self._counters = self._shared.counter_words(surroundings.hello.shard)
+        self._snapshot_store = snapshot_store
+        self._engine = engine
+        self._leadership = leadership
+        self._router = router
+        self._watch = watch
+        self._services = services
+        self._serve = serve
+        self._replay_targets: dict[int, int] = {}
+        # By group: the members and the index of the snapshot that the owner knows of.
+        self._told: dict[int, tuple[Membership, int]] = {}
+        # By group: why its replica is out of service.
+        self._reasons: dict[int, str] = {}
+        # Groups whose files are in use, though no replica runs or will go on to run.
+        self._opening: dict[int, asyncio.Future[Any]] = {}
+        self._closing: dict[int, asyncio.Task[None]] = {}
+        self._look: asyncio.Future[None] = self._loop.create_future()
+        self._is_ended = False
+
+    # Opening ----------------------------------------------------------------------------------
+
+    def introduce(self, group: int, founding: Membership) -> None:
+        """Prepare for `open` a group that the host was not built with. Raises StorageError."""
+        self._snapshot_store.open([group])
+        self._router.add_group(group, nodes_of(founding.nodes))
+        self._watch_members(group, nodes_of(founding.nodes))
+
+    def open(
+        self,
+        group: int,
+        make_machine: Callable[[], Machine],
+        founding: Membership,
+        make_listener: MakeListener[Machine] | None = None,
+        own_id: int = 0,
+    ) -> RecoveredReplica[Machine]:
+        """Recover the state machine of a group, and take part in the group from now on.
+
+        For a process that starts and has nothing else to do: the loop stands still meanwhile.
+        `founding` is the configuration until the log knows another. Without `make_listener` the
+        routers of all nodes may send commands to the machine, which is a `ServedMachine` then.
+        `own_id` is the id of this replica in raft, by default that of the node.
+        Raises Unservable, and the owner hears of that as well.
+        """
+        try:
+            recovered = self.recover(group, make_machine, founding, own_id)
+        except Unservable as error:
+            self._stopped(group, str(error))
+            raise
+        self._begin(recovered, founding, make_listener)
+        return recovered
+
+    async def open_beside(
+        self,
+        group: int,
+        make_machine: Callable[[], Machine],
+        founding: Membership,
+        own_id: int = 0,
+        prepare: Callable[[Machine], None] | None = None,
+    ) -> RecoveredReplica[Machine]:
+        """Do as `open`, for a group that comes when others are served already.
+
+        The state machine is made and recovers on another thread. Then `prepare` gets it, before it
+        has its first entry. Returns when it has applied what
+        this node knows to be committed. Raises ValueError if the group is open or about to be, and
+        Unservable as `open` does, also if the host is closed meanwhile.
+        """
+        if group in self._engine.replicas or group in self._opening or group in self._closing:
+            raise ValueError(f"group {group} is open already, or about to be")
+        self.introduce(group, founding)
+        recovering = self._loop.run_in_executor(
+            None, self.recover, group, make_machine, founding, own_id
+        )
+        self._opening[group] = recovering
+        try:
+            await asyncio.wait([recovering])
+        except asyncio.CancelledError:
+            if recovering.done():
+                self._give_up(group, recovering)
+            else:  # a thread cannot be cancelled
+                recovering.add_done_callback(lambda _: self._give_up(group, recovering))
+                await asyncio.wait([recovering])
+            raise
+        if self._is_ended:
+            self._give_up(group, recovering)
+            raise Unservable("the node was closed")
+        del self._opening[group]
+        try:
+            recovered = recovering.result()
+        except Unservable as error:
+            self._stopped(group, str(error))
+            raise
+        if prepare is not None:
+            prepare(recovered.machine)
+        self._begin(recovered, founding)
+        try:
+            while not (self._is_ended or self.is_group_replayed(group)):
+                await self.next_look()
+        except asyncio.CancelledError:
+            await self.close(group)
+            raise
+        return recovered
+
+    def recover(
+        self,
+        group: int,
+        make_machine: Callable[[], Machine],
+        founding: Membership,
+        own_id: int = 0,
+    ) -> RecoveredReplica[Machine]:
+        """Recover the state machine of a group, and make a replica on it that nobody runs yet.
+
+        Perhaps called on another thread. Raises Unservable.
+        """
+        words = self._shared.group_words(group)
+        words[GroupWord.STATE] = GroupState.STARTING
+        surroundings = self._surroundings
+        try:
+            return make_replica(
+                surroundings.config,
+                group,
+                founding,
+                own_id=own_id or self._node,
+                store=surroundings.store,
+                snapshot_store=self._snapshot_store,
+                make_machine=make_machine,
+                words=words,
+                on_leader=self._leader_changed,
+                progress=self._owner.show_life,
+                generator=random.Random(surroundings.environment.random_bits(128)),
+            )
+        except Unservable:
+            words[GroupWord.STATE] = GroupState.DAMAGED
+            raise
+
+    def _begin(
+        self,
+        recovered: RecoveredReplica[Machine],
+        founding: Membership,
+        make_listener: MakeListener[Machine] | None = None,
+    ) -> None:
+        replica, machine, _ = recovered
+        group = replica.group
+        if make_listener is None:
+            assert isinstance(machine, ServedMachine), "a router sends commands to these alone"
+            replica.listener = self._services[group] = self._serve(replica, machine)
+        else:
+            replica.listener = make_listener(recovered)
+        self._reasons.pop(group, None)
+        members = replica.node.membership
+        if members != founding:
+            self._take_members(group, nodes_of(members.nodes))
+        self._told[group] = members, replica.snapshot_index
+        self._replay_targets[group] = replica.hard_state.commit
+        self._engine.add(replica)
+
+    def _give_up(self, group: int, recovering: asyncio.Future[RecoveredReplica[Machine]]) -> None:
+        """Close the machine of a replica that nobody waits for any more."""
+        del self._opening[group]
+        if not recovering.cancelled() and recovering.exception() is None:
+            _close_machine(recovering.result().replica)
+
+    # Watching ---------------------------------------------------------------------------------
+
+    def find(self, group: int) -> Replica:
+        """Return the replica of an open group. Raises Unservable, which says why there is none."""
+        replica = self._engine.replicas.get(group)
+        if replica is None:
+            raise Unservable(self._reasons.get(group, "it is not open here"))
+        return replica
+
+    def is_group_replayed(self, group: int) -> bool:
+        """Return whether a group has applied what its log said at the start to be committed."""
+        target = self._replay_targets.get(group)
+        return target is None or self._engine.replicas[group].node.applied >= target
+
+    def is_replayed(self) -> bool:
+        """Return whether every group has applied what its log said at the start to be committed."""
+        replicas = self._engine.replicas
+        targets = self._replay_targets
+        for group in [g for g in targets if replicas[g].node.applied >= targets[g]]:
+            del targets[group]
+        return not targets
+
+    def look(self) -> None:
+        """Publish what has changed in the groups that are awake. Called some times a second."""
+        told = self._told
+        is_replayed = self.is_replayed()
+        for replica in self._engine.active:
+            group = replica.group
+            if is_replayed or self.is_group_replayed(group):
+                replica.publish()
+            members, snapshot_index = replica.node.membership, replica.snapshot_index
+            known_members, known_index = told[group]
+            if members is known_members and snapshot_index == known_index:
+                continue
+            told[group] = members, snapshot_index
+            if members != known_members:
+                self._take_members(group, nodes_of(members.nodes))
+                self._owner.tell(MembershipChanged(group, members))
+            if snapshot_index != known_index:
+                self._owner.tell(SnapshotTaken(group, snapshot_index))
+        self._end_look()
+
+    async def next_look(self) -> None:
+        """Wait until it was seen again what has changed, or until the host ends."""
+        if not self._is_ended:
+            await asyncio.shield(self._look)
+
+    def _end_look(self) -> None:
+        look, self._look = self._look, self._loop.create_future()
+        look.set_result(None)
+
+    def _take_members(self, group: int, nodes: tuple[int, ...]) -> None:
+        if group in self._services:
+            self._router.set_members(group, nodes)
+        self._watch_members(group, nodes)
+
+    def _watch_members(self, group: int, nodes: tuple[int, ...]) -> None:
+        self._watch.add_group(group, [node for node in nodes if node != self._node])
+
+    def _leader_changed(self, group: int, leader: int, term: int) -> None:
+        if leader:
+            self._counters[Counter.LEADER_CHANGES_TOTAL] += 1
+            logger.info(LogEvent("leader changed", group=group, leader=leader, term=term))
+        self._shared.set_route(group, leader, term)
+        self._leadership.route_changed(group, leader)
+        if leader:
+            self._router.leader_changed(group)
+        self._owner.tell(LeaderChanged(group, leader or None, term))
+
+    def condemned(self, replica: Replica, error: CorruptionError) -> None:
+        """Send no more commands to a replica that the engine has put out of service."""
+        self._forget(replica.group)
+        _close_machine(replica)
+        self._stopped(replica.group, str(error))
+
+    def _stopped(self, group: int, reason: str) -> None:
+        self._reasons[group] = reason
+        self._owner.tell(GroupStopped(group, reason))
+
+    def _forget(self, group: int) -> None:
+        service = self._services.pop(group, None)
+        if service is not None and service.scripts is not None:
+            service.scripts.leadership_lost()
+            service.scripts = None  # they refer to each other
+        self._replay_targets.pop(group, None)
+        self._told.pop(group, None)
+
+    # Closing ----------------------------------------------------------------------------------
+
+    async def close(self, group: int) -> None:
+        """Take no further part in a group; its data stay, and it can be opened again.
+
+        The other members have to do without this one meanwhile. A caller that is cancelled does not
+        stop it.
+        """
+        replica = self._engine.replicas.get(group)
+        if replica is not None and group not in self._closing:
+            self._closing[group] = self._loop.create_task(self._close(replica))
+        if group in self._closing:
+            await asyncio.shield(self._closing[group])
+
+    async def _close(self, replica: Replica) -> None:
+        group = replica.group
+        try:
+            if replica.is_leader:
+                self._leadership.hand_over_one(replica)
+                await self.next_look()
+            if replica.is_condemned:
+                return
+            self._forget(group)
+            self._engine.release(replica)
+            while self._engine.is_writing and not self._is_ended:  # noqa: ASYNC110 - rare
+                await asyncio.sleep(WRITE_SECONDS)
+            _close_machine(replica)
+        finally:
+            del self._closing[group]
+
+    def end(self) -> None:
+        """Let nobody wait for anything to change: the host does not go on."""
+        if not self._is_ended:
+            self._is_ended = True
+            self._end_look()
+
+    async def close_machines(self) -> None:
+        """Let all state machines release what they have, once the engine has stopped."""
+        pending = [*self._opening.values(), *self._closing.values()]
+        if pending:
+            await asyncio.wait(pending)
+        for replica in self._engine.replicas.values():
+            _close_machine(replica)
+
+
+def _close_machine(replica: Replica) -> None:
+    """Let a state machine release what it has. What it raises concerns nobody else."""
+    try:
+        replica.machine.close()
+    except Exception:
+        logger.exception(LogEvent("state machine not closed", group=replica.group))

@@ -1,0 +1,63 @@
+"""What a host of groups gets from its owner, and what it asks and tells that owner."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, NamedTuple, Protocol
+
+from rafter_storage.segment_manager import SegmentManager
+from rafter_transport.handshake import Hello
+from rafter_transport.tls import PeerTls
+from rafterd.config.schema import Config
+from rafterd.library.engine.environment import Environment
+from rafterd.library.host.events import GroupEvent
+from rafterd.library.shared import SharedState
+
+
+class Surroundings(NamedTuple):
+    """Where the groups of a host live: their node, their disk, their event loop."""
+
+    config: Config
+    hello: Hello
+    """Who this shard is, for the shards of other nodes."""
+    shared: SharedState
+    store: SegmentManager
+    """The log of this shard, opened."""
+    tls: PeerTls | None
+    loop: asyncio.AbstractEventLoop
+    environment: Environment
+    on_fatal: Callable[[BaseException], None]
+    """Told of an error after which the state of this process cannot be trusted."""
+
+
+class HostOwner(Protocol):
+    """What a host asks of its owner, and tells it. All but `show_life` is called on the loop."""
+
+    def takes_part(self) -> bool:
+        """Return whether the groups may act: not if others say that the node lost its data."""
+
+    def may_lead(self) -> bool:
+        """Return whether replicas here may stand for election, as far as they know their groups."""
+
+    def is_welcome(self) -> bool:
+        """Return whether all others had the time to say that."""
+
+    def preferred_leader(self, group: int) -> int:
+        """Return the node that a group is to be led by whenever it can, 0 if that is open."""
+
+    def receive_admin(self, node: int, shard: int, items: list[Any]) -> None:
+        """Take items of the channel ADMIN which are not the host's own. Raises PayloadError."""
+
+    def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
+        """Take items of the channel CLUSTER_MAP. Raises DecodeError or PayloadError."""
+
+    def link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        """Take note of a link to another shard that has come up or gone down."""
+
+    def tell(self, event: GroupEvent) -> None:
+        """Take note of what has happened to a group."""
+
+    def round_ended(self) -> None:
+        """Send the replies to commands that the round has answered."""
+
+    def show_life(self) -> None:
+        """Take note that a long start goes on. Perhaps called on another thread."""

@@ -1,0 +1,57 @@
+"""The configuration of a node in the words of the parts that a host is made of."""
+
+from rafter_core import Config as CoreConfig
+from rafter_core import ReadMode
+from rafter_transport.limits import Limits
+from rafterd.config.schema import Config
+from rafterd.library.engine.leases import lease_ticks
+
+
+def link_limits(config: Config) -> Limits:
+    """Return the limits of links to other nodes."""
+    peer = config.peer
+    return Limits(
+        frame_bytes_max=peer.frame_bytes_max,
+        pending_bytes_max=peer.pending_bytes_max,
+        node_bytes_max=peer.node_bytes_max,
+        connections_max=peer.connections_max,
+        handshake_seconds=peer.handshake_seconds,
+        idle_seconds=peer.idle_seconds,
+        reconnect_cap_seconds=peer.reconnect_seconds_max,
+    )
+
+
+def core_config(config: Config, own_id: int, applied: int) -> CoreConfig:
+    """Return the configuration of a replica whose state machine holds the log up to `applied`.
+
+    `own_id` is its id in raft.
+    """
+    raft = config.raft
+    return CoreConfig(
+        node_id=own_id,
+        election_timeout_ticks=raft.election_timeout_ticks,
+        heartbeat_ticks=raft.heartbeat_ticks,
+        quiesce_after_ticks=quiesce_after_ticks(config),
+        read_mode=ReadMode(raft.read_mode),
+        lease_ticks_max=lease_ticks(raft.election_timeout_ticks),
+        eager_commit=False,
+        # Routers know the leaders, and repeat under a session what was dropped.
+        forward_proposals=False,
+        message_bytes_max=raft.message_bytes_max,
+        inflight_messages_max=raft.inflight_messages_max,
+        inflight_bytes_max=raft.inflight_bytes_max,
+        uncommitted_bytes_max=raft.uncommitted_bytes_max,
+        committed_bytes_per_ready_max=raft.committed_bytes_per_ready_max,
+        applied=applied,
+    )
+
+
+def quiesce_after_ticks(config: Config) -> int:
+    """Return after how many idle ticks a group sleeps: no less than two election timeouts.
+
+    0 is never.
+    """
+    raft = config.raft
+    if not raft.quiesce_after_ticks:
+        return 0
+    return max(raft.quiesce_after_ticks, 2 * raft.election_timeout_ticks)

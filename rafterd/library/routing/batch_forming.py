@@ -1,0 +1,111 @@
+"""Which of the commands that wait for a group travel together."""
+
+from collections.abc import Sequence
+from itertools import chain
+from typing import Final
+
+from rafter_core.long_bytes import PIECE_BYTES, LongBytes, array_header, pieces_of
+from rafter_kv.machine.batch import Batch, blob_of, pack_commands
+from rafter_kv.machine.steps import TRANSACTION
+from rafterd.library.routing.outbound import OutboundBatch, Route
+
+BATCH_COMMANDS_MAX: Final = 4096
+BATCH_BYTES_MAX: Final = 1 << 20
+READS_UNWEIGHED_MAX: Final = 256
+"""Batches with reads of no more commands fit a frame anyway, or their keys are extraordinary."""
+NO_WRITES: Final = pack_commands([])
+_ARGUMENT_BYTES: Final = 32
+"""To pack an argument takes as long as to copy so many bytes."""
+
+
+def pack_unit(route: Route) -> bool:
+    """Pack some more of the oldest commands if they are a long unit of writes.
+
+    Returns whether `form_batch` has little left to do. The route must have units.
+    """
+    first, count = route.units[0]
+    if first or not route.writes[0]:
+        return True
+    begin = end = route.packed_count
+    size_bytes = 0
+    while end < count and size_bytes < PIECE_BYTES:
+        for argument in route.commands[end]:
+            size_bytes += len(argument) + _ARGUMENT_BYTES
+        end += 1
+    if end - begin < count:
+        head, *rest = pieces_of(blob_of(route.commands[begin:end]))
+        route.packed += (head[len(array_header(end - begin)) :], *rest)
+        route.packed_count = end
+    return end == count
+
+
+def form_batch(route: Route, ticket: int, count_max: int, timeout_seconds: float) -> OutboundBatch:
+    """Make one batch of the oldest commands of a group, and take them from those that wait.
+
+    There must be one at least. The batch has `count_max` commands at most, and gets the next
+    sequence of the route's session if it writes.
+    """
+    count = min(len(route.commands), count_max)
+    is_unit = False
+    if route.units:
+        count, is_unit = route.until_unit(count)
+    if count < len(route.commands) and not is_unit:
+        count = _whole(route.commands, count)
+    blob: bytes | LongBytes
+    while True:
+        commands = route.commands if count == len(route.commands) else route.commands[:count]
+        flags = route.writes[:count]
+        write_count = sum(flags)
+        write_positions: list[int] | None
+        if write_count == count:
+            write_positions = None
+            is_packed = route.packed_count == count
+            blob = (
+                LongBytes([array_header(count), *route.packed]) if is_packed else blob_of(commands)
+            )
+            size_bytes = len(blob)
+        else:
+            if write_count == 0:
+                write_positions = []
+                blob = NO_WRITES
+            else:
+                write_positions = [index for index, is_write in enumerate(flags) if is_write]
+                blob = blob_of([commands[index] for index in write_positions])
+            size_bytes = len(blob)
+            if count > READS_UNWEIGHED_MAX and not is_unit:
+                size_bytes = sum(map(len, chain.from_iterable(commands)))
+        if size_bytes <= BATCH_BYTES_MAX or is_unit:
+            break
+        smaller = _whole(route.commands, (count + 1) // 2)
+        if smaller >= count:
+            break
+        count = smaller
+    acknowledged_below = route.acknowledged_below()
+    sequence = 0
+    if write_count:
+        route.sequence += 1
+        sequence = route.sequence
+    deadline_seconds = route.waiting_since_seconds + timeout_seconds
+    taken, slots, positions, _ = route.take(count)
+    batch = Batch(
+        route.group, route.session, sequence, acknowledged_below, taken, write_positions, blob
+    )
+    outbound = OutboundBatch(route, ticket, batch, slots, positions, deadline_seconds)
+    outbound.is_unit = is_unit
+    return outbound
+
+
+def _whole(commands: Sequence[Sequence[bytes]], count: int) -> int:
+    """Return how many commands a batch takes instead of `count`, so as to divide no transaction.
+
+    It takes fewer, or the whole transaction if that is the first of them.
+    """
+    end = 0
+    while end < count:
+        begin = end
+        end += 1
+        if commands[begin][0] == TRANSACTION:
+            end += int(commands[begin][1])
+            if begin and end > count:
+                return begin
+    return end

@@ -1,0 +1,88 @@
+"""The time of one group, as the node that leads it keeps it.
+
+Leaders stamp entries, and the time of a replica is the latest stamp that it has applied. So the
+time never goes back: a group that was once an hour ahead would stay ahead. That is why it does not
+follow a clock that may leap. A new leader begins with the time of day, or with the time of the
+leader before if that is later. From there the time runs with the monotonic clock, and approaches
+the time of day by a hundredth of the time that passes. Until then `ahead_ms` is the difference.
+"""
+
+from typing import Final
+
+from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN, Clock
+
+SLOWNESS: Final = 100
+"""In how many milliseconds the time approaches the time of day by one."""
+STEP_MILLISECONDS_MAX: Final = 1000
+"""The time between two steps counts up to this: a group that sleeps takes no steps."""
+
+
+class GroupTime:
+    """Used on the loop of the group's shard."""
+
+    __slots__ = (
+        "_clock",
+        "_epoch_ms",
+        "_is_led",
+        "_latest_ms",
+        "_looked_ms",
+        "_stamp_ms",
+        "ahead_ms",
+    )
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        # The group's time when the clock's elapsed time was 0.
+        self._epoch_ms = -clock.elapsed_ms()
+        self._is_led = False
+        self._latest_ms = 0
+        self._looked_ms = 0
+        self._stamp_ms = 0
+        self.ahead_ms = 0
+        """How far the group's time is ahead of the time of day; 0 if the difference is small."""
+
+    def now_ms(self, stamp_ms: int) -> int:
+        """Return the time for a leader whose replica has applied `stamp_ms`. It never goes back."""
+        if not self._is_led or stamp_ms > self._latest_ms:
+            self._take_over(stamp_ms)
+        now_ms = self._clock.elapsed_ms() + self._epoch_ms
+        if now_ms > self._latest_ms:
+            self._latest_ms = now_ms
+        return self._latest_ms
+
+    def follow(self, stamp_ms: int) -> None:
+        """Take in the latest stamp that the replica has applied, while another node leads."""
+        self._is_led = False
+        if stamp_ms != self._stamp_ms:
+            self._stamp_ms = self._latest_ms = stamp_ms
+            self._epoch_ms = stamp_ms - self._clock.elapsed_ms()
+
+    def approach(self, stamp_ms: int) -> None:
+        """Take a step towards the time of day, while this node leads; several times a second."""
+        self._stamp_ms = stamp_ms
+        elapsed_ms = self._clock.elapsed_ms()
+        step_ms = min(elapsed_ms - self._looked_ms, STEP_MILLISECONDS_MAX) // SLOWNESS
+        if self._is_led and step_ms > 0:
+            self._looked_ms = elapsed_ms
+            self._epoch_ms += max(-step_ms, min(self._clock.epoch_ms - self._epoch_ms, step_ms))
+            self.compare()
+
+    def compare(self) -> None:
+        """Compute `ahead_ms` anew."""
+        ahead_ms = self._epoch_ms - self._clock.epoch_ms
+        self.ahead_ms = ahead_ms if abs(ahead_ms) > LEAP_MILLISECONDS_MIN else 0
+
+    def elapsed_ms_at(self, time_ms: int) -> int:
+        """Return the clock's elapsed time at the moment when the group's time is `time_ms`."""
+        return time_ms - self._epoch_ms
+
+    def _take_over(self, stamp_ms: int) -> None:
+        """Begin to lead, or continue from a later stamp of the leader before."""
+        elapsed_ms = self._clock.elapsed_ms()
+        epoch_ms = max(self._epoch_ms, stamp_ms - elapsed_ms)
+        if not self._is_led:
+            epoch_ms = max(epoch_ms, self._clock.epoch_after(stamp_ms))
+            self._is_led = True
+            self._looked_ms = elapsed_ms
+        self._epoch_ms = epoch_ms
+        self.compare()

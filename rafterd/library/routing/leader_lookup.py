@@ -1,0 +1,53 @@
+"""Where the leader of a key's group is found.
+
+A replica on this node knows it best, from raft. For other groups, shard 0 of other nodes tells who
+leads (`rafterd/library/leaders/leader_exchange.py`). While neither is known, the members are asked
+in turn: each refusal names the leader, if the member knows it.
+"""
+
+from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.routing.outbound import Route
+from rafterd.library.shared import SharedState
+
+
+class LeaderLookup:
+    """Finds leaders for the router of one node's shard. On its loop."""
+
+    __slots__ = ("_node", "_shared")
+
+    def __init__(self, node: int, shared: SharedState) -> None:
+        self._node = node
+        self._shared = shared
+
+    def find(self, route: Route) -> int:
+        """Return the node to send to, or 0 while no leader is known."""
+        leader, term = self._shared.route(route.group)
+        if not leader:
+            # No replica here, or one without a leader. What other nodes tell is taken in once: by
+            # their last word, one that was found not to lead may still do so.
+            leader, term = self._shared.heard_route(route.group)
+            if term <= route.term:
+                leader = 0
+        route.learn(leader, term)
+        leader = route.leader_or_zero()
+        if not leader and route.others and not self._hears_of_elections(route):
+            # Ask the members in turn, they know or soon will.
+            return route.others[route.next_member % len(route.others)]
+        return leader
+
+    def pass_over(self, route: Route, node: int) -> None:
+        """Try another member than `node` next, if no replica here hears of the next leader."""
+        if not self._hears_of_elections(route):
+            if node == route.leader:
+                route.forget_leader()
+            route.next_member += 1
+
+    def is_beyond_repair(self, route: Route) -> bool:
+        """Whether the only replica of a group is this node's, and its log is damaged."""
+        state = self._shared.get_group(route.group, GroupWord.STATE)
+        return state == GroupState.DAMAGED and not route.others
+
+    def _hears_of_elections(self, route: Route) -> bool:
+        """Whether a replica of the group runs on this node; one that is damaged does not."""
+        state = self._shared.get_group(route.group, GroupWord.STATE)
+        return self._node in route.members and state == GroupState.SERVING

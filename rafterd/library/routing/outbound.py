@@ -1,0 +1,393 @@
+"""The state of one group in a router: waiting commands, batches under way, and the leader."""
+
+from collections import deque
+from collections.abc import Sequence
+from typing import Any
+
+from rafter_kv.front_end.reply_slot import CommandSource, Replies
+from rafter_kv.machine.batch import Batch
+from rafter_kv.resp.long_array import LongArray
+from rafter_kv.results import PORTION
+from rafterd.library.routing.requests import Reply
+
+
+class OutboundBatch:
+    """One batch under way: its commands, where their results go, and its attempts."""
+
+    __slots__ = (
+        "attempt",
+        "batch",
+        "deadline_seconds",
+        "epoch",
+        "first_attempt",
+        "first_piece_seconds",
+        "is_read",
+        "is_unit",
+        "locks",
+        "lost_with",
+        "moved",
+        "newest_ahead",
+        "poisoned",
+        "poisoned_after",
+        "positions",
+        "recalled_attempt",
+        "results",
+        "route",
+        "sent_seconds",
+        "slots",
+        "target",
+        "term",
+        "ticket",
+        "unresolved",
+        "wanted_attempt",
+    )
+
+    def __init__(
+        self,
+        route: "Route",
+        ticket: int,
+        batch: Batch,
+        slots: list[Replies],
+        positions: list[int],
+        deadline_seconds: float,
+    ) -> None:
+        self.route = route
+        self.ticket = ticket
+        self.batch = batch
+        self.slots = slots
+        self.positions = positions
+        self.deadline_seconds = deadline_seconds
+        self.is_read = batch.write_positions == []
+        self.is_unit = False
+        self.epoch = route.epoch
+        self.moved: Sequence[int] = ()
+        """The positions of the commands that were refused with MOVED."""
+        self.attempt = 0
+        self.first_attempt = 1
+        """The oldest attempt whose answer counts: since then no earlier batch was refused."""
+        self.target: tuple[int, int] | None = None
+        """The (node, shard) of the present attempt; None while the batch waits to be sent."""
+        self.lost_with: tuple[int, int] | None = None
+        """The last shard whose link broke while it had this batch, if that has scripts."""
+        self.sent_seconds = 0.0
+        """When the present attempt was sent."""
+        self.first_piece_seconds = 0.0
+        """When the first piece of a reply has come since; 0 before."""
+        self.newest_ahead = 0
+        """The newest ticket whose long reply it waits behind; 0 until it has met such a reply."""
+        self.term = 0
+        """The term in which the target was the leader, as far as was known."""
+        self.unresolved = 0
+        """Attempts without a definite "not executed": while there are any, the batch may have been
+        executed, or may be later."""
+        self.results: list[Any] = []
+        """The pieces of a large reply that have arrived."""
+        self.poisoned: set[int] = set()
+        """Reads that can no longer be evaluated at their place (see `poison_reads`)."""
+        self.poisoned_after = 0
+        """The last attempt from which they still may be answered."""
+        self.wanted_attempt = -1
+        """The last attempt that a RECALL has named."""
+        self.recalled_attempt = -1
+        """The last attempt that the leader has handed back, since it waited for `locks`."""
+        self.locks: list[int] = []
+
+    def has_target(self) -> bool:
+        """Return whether the batch has been sent.
+
+        A method, since mypyc takes `target` for unchanged where it has just compared it.
+        """
+        return self.target is not None
+
+    def prolong(self, now_seconds: float, timeout_seconds: float) -> None:
+        """Begin anew to wait for its reply."""
+        self.sent_seconds = now_seconds
+        self.deadline_seconds = now_seconds + timeout_seconds
+
+    def take_portion(self, reply: Reply) -> bool:
+        """Take a piece of a reply if it is a portion of one result; tell whether it is."""
+        portion = reply.results[0] if len(reply.results) == 1 else None
+        if type(portion) is not list or not portion or portion[0] != PORTION:
+            return False
+        _, mark, position, values = portion
+        results = self.results
+        if not position:
+            if not reply.start:
+                results.clear()
+            if reply.start == len(results):
+                self._end_array(reply.start - 1)
+                results.append(LongArray(mark))
+        if reply.start == len(results) - 1:
+            array = results[-1]
+            if isinstance(array, LongArray):
+                array.take(position, values)
+        return True
+
+    def whole_results(self) -> list[Any]:
+        """Return the results when all pieces have arrived."""
+        for position in range(len(self.results)):
+            self._end_array(position)
+        return self.results[: len(self.slots)]
+
+    def _end_array(self, position: int) -> None:
+        """Make the result of an array whose pieces have all arrived, if there is such an array."""
+        if 0 <= position < len(self.slots):
+            array, slot = self.results[position], self.slots[position]
+            if isinstance(array, LongArray):
+                self.results[position] = array.result(slot.protocol, slot.reads_values())
+
+    def poison(self, index: int, after: int) -> None:
+        """Mark a read that must not be answered from attempts later than `after`."""
+        if not self.poisoned or after < self.poisoned_after:
+            self.poisoned_after = after
+        self.poisoned.add(index)
+
+    def is_too_late(self, attempt: int, *, is_duplicate: bool) -> bool:
+        """Whether the poisoned reads cannot be taken from the answer of this attempt.
+
+        Writes that this attempt has executed prove that later writes were not executed before.
+        """
+        return attempt > self.poisoned_after and (self.is_read or is_duplicate)
+
+
+class Route:
+    """One group as seen from one router."""
+
+    __slots__ = (
+        "arrivals",
+        "avoid_node",
+        "avoid_term",
+        "commands",
+        "connections",
+        "detour",
+        "detours",
+        "diverted",
+        "doubt_seconds",
+        "epoch",
+        "group",
+        "is_busy",
+        "is_dirty",
+        "is_held",
+        "leader",
+        "locked_seconds",
+        "main",
+        "members",
+        "needs_recall",
+        "next_member",
+        "others",
+        "outstanding",
+        "packed",
+        "packed_count",
+        "positions",
+        "recalled_count",
+        "sequence",
+        "session",
+        "slots",
+        "swept_seconds",
+        "term",
+        "units",
+        "waiting_since_seconds",
+        "writes",
+    )
+
+    def __init__(self, group: int, members: tuple[int, ...], own_node: int, session: int) -> None:
+        self.group = group
+        self.epoch = 0
+        """That of the slot table which has routed the waiting commands."""
+        self.set_members(members, own_node)
+        self.commands: list[list[bytes]] = []
+        self.slots: list[Replies] = []
+        self.positions: list[int] = []
+        self.writes: list[bool] = []
+        self.units: list[tuple[int, int]] = []
+        """(first, count): commands among these that are a batch of their own."""
+        self.packed: list[bytes] = []
+        """The blob of the oldest `packed_count` commands, if these are of a long unit."""
+        self.packed_count = 0
+        self.waiting_since_seconds = 0.0
+        """When the first of the commands came, or a tick earlier."""
+        self.arrivals: list[tuple[int, float]] = []
+        """(count, seconds): so many of the commands had come by that time."""
+        self.outstanding: deque[OutboundBatch] = deque()
+        self.session = session
+        self.sequence = 0
+        self.is_dirty = False
+        self.is_busy = False
+        """Whether the router checks the group with each tick."""
+        self.is_held = False
+        """Whether sending waits for the next tick, or for news of another leader."""
+        self.leader = 0
+        self.term = 0
+        self.avoid_node = 0
+        self.avoid_term = 0
+        self.next_member = 0
+        self.main: Route | None = None
+        """The route that connections take by default; None for lanes. See `detours.py`."""
+        self.detour = 0
+        self.detours: dict[int, Route] = {}
+        self.diverted: dict[CommandSource, Route] = {}
+        self.connections: list[CommandSource] = []
+        """Those that are diverted to this route."""
+        self.needs_recall = False
+        self.recalled_count = 0
+        """The first commands were recalled. No others join their batch, or they might starve."""
+        self.locked_seconds = float("-inf")
+        """When a batch was last known to wait for a lock."""
+        self.doubt_seconds = 0.0
+        """Until when a batch that has timed out may still wait at the leader."""
+        self.swept_seconds = 0.0
+
+    def with_detours(self) -> "list[Route]":
+        """Return this route and its detours."""
+        return [self, *self.detours.values()]
+
+    def is_being_recalled(self) -> bool:
+        """Tell whether no batch may follow: it would overtake those that are handed back."""
+        if not self.outstanding:
+            return False
+        last = self.outstanding[-1]
+        return last.wanted_attempt == last.attempt
+
+    def is_recalled(self) -> bool:
+        """Tell whether there are outstanding batches, and the leader has handed back all."""
+        batches = self.outstanding
+        return bool(batches) and all(each.recalled_attempt == each.attempt for each in batches)
+
+    def set_members(self, members: tuple[int, ...], own_node: int) -> None:
+        """Take note of the nodes that may lead the group."""
+        self.members = members
+        self.others = tuple(node for node in members if node != own_node)
+
+    def learn(self, leader: int, term: int) -> None:
+        """Take in a leader, unless one of a newer term is known."""
+        if leader and term >= self.term and (leader != self.leader or term != self.term):
+            self.leader = leader
+            self.term = term
+            self.is_held = False
+
+    def deny(self, node: int, term: int) -> None:
+        """Remember that `node` has denied to lead in `term`.
+
+        It may still win a later term, for example the term that it named in its refusal.
+        """
+        if node == self.leader and self.term <= term:
+            self.avoid_node = node
+            self.avoid_term = self.term
+
+    def forget_leader(self) -> None:
+        """Forget a leader that cannot be reached, so that other members are asked."""
+        self.leader = 0
+
+    def leader_or_zero(self) -> int:
+        """Return the leader, or 0 if none is known or it has denied to lead."""
+        if self.leader == self.avoid_node and self.term <= self.avoid_term:
+            return 0
+        return self.leader
+
+    def acknowledged_below(self) -> int:
+        """Return the sequence below which every result has come back to this router."""
+        for outbound in self.outstanding:
+            if not outbound.is_read:
+                return outbound.batch.sequence
+        return self.sequence + 1
+
+    def note_arrivals(self, now_seconds: float) -> None:
+        """Remember how many commands wait at this time."""
+        count = len(self.commands)
+        if self.arrivals and self.arrivals[-1][0] == count:
+            self.arrivals.pop()
+        self.arrivals.append((count, now_seconds))
+
+    def restart_wait(self, now_seconds: float) -> None:
+        """Let the commands that wait to be sent count as if they had come now."""
+        self.waiting_since_seconds = now_seconds
+        self.arrivals.clear()
+
+    def count_older(self, seconds: float) -> int:
+        """Count the commands that came before a time, and in the same tick."""
+        if self.waiting_since_seconds > seconds:
+            return 0
+        for place, by_seconds in self.arrivals:
+            if by_seconds > seconds:
+                return place
+        return len(self.commands)
+
+    def until_unit(self, count: int) -> tuple[int, bool]:
+        """Return how many of the oldest `count` commands a batch takes, and if they are a unit."""
+        first, size = self.units[0]
+        return (min(count, first), False) if first else (size, True)
+
+    def take(self, count: int) -> tuple[list[list[bytes]], list[Replies], list[int], list[bool]]:
+        """Remove and return the oldest `count` waiting commands with their places."""
+        arrivals = self.arrivals
+        self.recalled_count = max(0, self.recalled_count - count)
+        if self.units:
+            self.packed, self.packed_count = [], 0
+            self.units = [(first - count, size) for first, size in self.units if first >= count]
+        if count >= len(self.commands):
+            taken = self.commands, self.slots, self.positions, self.writes
+            self.commands, self.slots, self.positions, self.writes = [], [], [], []
+            if arrivals:
+                arrivals.clear()
+            return taken
+        while arrivals and arrivals[0][0] <= count:
+            self.waiting_since_seconds = arrivals.pop(0)[1]
+        arrivals[:] = [(place - count, seconds) for place, seconds in arrivals]
+        taken = (
+            self.commands[:count],
+            self.slots[:count],
+            self.positions[:count],
+            self.writes[:count],
+        )
+        del self.commands[:count]
+        del self.slots[:count]
+        del self.positions[:count]
+        del self.writes[:count]
+        return taken
+
+
+def poison_reads(outstanding: deque[OutboundBatch]) -> None:
+    """Mark the reads that a repetition could evaluate after a later write of their own connection.
+
+    A batch that is sent again may turn out to be executed already, and so may the batches behind
+    it: its reads would then see writes that the same connection sent after them. Such a read,
+    pipelined before a write and caught by a change of leader, is answered with an error instead of
+    a wrong value. Batches that were never sent, or turned away each time, cannot have been
+    executed.
+    """
+    later_writers: set[int] = set()
+    for outbound in reversed(outstanding):
+        if not outbound.unresolved:
+            _poison(outbound, later_writers, outbound.attempt)
+            continue
+        writes = outbound.batch.write_positions
+        is_write = set(range(len(outbound.slots))) if writes is None else set(writes)
+        for index in range(len(outbound.slots) - 1, -1, -1):
+            connection = id(outbound.slots[index].connection)
+            if index in is_write:
+                later_writers.add(connection)
+            elif connection in later_writers:
+                outbound.poison(index, outbound.attempt)
+
+
+def poison_overtaken(outstanding: deque[OutboundBatch], finished: OutboundBatch) -> None:
+    """Mark the reads of batches before `finished` whose connections have got replies from it.
+
+    Answers come in order unless one is lost. The batches before `finished` have been sent again or
+    will be, and their reads are then evaluated after later commands of the same connections.
+    """
+    moved = set(finished.moved)  # not executed: they are sent again in their turn
+    connections = {id(slot.connection) for at, slot in enumerate(finished.slots) if at not in moved}
+    for outbound in outstanding:
+        if outbound is finished:
+            return
+        _poison(outbound, connections, 0)
+
+
+def _poison(outbound: OutboundBatch, connections: set[int], after: int) -> None:
+    """Mark the reads of these connections for attempts later than `after`."""
+    if connections and outbound.batch.write_positions is not None:
+        writes = set(outbound.batch.write_positions)
+        for index, slot in enumerate(outbound.slots):
+            if index not in writes and id(slot.connection) in connections:
+                outbound.poison(index, after)

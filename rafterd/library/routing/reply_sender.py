@@ -1,0 +1,106 @@
+"""Replies on their way back to the routers that asked.
+
+The link to a router's shard is dialled by the first reply that needs it, so replies may have to
+wait until it is up, and behind large ones until there is room. What is lost all the same is asked
+for again: a router repeats a request whose answer is overdue.
+
+To post an item copies it. So of a reply that takes several items, one is posted in each round.
+"""
+
+from collections import deque
+from typing import Final, Protocol
+
+from rafter_transport.payload import Channel
+from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.engine.raft_sender import PeerLinks
+from rafterd.library.routing.requests import Reply, ReplyWriter, Request, encode_reply
+from rafterd.library.routing.router import Router
+
+WAITING_MAX: Final = 8192
+"""Replies that may wait for one link; a router has few batches of each group under way."""
+
+NO_ROOM: Final = "-ERR The reply is too large to be sent between shards"
+
+
+class ReplyLinks(PeerLinks, Protocol):
+    """The part of the exchanger that replies need."""
+
+    def is_up(self, node: int, shard: int) -> bool:
+        """Whether items can be posted to this shard."""
+
+    def has_pending(self, node: int, shard: int) -> bool:
+        """Whether items wait to leave for this shard: there will be more room than now."""
+
+
+class ReplySender(ReplyWriter):
+    """Brings the replies of one shard's groups to this shard's router, or to those of others.
+
+    On the shard's loop only.
+    """
+
+    def __init__(self, links: ReplyLinks, router: Router, scheduler: RoundScheduler) -> None:
+        self._links = links
+        self._router = router
+        self._scheduler = scheduler
+        self._waiting: dict[tuple[int, int], deque[Reply]] = {}
+
+    def write(self, request: Request, reply: Reply) -> None:
+        """Hand a reply to this shard's router, or post it for the next round to flush."""
+        origin = request.origin
+        if origin is None:
+            self._router.receive_reply(reply)
+            return
+        self._send(origin[0], origin[1], reply)
+        self._scheduler.schedule_flush()
+
+    def _send(self, node: int, shard: int, reply: Reply) -> None:
+        """Post a reply, or keep it until the link to that shard is up and has room."""
+        waiting = self._waiting.get((node, shard))
+        if waiting is None:
+            rest = self._post(node, shard, reply)
+            if rest is not None:
+                self._waiting[node, shard] = deque([rest])
+        elif len(waiting) < WAITING_MAX:
+            waiting.append(reply)
+
+    def send_waiting(self) -> bool:
+        """Send what waited for room; return whether the next flush has any of it.
+
+        Called in each tick, and in each round of the engine.
+        """
+        if not self._waiting:
+            return False
+        has_sent = False
+        for place, waiting in list(self._waiting.items()):
+            if not self._links.is_up(*place):
+                continue
+            while waiting:
+                rest = self._post(*place, waiting[0])
+                has_sent |= rest is not waiting[0]
+                if rest is not None:
+                    waiting[0] = rest
+                    break
+                waiting.popleft()
+            if not waiting:
+                del self._waiting[place]
+        return has_sent
+
+    def _post(self, node: int, shard: int, reply: Reply) -> Reply | None:
+        """Post the first item of a reply and return the rest, or the reply if it has to wait."""
+        links = self._links
+        item, rest = encode_reply(reply)
+        if links.post(node, shard, Channel.REPLY, item):
+            return rest
+        if not links.is_up(node, shard) or links.has_pending(node, shard):
+            return reply
+        # Over a limit: say so in its place, the other pieces may still go.
+        item[4] = [NO_ROOM] * len(item[4])
+        links.post(node, shard, Channel.REPLY, item)
+        return rest
+
+    def link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        """Send what waited for a link that came up; forget what one that broke would repeat."""
+        if is_up:
+            self.send_waiting()
+        else:
+            self._waiting.pop((node, shard), None)

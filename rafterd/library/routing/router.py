@@ -1,0 +1,804 @@
+"""The router: brings commands of this shard's connections to the leaders of their groups.
+
+For each group it gathers the commands of one turn of the loop into a batch and sends it to the
+shard that leads the group: in this process, over a link to another shard of this node, or to
+another node. At most `batches_outstanding_max` batches of a group are under way; commands that
+arrive meanwhile become the next, larger batch. Transactions cannot share a batch: so more are under
+way while there are any, and the leader joins them.
+
+Batches with writes carry (session, sequence, acknowledged-below). After a lost leader or a broken
+link every outstanding batch is sent again, in order, to the present leader: the state machine
+executes each sequence once and in order, so the client sees latency, not an error. A batch whose
+deadline passes is answered `-CLUSTERDOWN` if no attempt can have been executed, `-TIMEOUT`
+otherwise, and the router starts a new session for the group, since the old session may have a gap
+for ever.
+
+Order. All batches of a group go to the same leader, in order: a later batch never leaves before an
+earlier one. When an earlier batch was refused, all are taken back and sent again. Answers to the
+attempts before then count only where sessions keep the order: for batches without reads.
+
+Replies are taken in at once, but batches are not sent again from there: that waits for the next
+round, or for the next tick while no leader is known. So refusals are exchanged no faster than the
+ticks.
+
+The parts of this module decide about the same few fields of `Route` and `OutboundBatch`, and the
+order of those decisions is the point. Which commands go together is decided in `batch_forming.py`,
+where their leader is in `leader_lookup.py`, and who waits apart for locked keys in `detours.py`.
+"""
+
+import logging
+import secrets
+from collections.abc import Callable
+from itertools import takewhile
+from typing import Any, Final
+
+from rafter_core.log_event import LogEvent
+from rafter_core.slices import look_through_new_objects
+from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
+from rafter_kv.machine.batch import Batch
+from rafter_kv.machine.steps import FINISH, TOO_LATE, step_of
+from rafter_kv.script_requests import EFFECTS_LEVEL, RECALL, has_scripts
+from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
+from rafter_transport.payload import Channel
+from rafterd.kv_service.detours import (
+    ASIDE,
+    STAY_SECONDS,
+    Detours,
+    connections_on,
+    note_timeout,
+    return_idle,
+)
+from rafterd.kv_service.inquiry import take_over
+from rafterd.library.counters import Counter
+from rafterd.library.engine.environment import Buggify, never
+from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.engine.raft_sender import PeerLinks, ShardCounts
+from rafterd.library.placement import shard_of_group
+from rafterd.library.routing.batch_forming import (
+    BATCH_COMMANDS_MAX,
+    NO_WRITES,
+    form_batch,
+    pack_unit,
+)
+from rafterd.library.routing.group_service import GroupService
+from rafterd.library.routing.leader_lookup import LeaderLookup
+from rafterd.library.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
+from rafterd.library.routing.requests import (
+    CONFIRMATION_LEVEL,
+    Reply,
+    ReplyStatus,
+    Request,
+    encode_request,
+)
+from rafterd.library.shared import SharedState
+
+logger: Final = logging.getLogger(f"rafter.{__name__}")
+
+BATCHES_OUTSTANDING_MAX: Final = 2
+UNITS_OUTSTANDING_MAX: Final = 32
+"""Batches of a group that may be under way while some wait that have to be batches of their own."""
+ATTEMPTS_BY_TIME: Final = 4
+"""How often within its timeout a request is sent for want of an answer."""
+LONG_REPLY_SHARE: Final = 0.1
+"""A reply whose pieces have come for this part of the timeout is long: it delays other commands."""
+
+NO_LEADER: Final = "-CLUSTERDOWN No Raft leader for this key's group; nothing was executed"
+DAMAGED: Final = (
+    "-CLUSTERDOWN This key's group is not served: its log on this node is damaged, see the "
+    "server's own log; nothing was executed"
+)
+REMOVED: Final = (
+    "-CLUSTERDOWN This node was removed from the cluster: connect to another; nothing was executed"
+)
+UNKNOWN_OUTCOME: Final = (
+    "-TIMEOUT The outcome is unknown: the command may have been executed, or may be later"
+)
+READ_LOST: Final = (
+    "-TIMEOUT The leader changed while a later write of this connection was under way; "
+    "the read was not answered"
+)
+DISK_FULL: Final = "-MISCONF The disk of the group's leader is full; nothing was executed"
+TOO_MANY_SESSIONS: Final = "-BUSY The group has too many client sessions; nothing was executed"
+
+_REFUSALS: Final = {ReplyStatus.REFUSED: TOO_MANY_SESSIONS, ReplyStatus.DISK_FULL: DISK_FULL}
+_ENDS_SESSION: Final = (ReplyStatus.REFUSED, ReplyStatus.EXPIRED, ReplyStatus.DISK_FULL)
+
+
+class Router:
+    """Routes the commands of one shard. All methods run on the shard's loop."""
+
+    def __init__(
+        self,
+        *,
+        node: int,
+        shard: int,
+        routes: dict[int, tuple[int, ...]],
+        services: dict[int, GroupService],
+        links: PeerLinks,
+        shard_counts: ShardCounts,
+        shared: SharedState,
+        request_timeout_seconds: float,
+        now_seconds: Callable[[], float],
+        scheduler: RoundScheduler,
+        batches_outstanding_max: int = BATCHES_OUTSTANDING_MAX,
+        random_bits: Callable[[int], int] = secrets.randbits,
+        buggify: Buggify = never,
+    ) -> None:
+        self._buggify = buggify
+        self._random_bits = random_bits
+        self._batches_outstanding_max = batches_outstanding_max
+        self._node = node
+        self._shard = shard
+        self._services = services
+        self._links = links
+        self._shard_counts = shard_counts
+        self._shared = shared
+        self._counters = shared.counter_words(shard)
+        self._request_timeout_seconds = request_timeout_seconds
+        self._now_seconds = now_seconds
+        self.scheduler = scheduler
+        self._leaders = LeaderLookup(node, shared)
+        self._routes: dict[int, Route] = {}
+        for group, members in routes.items():
+            self.add_group(group, members)
+        self._detours = Detours(node, request_timeout_seconds, self._new_session)
+        # By group and lane.
+        self._lanes: dict[tuple[int, int], Route] = {}
+        self._lane_epochs: dict[int, int] = {}
+        # For the `Rerouter`: the epoch of its table, a table to install, and batches to reroute.
+        self.epoch = 0
+        self.newer_table: SlotTable | None = None
+        self.refused: list[OutboundBatch] = []
+        self.is_draining = False
+        self._dirty: list[Route] = []
+        # Groups with commands that wait or are under way, and some that had them lately.
+        self._busy: list[Route] = []
+        self._tickets: dict[int, OutboundBatch] = {}
+        # Since the last tick, by node and shard: the oldest ticket whose long reply has gone on.
+        self._arriving: dict[tuple[int, int], int] = {}
+        # Random, since replies to the process before a restart may still arrive.
+        self.newest_ticket = self.newest_answered = self.newest_awaited = random_bits(62)
+
+    def add_group(self, group: int, members: tuple[int, ...]) -> None:
+        """Take commands for a group from now on; `members` are the nodes to ask who leads."""
+        if group not in self._routes:
+            route = self._routes[group] = Route(group, members, self._node, self._new_session())
+            route.main = route
+
+    def set_members(self, group: int, members: tuple[int, ...]) -> None:
+        """Take note that a group has other members now."""
+        for route in [*self._routes[group].with_detours(), *self._lanes.values()]:
+            if route.group == group:
+                route.set_members(members, self._node)
+
+    @property
+    def feature_level(self) -> int:
+        """The feature level of the cluster."""
+        return self._shared.feature_level
+
+    def has_group(self, group: int) -> bool:
+        """Tell whether commands may be submitted to a group."""
+        return group in self._routes
+
+    def learn(self, table: SlotTable) -> None:
+        """Keep a slot table for the next round, if it is the newest."""
+        newer = self.newer_table
+        if table.epoch > (self.epoch if newer is None else newer.epoch):
+            self.newer_table = table
+            self.scheduler.schedule()
+
+    def end_drain(self, groups: set[int]) -> bool:
+        """Move the routes of groups to the current epoch, if all of them are idle; tell if so."""
+        routes = [route for group in groups for route in self._routes[group].with_detours()]
+        self.is_draining = any(route.outstanding or route.commands for route in routes)
+        if not self.is_draining:
+            for route in routes:
+                route.epoch = self.epoch
+        return not self.is_draining
+
+    def busy_connections(self) -> set[CommandSource]:
+        """Return the connections that have unanswered commands, except on lanes."""
+        return {each for route in self._busy if route.main for each in connections_on(route)}
+
+    def begin_lane(self, lane: int) -> None:
+        """Take note that the next transaction on a lane goes by the current slot table."""
+        self._lane_epochs[lane] = self.epoch
+
+    # From connections -------------------------------------------------------------------------
+
+    def submit(
+        self,
+        group: int,
+        command: list[bytes],
+        is_write: bool,
+        slot: Replies,
+        position: int,
+    ) -> None:
+        """Take one command; its result goes to `slot.replies[position]` later.
+
+        The `submit` of `rafter_kv.front_end.front_end.FrontEnd`: `RespConnection` calls it.
+        """
+        route = self._routes[group]
+        if route.diverted:
+            route = route.diverted.get(slot.connection, route)
+        if not route.commands:
+            route.waiting_since_seconds = self._now_seconds()
+        route.commands.append(command)
+        route.slots.append(slot)
+        route.positions.append(position)
+        route.writes.append(is_write)
+        if not route.is_dirty:
+            self._mark(route)
+
+    def submit_together(
+        self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
+    ) -> None:
+        """Take commands that are executed at one moment; their results go from `first` on.
+
+        They are a batch of their own, for which the leader may take several turns of its loop.
+        """
+        route = self._routes[group]
+        self._take_unit(route.diverted.get(slot.connection, route), commands, is_write, slot, first)
+
+    def submit_on_lane(
+        self, lane: int, group: int, commands: list[list[bytes]], slot: Replies
+    ) -> None:
+        """Take a step of a transaction, whose results go to `slot`.
+
+        It is a batch of writes, and no batch that is not on the same lane delays it.
+        """
+        self._take_unit(self._lane_route(lane, group), commands, True, slot, 0)
+
+    def call_on_lane(
+        self, lane: int, group: int, commands: list[list[bytes]], slot: Replies
+    ) -> None:
+        """Send a batch that the log does not see, without waiting for a round or a wave."""
+        route, count = self._lane_route(lane, group), len(commands)
+        self.newest_ticket += 1
+        batch = Batch(group, route.session, 0, 0, commands, [], NO_WRITES)
+        deadline_seconds = self._now_seconds() + self._request_timeout_seconds
+        outbound = OutboundBatch(
+            route, self.newest_ticket, batch, [slot] * count, [*range(count)], deadline_seconds
+        )
+        self._tickets[outbound.ticket] = outbound
+        route.outstanding.append(outbound)
+        self._watch(route)
+        self._send_waiting(route)
+        if slot.waiting:
+            self.scheduler.schedule_flush()
+
+    def _lane_route(self, lane: int, group: int) -> Route:
+        route = self._lanes.get((group, lane))
+        if route is None:
+            members = self._routes[group].members
+            route = Route(group, members, self._node, self._new_session())
+            self._lanes[group, lane] = route
+        route.epoch = self._lane_epochs.get(lane, 0)
+        return route
+
+    def is_unreachable(self, lane: int, group: int) -> bool:
+        """Tell whether a lane finds no leader of a group, or has to repeat its step."""
+        route = self._lanes[group, lane]
+        is_repeated = any(each.attempt > 1 or each.target is None for each in route.outstanding)
+        return is_repeated or not self._leaders.find(route)
+
+    def close_lanes(self, lanes: set[int]) -> None:
+        """Forget the sessions of lanes on which nothing is under way."""
+        for place in [place for place in self._lanes if place[1] in lanes]:
+            route = self._lanes[place]
+            if not (route.outstanding or route.commands):
+                del self._lanes[place]
+
+    def _take_unit(
+        self, route: Route, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
+    ) -> None:
+        count = len(commands)
+        if not route.commands:
+            route.waiting_since_seconds = self._now_seconds()
+        route.units.append((len(route.commands), count))
+        route.commands += commands
+        route.slots += [slot] * count
+        route.positions += range(first, first + count)
+        route.writes += [is_write] * count
+        if not route.is_dirty:
+            self._mark(route)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no command waits for its result."""
+        return not self._tickets and not any(route.commands for route in self._busy)
+
+    # The round --------------------------------------------------------------------------------
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `form_batches` would look at any group."""
+        return bool(self._dirty)
+
+    def form_batches(self) -> None:
+        """Form and send the batches of this round, before the engine looks at its groups."""
+        dirty = self._dirty
+        self._dirty = []
+        for route in dirty:
+            route.is_dirty = False
+            if route.outstanding:
+                self._follow_leader(route)
+                self._avoid_locks(route)
+            while (
+                route.commands
+                and not route.is_being_recalled()
+                and (
+                    len(route.outstanding) < self._batches_outstanding_max
+                    or (route.units and len(route.outstanding) < UNITS_OUTSTANDING_MAX)
+                )
+                and self._leaders.find(route)
+            ):
+                if route.units and not pack_unit(route):
+                    if not route.is_dirty:
+                        self._mark(route)
+                    break
+                self._form(route)
+                self._send_waiting(route)
+
+    def _avoid_locks(self, route: Route) -> None:
+        """Recall the batches of a route that wait for locks, or divert them once all are back."""
+        is_wanted, route.needs_recall = route.needs_recall, False
+        if is_wanted and route.outstanding:
+            self._recall(route.outstanding[-1])
+        if route.is_recalled():
+            self._take_back(route)
+            for outbound in route.outstanding:
+                outbound.recalled_attempt = -1
+            if route.main is not None:
+                self._detours.divert(route, self._tickets, self._now_seconds())
+            for each in (route.main or route).with_detours():
+                if (each.commands or each.outstanding) and not each.is_dirty:
+                    self._mark(each)
+
+    def _recall(self, last: OutboundBatch) -> None:
+        route, target = last.route, last.target
+        if target is None:
+            return
+        last.wanted_attempt = last.attempt
+        batch = Batch(route.group, 0, 0, 0, [[RECALL, b"%d" % last.attempt]], [], NO_WRITES)
+        request = Request(batch, last.ticket, 0, None)
+        request.detour = route.detour
+        if target != (self._node, self._shard):
+            self._links.post(*target, Channel.REQUEST, encode_request(request))
+        elif route.group in self._services:
+            self._services[route.group].submit(request)
+
+    def _mark(self, route: Route) -> None:
+        """Form batches of a group in the coming round; it must not be marked already."""
+        route.is_dirty = True
+        self._dirty.append(route)
+        self._watch(route)
+        self.scheduler.schedule()
+
+    def _watch(self, route: Route) -> None:
+        """Have each tick look at a route until it is idle."""
+        if not route.is_busy:
+            route.is_busy = True
+            self._busy.append(route)
+
+    def _form(self, route: Route) -> None:
+        """Form one batch of the oldest commands, which waits to be sent then."""
+        count_max = 1 if self._buggify("router.small_batch") else BATCH_COMMANDS_MAX
+        recalled_count = route.recalled_count
+        count_max = min(count_max, recalled_count or count_max)
+        self.newest_ticket += 1
+        outbound = form_batch(route, self.newest_ticket, count_max, self._request_timeout_seconds)
+        self._tickets[outbound.ticket] = outbound
+        route.outstanding.append(outbound)
+        if step_of(outbound.batch.commands)[0] != FINISH and not route.detour:
+            self.newest_awaited = outbound.ticket
+        if recalled_count:
+            return  # they were counted before
+        count = len(outbound.slots)
+        write_positions = outbound.batch.write_positions
+        write_count = count if write_positions is None else len(write_positions)
+        counters = self._counters
+        counters[Counter.WRITES_TOTAL] += write_count
+        counters[Counter.READS_TOTAL] += count - write_count
+
+    def _follow_leader(self, route: Route) -> None:
+        """Send the batches that wait; first take back all if the leader has changed."""
+        leader = self._leaders.find(route)
+        target = route.outstanding[0].target
+        if leader and target is not None and target[0] != leader:
+            self._take_back(route)
+        self._send_waiting(route)
+
+    def _is_overdue(self, outbound: OutboundBatch, now_seconds: float) -> bool:
+        """Whether an answer over a link should have come by now.
+
+        The answer comes over another link than the request, the link that the leader's shard dials:
+        it can be lost while the link of the request stays up.
+        """
+        return (
+            outbound.target not in (None, (self._node, self._shard))
+            and outbound.sent_seconds + self._request_timeout_seconds / ATTEMPTS_BY_TIME
+            < now_seconds
+        )
+
+    def _take_back(self, route: Route) -> None:
+        """Let every outstanding batch of a group wait to be sent again."""
+        for outbound in route.outstanding:
+            outbound.target = None
+            outbound.first_attempt = outbound.attempt + 1
+
+    def _repeat(self, route: Route) -> None:
+        """Send all batches again to the same shard; the answer to any attempt counts."""
+        poison_reads(route.outstanding)
+        for outbound in list(route.outstanding):
+            if outbound.target is not None:
+                self._send(outbound)
+
+    def _send_waiting(self, route: Route) -> None:
+        """Send the batches that wait to be sent, in order, up to the first that cannot go."""
+        if route.is_held:
+            return
+        first = route.outstanding[0] if route.outstanding else None
+        if first is not None and first.target is None and first.attempt:
+            poison_reads(route.outstanding)
+        for outbound in list(route.outstanding):
+            if outbound.target is None:
+                self._send(outbound)
+                if not outbound.has_target():
+                    return
+
+    def _send(self, outbound: OutboundBatch) -> None:
+        """Send one attempt; without a leader or a link the batch goes on waiting."""
+        outbound.results = []
+        outbound.first_piece_seconds = 0.0
+        route = outbound.route
+        node = self._leaders.find(route)
+        if not node:
+            return
+        shards = self._shared.shards if node == self._node else self._shard_counts.shard_count(node)
+        if shards is None:
+            self._leaders.pass_over(route, node)
+            return
+        target = (node, shard_of_group(route.group, shards))
+        request = Request(outbound.batch, outbound.ticket, outbound.attempt + 1, None)
+        request.epoch, request.detour = outbound.epoch, route.detour
+        if route.main is None and not (outbound.is_read or step_of(outbound.batch.commands)[0]):
+            request.detour = ASIDE if self.feature_level >= EFFECTS_LEVEL else 0
+        if outbound.is_read and node != self._node:
+            request.confirmation = self._confirmation(outbound, node)
+        if target == (self._node, self._shard):
+            service = self._services.get(route.group)
+            if service is None:  # the leader that others name ended with the process before
+                route.deny(node, route.term)
+                return
+            self._count_attempt(outbound, target)
+            service.submit(request)
+        elif self._links.post(*target, Channel.REQUEST, encode_request(request)):
+            self._count_attempt(outbound, target)
+            outbound.sent_seconds = self._now_seconds()
+            self._counters[Counter.FORWARDED_TOTAL] += len(outbound.slots)
+        else:
+            self._leaders.pass_over(route, node)
+
+    def _confirmation(self, outbound: OutboundBatch, leader: int) -> tuple[int, int] | None:
+        """Return what may spare reads their round, unless they would overtake an earlier batch."""
+        route = outbound.route
+        if self._shared.feature_level < CONFIRMATION_LEVEL or route.outstanding[0] is not outbound:
+            return None
+        service = self._services.get(route.group)
+        return None if service is None else service.confirm(leader)
+
+    def _count_attempt(self, outbound: OutboundBatch, target: tuple[int, int]) -> None:
+        outbound.attempt += 1
+        outbound.unresolved += 1
+        outbound.target = target
+        outbound.term = outbound.route.term
+
+    # Replies ----------------------------------------------------------------------------------
+
+    def receive_reply(self, reply: Reply) -> None:
+        """Take the reply to a request of this router, or a piece of it. Called by `ReplySender`."""
+        outbound = self._tickets.get(reply.ticket)
+        if outbound is None or not reply.attempt:  # attempt 0 is a RECALL that found no group
+            return
+        route = outbound.route
+        status = reply.status
+        is_current = reply.attempt >= outbound.first_attempt
+        if status is ReplyStatus.DONE or status is ReplyStatus.DUPLICATE:
+            if is_current or (
+                # An earlier attempt. Sessions keep the order of writes, but not of reads.
+                outbound.batch.write_positions is None and not reply.start and reply.is_last
+            ):
+                self._take_results(outbound, reply)
+            return
+        route.learn(reply.leader, reply.term)
+        if status is not ReplyStatus.LOST and status is not ReplyStatus.BLOCKED:
+            outbound.unresolved -= 1
+        target = outbound.target
+        if not is_current or target is None:
+            return  # an attempt that was taken back; it will be sent again, or was
+        if status is ReplyStatus.BLOCKED:
+            self.newest_answered = max(self.newest_answered, reply.ticket)
+            if self._detours.take_report(outbound, reply.results[0], self._now_seconds()):
+                route.needs_recall = True
+        elif status is ReplyStatus.RECALLED:
+            outbound.recalled_attempt, outbound.locks = reply.attempt, reply.results[0]
+        elif status in _ENDS_SESSION:
+            self._replace_session(outbound, status)
+        elif status is ReplyStatus.GAP:
+            if any(not o.is_read for o in _before(route, outbound)):
+                self._take_back(route)
+            else:
+                self._replace_session(outbound, status)
+        else:
+            self._wait_for_leader(outbound, target[0], reply)
+        if route.outstanding and not route.is_dirty:
+            self._mark(route)
+
+    def _wait_for_leader(self, outbound: OutboundBatch, node: int, reply: Reply) -> None:
+        """Wait for another leader, or until the present leader accepts proposals again."""
+        route = outbound.route
+        self._take_back(route)
+        if reply.leader != node:
+            if reply.attempt == outbound.attempt:  # an earlier one may precede its election
+                route.deny(node, outbound.term)
+            route.next_member += 1
+            if route.leader_or_zero():
+                return
+        route.is_held = True
+
+    def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
+        results = reply.results
+        if reply.start or not reply.is_last:
+            is_portion = outbound.take_portion(reply)
+            if not reply.is_last and outbound.target != (self._node, self._shard):
+                look_through_new_objects()  # as the slices do in the shard that makes the reply
+            if is_portion or not (results or reply.is_last):
+                self._piece_arrived(outbound, reply)
+                return
+            if not reply.start:
+                outbound.results = []
+            elif reply.start != len(outbound.results):
+                return  # a piece of an incomplete reply; that of another attempt starts at 0
+            outbound.results.extend(results)
+            if not reply.is_last:
+                self._piece_arrived(outbound, reply)
+                return
+            results = outbound.whole_results()
+        if len(results) != len(outbound.slots):
+            logger.error(
+                LogEvent(
+                    "wrong number of results",
+                    group=outbound.route.group, commands=len(outbound.slots), results=len(results),
+                )
+            )  # fmt: skip
+            self._fail(outbound, UNKNOWN_OUTCOME)
+            return
+        if outbound.poisoned and outbound.is_too_late(
+            reply.attempt, is_duplicate=reply.status is ReplyStatus.DUPLICATE
+        ):
+            results = [
+                READ_LOST if index in outbound.poisoned else result
+                for index, result in enumerate(results)
+            ]
+            self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.poisoned)
+        if reply.table:
+            self._note_moved(outbound, results, reply.table)
+        outbound.route.doubt_seconds = 0.0
+        self._finish(outbound, results)
+
+    def _note_moved(self, outbound: OutboundBatch, results: list[Any], table: bytes) -> None:
+        """Leave refused commands to the `Rerouter`. A transaction on a lane restarts by itself."""
+        if MOVED in results:
+            self.learn(unpack_table(table))
+            if outbound.route.main is not None:
+                outbound.moved = [at for at, result in enumerate(results) if result == MOVED]
+                self.refused.append(outbound)
+                self.is_draining = True
+
+    def _piece_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
+        """Wait anew for a reply that is on its way. The other groups do not wait for its end."""
+        ticket, target = outbound.ticket, outbound.target
+        self.newest_answered = max(self.newest_answered, ticket)
+        now_seconds, timeout_seconds = self._now_seconds(), self._request_timeout_seconds
+        outbound.prolong(now_seconds, timeout_seconds)
+        outbound.first_piece_seconds = outbound.first_piece_seconds or now_seconds
+        if now_seconds - outbound.first_piece_seconds < timeout_seconds * LONG_REPLY_SHARE:
+            return
+        outbound.route.restart_wait(now_seconds)
+        if reply.results and target is not None:
+            self._arriving[target] = min(ticket, self._arriving.get(target, ticket))
+
+    def _prolong_behind_pieces(self, now_seconds: float) -> None:
+        """Wait anew for the replies that may stand behind a long reply on its link.
+
+        A lost reply must be asked for in the end. So a batch waits only for the long replies to
+        batches that were formed when it first had to.
+        """
+        for outbound in self._tickets.values():
+            ticket = None if outbound.target is None else self._arriving.get(outbound.target)
+            if ticket is not None:
+                outbound.newest_ahead = outbound.newest_ahead or self.newest_ticket
+                if ticket <= outbound.newest_ahead:
+                    outbound.prolong(now_seconds, self._request_timeout_seconds)
+                    outbound.route.restart_wait(now_seconds)
+        self._arriving.clear()
+
+    def _finish(self, outbound: OutboundBatch, results: list[Any]) -> None:
+        """Hand the results to the slots and make room for the route's next batch."""
+        ticket = outbound.ticket
+        del self._tickets[ticket]
+        if ticket > self.newest_answered:
+            self.newest_answered = ticket
+        route = outbound.route
+        if route.outstanding[0] is outbound:
+            route.outstanding.popleft()
+        else:
+            poison_overtaken(route.outstanding, outbound)
+            route.outstanding.remove(outbound)
+        if route.detour:
+            return_idle(route, self._now_seconds())
+        if not outbound.moved:
+            deliver(outbound.slots, outbound.positions, results)
+        else:
+            for at in sorted({*range(len(results))} - {*outbound.moved}):
+                deliver((outbound.slots[at],), (outbound.positions[at],), (results[at],))
+        if self.is_draining:
+            self.scheduler.schedule()
+        if (route.commands or route.is_being_recalled()) and not route.is_dirty:
+            self._mark(route)
+
+    def _fail(self, outbound: OutboundBatch, error: str) -> None:
+        if error == UNKNOWN_OUTCOME:
+            note_timeout(outbound.route, self._now_seconds())
+            self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.slots)
+        self._finish(outbound, [error] * len(outbound.slots))
+
+    def _replace_session(self, outbound: OutboundBatch, status: ReplyStatus) -> None:
+        """Begin a new session: under the present session `outbound` will never be executed.
+
+        The group has forgotten the session, as it was idle for too long, or cannot accept it.
+        Batches that were certainly not executed move to the new session. That includes all behind a
+        batch that was never executed.
+        """
+        route = outbound.route
+        is_certain = not outbound.unresolved
+        self._start_session(route)
+        is_behind = False
+        for waiting in list(route.outstanding):
+            is_behind = is_behind or waiting is outbound
+            if waiting.is_read:
+                continue
+            if waiting.unresolved and not (is_certain and is_behind):
+                self._fail(waiting, UNKNOWN_OUTCOME)
+            elif waiting is outbound and status in _REFUSALS:
+                self._fail(waiting, _REFUSALS[status])
+            else:
+                route.sequence += 1
+                waiting.batch = _renumbered(waiting.batch, route.session, route.sequence)
+        self._take_back(route)
+
+    def _start_session(self, route: Route) -> None:
+        route.session = self._new_session()
+        route.sequence = 0
+
+    def _new_session(self) -> int:
+        """Return a session id that no router has used."""
+        return self._random_bits(63)
+
+    # Repetition -------------------------------------------------------------------------------
+
+    def link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        """Send again the batches that a broken link may have lost, or that waited for this link."""
+        target = (node, shard)
+        for route in list(self._busy):
+            if not route.outstanding:
+                continue
+            if is_up:
+                if route.outstanding[-1].target is None:
+                    route.is_held = False
+                    self._send_waiting(route)
+            elif any(o.target == target for o in route.outstanding):
+                if _may_crash_leaders(route, target):
+                    self._time_out(route)
+                    continue
+                self._take_back(route)
+                self._send_waiting(route)
+
+    def leader_changed(self, group: int) -> None:
+        """Send in the coming round what waits for the next leader of a group, which is known now.
+
+        Without this call it would wait for the next tick, as it does where no replica runs.
+        """
+        route = self._routes.get(group)
+        if route is None or route.is_dirty:
+            return
+        if route.outstanding or route.commands:
+            self._mark(route)
+
+    def tick(self) -> None:
+        """Try again to reach leaders, and answer commands that have waited too long."""
+        now_seconds = self._now_seconds()
+        if self._arriving:
+            self._prolong_behind_pieces(now_seconds)
+        is_removed = self._shared.is_removed
+        # The others do not speak to a node that has left.
+        timeout_seconds = 0.0 if is_removed else self._request_timeout_seconds
+        if self.is_draining:
+            self.scheduler.schedule()
+        busy = self._busy
+        self._busy = []
+        for route in busy:
+            route.is_held = False
+            if route.detour:
+                return_idle(route, now_seconds)
+            if not (route.outstanding or route.commands or route.is_dirty or route.connections):
+                route.is_busy = False
+                continue
+            self._busy.append(route)
+            if route.outstanding:
+                if is_removed or any(o.deadline_seconds <= now_seconds for o in route.outstanding):
+                    self._time_out(route)
+                else:
+                    self._follow_leader(route)
+                    if any(self._is_overdue(o, now_seconds) for o in route.outstanding):
+                        self._repeat(route)
+            if route.commands:
+                late_count = route.count_older(now_seconds - timeout_seconds)
+                if late_count:
+                    self._fail_waiting(route, self._unanswered(route), late_count)
+                elif self._leaders.is_beyond_repair(route):
+                    self._fail_waiting(route, DAMAGED, len(route.commands))
+                if route.commands:
+                    route.note_arrivals(now_seconds)
+                    if not route.is_dirty:
+                        self._mark(route)
+
+    def _time_out(self, route: Route) -> None:
+        """Answer all outstanding batches of a group and leave its session behind."""
+        inquiry = take_over(route, self._node, self.newest_ticket, self._now_seconds())
+        for repeated in inquiry.outstanding:  # the next tick sends them
+            self.newest_ticket = repeated.ticket
+            self._tickets[repeated.ticket] = repeated
+            self._watch(inquiry)
+        for outbound in list(route.outstanding):
+            is_unknown = outbound.unresolved and not outbound.is_read
+            self._fail(outbound, UNKNOWN_OUTCOME if is_unknown else self._unanswered(route))
+        self._start_session(route)
+        # The node that was asked does not answer.
+        self._leaders.pass_over(route, route.leader)
+
+    def _unanswered(self, route: Route) -> str:
+        if self._now_seconds() < route.locked_seconds + STAY_SECONDS:
+            return TOO_LATE
+        return REMOVED if self._shared.is_removed else NO_LEADER
+
+    def _fail_waiting(self, route: Route, error: str, count: int) -> None:
+        """Answer the oldest commands of a group that were never sent."""
+        _, slots, positions, _ = route.take(count)
+        deliver(slots, positions, [error] * len(slots))
+
+
+def _may_crash_leaders(route: Route, target: tuple[int, int]) -> bool:
+    """Note that a shard was lost; tell whether it is the second to be lost with the same script.
+
+    The first may have been killed, which clients should not notice.
+    """
+    is_second = False
+    for outbound in route.outstanding:
+        if outbound.target == target and has_scripts(outbound.batch.commands):
+            is_second = is_second or outbound.lost_with not in (None, target)
+            outbound.lost_with = target
+    return is_second
+
+
+def _before(route: Route, outbound: OutboundBatch) -> list[OutboundBatch]:
+    """Return the outstanding batches before `outbound`."""
+    return list(takewhile(lambda earlier: earlier is not outbound, route.outstanding))
+
+
+def _renumbered(batch: Batch, session: int, sequence: int) -> Batch:
+    """Return `batch` under another session; the old object may stand in an entry."""
+    return Batch(
+        batch.group, session, sequence, 1, batch.commands, batch.write_positions, batch.blob
+    )

@@ -1,0 +1,119 @@
+"""Transactions that nobody else ends, as the leaders of their groups end them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.machine.steps import FINISH, NO_ROOM, RESOLVE, UNKNOWN
+from rafter_kv.results import OK, Result
+from rafter_kv.state.transactions import Outcome
+from rafterd.kv_service.in_doubt import UnfinishedTransactions
+from rafterd.kv_service.lanes import LANES_MAX, RouterLanes
+from rafterd.library.routing.clock import Clock
+from rafterd.library.routing.group_time import GroupTime
+
+
+class Service:
+    """A group whose transactions have all grown old."""
+
+    has_transactions = True
+    has_leases = False
+    time = GroupTime(Clock(lambda: 7.0, lambda: 5.0))
+
+    def __init__(self) -> None:
+        self.holds: list[tuple[int, int]] = []
+        self.outcomes: list[tuple[int, Outcome]] = []
+        self.waiting_count = 0
+
+    @property
+    def holding_count(self) -> int:
+        return len(self.holds)
+
+    def old_holds(self) -> list[tuple[int, int]]:
+        return self.holds
+
+    def old_outcomes(self, _age_ms: int) -> list[tuple[int, Outcome]]:
+        return self.outcomes
+
+
+class Shard:
+    """The leader of group 1, and the steps that it sends."""
+
+    feature_level = 1
+
+    def __init__(self) -> None:
+        self.steps: list[tuple[int, list[list[bytes]], Replies]] = []
+        router: Any = self
+        clock: Any = None
+        self.lanes = RouterLanes(router, clock, lambda _: 0, 1 << 20)
+        self.service = Service()
+        services: Any = {1: self.service}
+        self.unfinished = UnfinishedTransactions(self.lanes, services)
+
+    def begin_lane(self, lane: int) -> None:
+        pass
+
+    def submit_on_lane(
+        self, _lane: int, group: int, commands: list[list[bytes]], slot: Replies
+    ) -> None:
+        self.steps.append((group, commands, slot))
+
+    def answer(self, result: Result = OK) -> list[tuple[int, list[list[bytes]]]]:
+        """Answer the steps under way; return what each group was to do behind TOGETHER."""
+        steps, self.steps = self.steps, []
+        for _, commands, slot in steps:
+            slot.replies = [result if result == UNKNOWN else OK, *[result] * (len(commands) - 1)]
+            slot.complete()
+        return [(group, commands[1:]) for group, commands, _ in steps]
+
+
+def test_a_hold_ends_as_home_says() -> None:
+    cases: list[tuple[list[Result], list[list[bytes]]]] = [
+        ([0], [[FINISH, b"7", b"0"]]),
+        ([1, [[b"DEL", b"k"]]], [[FINISH, b"7", b"1"], [b"DEL", b"k"]]),
+    ]
+    for answer, last in cases:
+        shard = Shard()
+        shard.service.holds = [(7, 3)]
+        shard.unfinished.look()
+        shard.unfinished.look()
+        if answer[0]:  # its shard has another second
+            assert shard.answer(answer) == [(3, [[RESOLVE, b"7", b"1"]])]
+            assert not shard.steps
+            shard.unfinished.look()
+        assert shard.answer(answer) == [(3, [[RESOLVE, b"7", b"1"]])]
+        assert shard.answer() == [(1, last)]
+        assert shard.lanes.under_way == 0
+
+
+def test_home_is_asked_again_if_it_has_no_room_to_remember() -> None:
+    shard = Shard()
+    shard.service.holds = [(7, 3)]
+    for _ in range(2):
+        shard.unfinished.look()
+        assert shard.answer(NO_ROOM) == [(3, [[RESOLVE, b"7", b"1"]])]
+        assert not shard.steps
+
+
+def test_an_outcome_is_told_to_all_others_and_forgotten() -> None:
+    shard = Shard()
+    shard.service.outcomes = [(7, Outcome(0, [3, 4], {3: [(b"DEL", b"k")]}))]
+    shard.unfinished.look()
+    assert shard.answer(UNKNOWN) == [(4, [[FINISH, b"7", b"1"]])]
+    assert shard.answer() == [(3, [[FINISH, b"7", b"1"], [b"DEL", b"k"]])]
+    shard.lanes.tick()
+    assert shard.answer() == [(1, [[b"RAFTER.FORGET", b"7"]])]
+
+
+def test_without_a_free_lane_it_is_tried_later() -> None:
+    shard = Shard()
+    lanes = [shard.lanes.take() for _ in range(LANES_MAX)]
+    shard.service.holds = [(7, 3)]
+    shard.service.outcomes = [(8, Outcome(0, [3], {})), (9, Outcome(0, [], {}))]
+    shard.unfinished.look()
+    assert not shard.steps
+    assert shard.lanes.under_way == LANES_MAX
+    shard.lanes.give_back(lanes[0])
+    assert shard.lanes.take() == lanes[0]
+    assert not shard.lanes.take()

@@ -1,0 +1,190 @@
+"""The machine of a program behind sessions: once, in order, and restored."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+import msgpack
+import pytest
+
+from rafter_core.state_machine import Update
+from rafter_kv.machine.batch import Batch, BatchError, pack_payload
+from rafter_kv.state.sessions import BatchStatus
+from rafterd.library.api.session_machine import (
+    COMMAND,
+    FOUND,
+    QUERY,
+    WANT,
+    MachineError,
+    SessionMachine,
+    Wanted,
+    check_commands,
+    pack_nodes,
+)
+from tests.daemon.library.machines import Counter, Ledger
+
+FOUNDERS = (1, 2, 3)
+
+
+class Log:
+    """Makes entries, and has machines apply them as replicas would."""
+
+    def __init__(self) -> None:
+        self.updates: list[Update] = []
+
+    def write(self, *batches: tuple[int, int, list[list[bytes]]]) -> Update:
+        made = [Batch(1, session, sequence, 1, commands) for session, sequence, commands in batches]
+        index = len(self.updates) + 1
+        self.updates.append(Update(index, pack_payload(1000 * index, made)))
+        return self.updates[-1]
+
+
+def make(machine: Any = None, founders: Iterable[int] = FOUNDERS) -> SessionMachine:
+    return SessionMachine(1, machine or Counter(), founders, lambda *_: None)
+
+
+def add(*numbers: int) -> list[list[bytes]]:
+    return [[COMMAND, b"%d" % number] for number in numbers]
+
+
+def results(machine: SessionMachine, update: Update) -> list[Any]:
+    (outcomes,) = machine.update([update])
+    return [
+        (outcome.status, [result and msgpack.unpackb(result) for result in outcome.results])
+        for outcome in outcomes  # type: ignore[attr-defined]
+    ]
+
+
+def test_a_batch_that_comes_again_has_its_results_and_is_not_executed_again() -> None:
+    machine, log = make(), Log()
+    assert results(machine, log.write((7, 1, add(1, 2)))) == [(BatchStatus.RUN, [1, 3])]
+    assert results(machine, log.write((7, 1, add(1, 2)))) == [(BatchStatus.DUPLICATE, [1, 3])]
+    assert machine.machine.query("commands") == 2
+
+
+def test_all_commands_of_an_entry_reach_the_machine_at_once_in_their_order() -> None:
+    calls: list[list[bytes]] = []
+
+    class Recorder(Counter):
+        def apply(self, commands: Any) -> list[int]:
+            calls.append([*commands])
+            return super().apply(commands)
+
+    machine, log = make(Recorder()), Log()
+    log.write((7, 1, add(1)), (8, 1, add(2, 3)), (7, 1, add(1)))
+    assert results(machine, log.updates[0]) == [
+        (BatchStatus.RUN, [1]),
+        (BatchStatus.RUN, [3, 6]),
+        (BatchStatus.DUPLICATE, [1]),
+    ]
+    assert calls == [[b"1", b"2", b"3"]]
+
+
+def test_reads_in_a_batch_with_writes_have_their_places() -> None:
+    machine = make()
+    question = [QUERY, msgpack.packb("value")]
+    batch = Batch(1, 7, 1, 1, [question, *add(5), question], [1])
+    update = Update(1, pack_payload(1, [batch]), [batch])
+    assert results(machine, update) == [(BatchStatus.RUN, [5, 5, 5])]
+    assert machine.lookup(([question], 0)) == [msgpack.packb(5)]
+
+
+def test_a_snapshot_brings_state_sessions_and_what_nodes_are_to_be() -> None:
+    machine, log = make(), Log()
+    log.write((7, 1, add(1)))
+    log.write((7, 2, [[WANT, b"4", b"host:1", b"voter"], [FOUND, pack_nodes(FOUNDERS)]]))
+    machine.update(log.updates)
+    image = b"".join(machine.save_snapshot(machine.prepare_snapshot()))
+    heard: list[object] = []
+    restored = SessionMachine(1, Counter(), FOUNDERS, lambda *news: heard.append(news))
+    # Chunks are cut anew on their way.
+    restored.recover_from_snapshot(image[at : at + 3] for at in range(0, len(image), 3))
+    assert heard == [(4, Wanted("host:1", "voter"))]
+    assert restored.hash() == machine.hash()
+    assert results(restored, log.write((7, 1, add(1)))) == [(BatchStatus.DUPLICATE, [1])]
+    assert results(restored, log.write((7, 3, add(1)))) == [(BatchStatus.RUN, [2])]
+
+
+def test_a_session_that_was_forgotten_before_a_snapshot_is_known_to_be_behind_it() -> None:
+    # A router may repeat its first batch after the time of the log has leapt: a leader that began
+    # with the snapshot would take it for a new one.
+    machine, log = make(), Log()
+    log.write((7, 1, add(1)))
+    log.updates.append(Update(2, pack_payload(10**9, [Batch(1, 8, 1, 1, add(1))])))
+    machine.update(log.updates)
+    restored = make()
+    restored.recover_from_snapshot(machine.save_snapshot(machine.prepare_snapshot()))
+    assert restored.forgets(7, 10**9)
+    assert not restored.forgets(8, 10**9)
+    assert restored.hash() == machine.hash()
+
+
+def test_a_machine_on_disk_does_not_apply_again_what_it_has(tmp_path: Path) -> None:
+    log = Log()
+    for number in range(1, 4):
+        log.write((7, number, add(number)))
+    first = make(Ledger(tmp_path / "ledger"))
+    first.update(log.updates)
+    first.close()
+    ledger = Ledger(tmp_path / "ledger")
+    again = make(ledger)
+    again.update(log.updates)
+    assert ledger.calls == []
+    assert results(again, log.write((7, 4, add(4)))) == [(BatchStatus.RUN, [4])]
+    assert ledger.calls == [4]
+    assert ledger.query(None) == [b"1", b"2", b"3", b"4"]
+    # Executed, but what it returned went with the process.
+    assert results(again, log.write((7, 3, add(3)))) == [(BatchStatus.DUPLICATE, [None])]
+    again.close()
+
+
+def test_a_machine_on_disk_takes_a_snapshot_only_if_it_is_newer(tmp_path: Path) -> None:
+    log = Log()
+    log.write((7, 1, add(1)))
+    ahead, behind = make(Ledger(tmp_path / "ahead")), make(Ledger(tmp_path / "behind"))
+    ahead.update(log.updates)
+    old = [*ahead.save_snapshot(ahead.prepare_snapshot())]
+    ahead.update([log.write((7, 2, add(2)))])
+    behind.recover_from_snapshot(old)
+    ahead.recover_from_snapshot(old)
+    assert behind.machine.query(None) == [b"1"]
+    assert ahead.machine.query(None) == [b"1", b"2"]
+    ahead.close()
+    behind.close()
+
+
+@pytest.mark.parametrize("answer", [ZeroDivisionError("as planned"), [1, 2]])
+def test_a_machine_that_fails_or_miscounts_is_out_of_service(answer: Any) -> None:
+    class Failing(Counter):
+        def apply(self, commands: Any) -> list[int]:
+            if isinstance(answer, Exception):
+                raise answer
+            return [*answer]
+
+    with pytest.raises(MachineError, match=r"as planned|2 results for 1 commands") as raised:
+        make(Failing()).update([Log().write((7, 1, add(1)))])
+    assert raised.value.group == 1
+
+
+def test_a_replica_that_was_told_other_founders_stops() -> None:
+    update = Log().write((7, 1, [[FOUND, pack_nodes(FOUNDERS)]]))
+    assert results(make(), update) == [(BatchStatus.RUN, [None])]
+    with pytest.raises(MachineError, match="founded by the nodes 1,2,3, and opened here with"):
+        make(founders=(1, 2, 3, 4)).update([update])
+
+
+def test_a_question_that_the_machine_cannot_answer_harms_nobody() -> None:
+    machine = make()
+    (answer,) = machine.lookup(([[QUERY, msgpack.packb("nonsense")]], 0))
+    assert answer.startswith("-MACHINE the machine raised AssertionError")
+
+
+@pytest.mark.parametrize(
+    ("command", "is_write"),
+    [([], True), ([b"SET", b"a", b"b"], True), ([COMMAND], True), ([COMMAND, b"1"], False)],
+)
+def test_commands_that_no_router_sends_are_refused(command: list[bytes], is_write: bool) -> None:
+    with pytest.raises(BatchError):
+        check_commands([command], is_write)

@@ -1,0 +1,41 @@
+"""Values that travel, and those that cannot."""
+
+from __future__ import annotations
+
+import datetime as dt
+from typing import Any
+
+import pytest
+
+from rafterd.library.api.values import VALUE_BYTES_MAX, ValueRefused, pack_value, unpack_value
+
+
+@pytest.mark.parametrize(
+    "value",
+    [None, [True, -(2**63), 2**64 - 1, 0.5, "Grüße", b"\xff"], {"a": {1: [2]}, b"b": None}],
+)
+def test_what_was_packed_arrives(value: Any) -> None:
+    assert unpack_value(pack_value(value)) == value
+
+
+def nested(depth: int) -> list[Any]:
+    value: list[Any] = []
+    for _ in range(depth):
+        value = [value]
+    return value
+
+
+@pytest.mark.parametrize(
+    ("value", "reason"),
+    [
+        (dt.date(2000, 1, 1), r"'datetime\.date'.*A value consists of None, bool"),
+        ({1, 2}, "'set'"),
+        (2**64, "int"),
+        ("\udc80", "surrogate"),
+        (nested(10_000), "recursion"),
+        (bytes(VALUE_BYTES_MAX), "16777221 bytes, 16777216 are allowed"),
+    ],
+)
+def test_what_cannot_travel_is_refused_by_name(value: Any, reason: str) -> None:
+    with pytest.raises(ValueRefused, match=reason):
+        pack_value(value)

@@ -1,0 +1,137 @@
+"""A batch of megabytes in the log: short entries, one effect, whatever happens in between."""
+
+import random
+from typing import Any
+
+import pytest
+
+from rafter_core.state_machine import Update
+from rafter_kv.machine.batch import Batch, PayloadError, pack_behind_pieces, pack_piece
+from rafter_kv.machine.machine import KeyValueMachine
+from rafterd.library.routing.entry_pieces import ENTRY_PIECE_BYTES, PIECES_IN_FLIGHT_MAX
+from rafterd.library.routing.requests import ReplyStatus, Request
+from tests.daemon.library.routing.test_group_service import DONE, A, B, Bench
+from tests.kv.machine.test_machine import restored
+
+VALUE = random.Random(1).randbytes(48 * ENTRY_PIECE_BYTES)
+SET = [b"SET", b"k", VALUE]
+
+
+def leader(**config: Any) -> Bench:
+    bench = Bench(**config)
+    bench.machine.has_new_formats = lambda: True
+    return bench.lead()
+
+
+def settle(bench: Bench) -> list[tuple[str, ReplyStatus, list[Any]]]:
+    """Commit all that is proposed; return the answers, without the signs of progress."""
+    bench.turn()
+    while bench.service.in_flight:
+        bench.acknowledge()
+    bench.answers = [(name, reply) for name, reply in bench.answers if reply.is_last]
+    return bench.taken()
+
+
+def log_of(bench: Bench) -> list[Update]:
+    entries = bench.storage.entries(2, bench.storage.last_index() + 1, 1 << 40)
+    return [Update(entry.index, entry.payload, None) for entry in entries]
+
+
+def test_no_entry_is_longer_than_a_piece_and_the_order_of_requests_is_kept() -> None:
+    bench = leader()
+    bench.submit("before", "GET k", origin=B)
+    bench.put("long", [SET], [0])
+    bench.submit("behind", "GET k")
+    bench.submit("other", "STRLEN k", "SET l 1", origin=B)
+    answers = {name: results for name, _, results in settle(bench)}
+    assert answers == {
+        "before": [None], "long": ["+OK"], "behind": [VALUE], "other": [len(VALUE), "+OK"]
+    }  # fmt: skip
+    assert max(len(update.payload) for update in log_of(bench)) < ENTRY_PIECE_BYTES + 100
+
+
+def test_few_pieces_are_in_flight_and_the_router_hears_of_each() -> None:
+    bench = leader()
+    bench.put("long", [SET], [0])
+    bench.turn()
+    assert len(log_of(bench)) == PIECES_IN_FLIGHT_MAX
+    assert [reply.is_last for _, reply in bench.answers] == [False] * PIECES_IN_FLIGHT_MAX
+
+
+@pytest.mark.parametrize("in_slices", [False, True])
+def test_a_replica_from_an_image_between_any_two_pieces_has_the_same_state(in_slices: bool) -> None:
+    bench = leader()
+    bench.put("long", [SET], [0])
+    settle(bench)
+    follower, hashes = KeyValueMachine(), set[int]()
+    for update in log_of(bench):
+        if in_slices:
+            assert max(follower.update_in_slices(update), default=0) <= 1025
+        else:
+            follower.update([update])
+        hashes.add(follower.hash())
+        follower = restored(follower)
+        assert follower.hash() in hashes
+    assert len(hashes) == len(log_of(bench))
+    assert follower.hash() == bench.machine.hash()
+    assert follower.lookup(([[b"GET", b"k"]], 0)) == [VALUE]
+
+
+@pytest.mark.parametrize("command", [[b"SET", b"k", VALUE[::-1]], [b"SET", b"k", b"short"]])
+def test_pieces_of_a_leader_that_was_deposed_have_no_effect(command: list[bytes]) -> None:
+    bench = leader()
+    bench.put("long", [SET], [0])
+    bench.turn()
+    bench.depose()
+    assert bench.taken()[-1] == ("long", ReplyStatus.NOT_LEADER, [])
+    bench.messages.clear()
+    bench.lead()
+    assert bench.read("GET k") == [None]
+    bench.put("next", [command], [0])
+    assert settle(bench) == [("next", DONE, ["+OK"])]
+    follower = KeyValueMachine()
+    follower.update(log_of(bench))
+    assert follower.lookup(([[b"GET", b"k"]], 0)) == [command[2]]
+    assert follower.hash() == bench.machine.hash()
+
+
+def test_a_batch_that_is_sent_again_meanwhile_or_afterwards_is_executed_once() -> None:
+    bench, command = leader(), [b"APPEND", b"k", VALUE]
+    bench.put("long", [command], [0])
+    bench.turn()
+    for attempt, status in ((2, DONE), (3, ReplyStatus.DUPLICATE)):
+        bench.service.submit(Request(Batch(1, A[0], 1, 1, [command]), 1, attempt, A))
+        assert settle(bench) == [("long", status, [len(VALUE)])]
+    follower = KeyValueMachine()
+    follower.update(log_of(bench))
+    assert follower.hash() == bench.machine.hash()
+
+
+def test_a_piece_that_raft_has_no_room_for_is_proposed_later() -> None:
+    bench = leader(uncommitted_bytes_max=2 * ENTRY_PIECE_BYTES, message_bytes_max=ENTRY_PIECE_BYTES)
+    bench.put("long", [SET], [0])
+    assert settle(bench) == [("long", DONE, ["+OK"])]
+    follower = KeyValueMachine()
+    follower.update(log_of(bench))
+    assert follower.hash() == bench.machine.hash()
+
+
+def test_a_leader_that_hands_over_turns_a_long_batch_away() -> None:
+    bench = leader()
+    bench.node.transfer_leadership(3)
+    bench.put("long", [SET], [0])
+    assert settle(bench) == [("long", ReplyStatus.NOT_LEADER, [])]
+
+
+@pytest.mark.parametrize(
+    "payloads",
+    [
+        [pack_piece(1, 3, b"abc")],
+        [pack_piece(1, 0, b"abc"), pack_piece(1, 4, b"abc")],
+        [pack_behind_pieces(1, Batch(1, 1, 1, 1, [SET[:2]]))],
+        [pack_piece(1, 0, b"\x91"), pack_behind_pieces(1, Batch(1, 1, 1, 1, [SET[:2]]))],
+    ],
+)
+def test_a_log_in_which_pieces_are_missing_stops_the_replica(payloads: list[bytes]) -> None:
+    with pytest.raises(PayloadError):
+        KeyValueMachine().update([Update(1, payload, None) for payload in payloads])

@@ -1,0 +1,116 @@
+"""The time of a group on its leader, while clocks leap and leaders change."""
+
+from __future__ import annotations
+
+from rafterd.library.routing.clock import BELIEVED_MILLISECONDS
+from rafterd.library.routing.group_time import SLOWNESS, GroupTime
+from tests.daemon.library.routing.test_clock import HOUR, NOON, Hands
+
+
+class Leader:
+    """A group's time on one node, looked at ten times a second."""
+
+    def __init__(self, stamp_ms: int = 0) -> None:
+        self.hands = Hands()
+        self.time = GroupTime(self.hands.clock)
+        self.stamp_ms = stamp_ms
+
+    def run(self, milliseconds: int) -> int:
+        """Lead for a while; return how much later it is then."""
+        before_ms = self.time.now_ms(self.stamp_ms)
+        for _ in range(0, milliseconds, 100):
+            self.hands.look(100)
+            self.time.approach(self.stamp_ms)
+        self.stamp_ms = self.time.now_ms(self.stamp_ms)
+        return self.stamp_ms - before_ms
+
+    @property
+    def error(self) -> int:
+        """By how much the group's time is ahead of what it really is."""
+        return self.time.now_ms(self.stamp_ms) - NOON - self.hands.elapsed
+
+
+def test_a_new_group_begins_with_the_time_of_day() -> None:
+    assert Leader().error == 0
+
+
+def test_time_runs_on_while_the_clock_leaps_both_ways() -> None:
+    leader = Leader()
+    for ahead in (HOUR, -HOUR, 0):
+        leader.hands.ahead = ahead
+        assert leader.run(10_000) == 10_000
+
+
+def test_time_that_is_ahead_runs_on_and_comes_back_slowly() -> None:
+    leader = Leader(NOON + HOUR)
+    assert leader.error > HOUR - 10_000
+    before = leader.error
+    assert leader.run(100_000) == 100_000 - 100_000 // SLOWNESS
+    assert leader.error == before - 100_000 // SLOWNESS
+
+
+def test_a_clock_that_stays_ahead_shortens_lives_by_a_hundredth() -> None:
+    leader = Leader()
+    leader.run(1000)
+    leader.hands.ahead = HOUR
+    leader.run(BELIEVED_MILLISECONDS + 1000)
+    assert leader.run(100_000) == 100_000 + 100_000 // SLOWNESS
+
+
+def test_a_group_that_slept_makes_no_leap_when_it_wakes() -> None:
+    leader = Leader(NOON + HOUR)
+    leader.run(1000)
+    leader.hands.look(HOUR)
+    before = leader.time.now_ms(leader.stamp_ms)
+    leader.time.approach(leader.stamp_ms)
+    leader.hands.look(100)
+    assert 80 <= leader.time.now_ms(leader.stamp_ms) - before <= 100
+
+
+def test_who_takes_over_goes_on_where_the_last_leader_was() -> None:
+    follower = Leader()
+    follower.time.follow(NOON + HOUR)
+    follower.hands.look(20_000)
+    assert follower.time.now_ms(NOON + HOUR) == NOON + HOUR + 20_000
+
+
+def test_who_led_before_and_leads_again_has_not_lost_the_time_in_which_nothing_was_written() -> (
+    None
+):
+    leader = Leader(NOON + HOUR)
+    stamp_ms = leader.stamp_ms
+    leader.run(20_000)
+    before = leader.time.now_ms(stamp_ms)
+    leader.time.follow(stamp_ms)
+    leader.hands.look(1000)
+    assert leader.time.now_ms(stamp_ms) == before + 1000
+
+
+def test_who_takes_over_after_an_outage_begins_with_the_time_of_day() -> None:
+    follower = Leader()
+    follower.time.follow(NOON - HOUR)
+    assert follower.error == 0
+
+
+def test_time_does_not_go_back_behind_a_stamp_that_is_applied_late() -> None:
+    leader = Leader()
+    now_ms = leader.time.now_ms(0)
+    assert leader.time.now_ms(now_ms + 700) == now_ms + 700
+    leader.hands.look(100)
+    assert leader.time.now_ms(now_ms + 700) == now_ms + 800
+
+
+def test_it_tells_how_far_it_is_ahead_unless_that_is_next_to_nothing() -> None:
+    leader = Leader(NOON + HOUR)
+    leader.run(1000)
+    assert abs(leader.time.ahead_ms - HOUR) < 10_000
+    leader = Leader()
+    leader.hands.ahead = -500
+    leader.run(1000)
+    assert leader.time.ahead_ms == 0
+
+
+def test_deadlines_are_found_on_the_clock_that_only_runs() -> None:
+    leader = Leader(NOON + HOUR)
+    now_ms = leader.time.now_ms(leader.stamp_ms)
+    assert leader.time.elapsed_ms_at(now_ms + 5000) == leader.hands.elapsed + 5000

@@ -1,0 +1,66 @@
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from rafter_kv.backup import follower as module
+from rafter_kv.backup.follower import Follower
+from rafter_kv.backup.replica_link import ReplicaLink
+from tests.cluster.kit import wait_for
+from tests.kv.backup.test_replica_link import AT_ONCE, client_of
+from tests.kv.rdb.contents import contents, play
+from tests.kv.rdb.redis_values import ask
+from tests.kv.redis_comparison import RealRedis, running_redis
+from tests.tools import need_tool
+
+Scene = tuple[RealRedis, RealRedis, Follower]
+
+
+@pytest.fixture
+def scene(tmp_path: Path) -> Iterator[Scene]:
+    program = need_tool("redis-server")
+    with (
+        running_redis(tmp_path, *AT_ONCE, program=program) as source,
+        running_redis(tmp_path, program=program) as target,
+        client_of(source.port) as reading,
+        client_of(target.port) as writing,
+        closing(ReplicaLink(reading.open_connection)) as link,
+    ):
+        history = wait_for(lambda: link.history, "the file has arrived")
+        assert history is not None
+        yield source, target, Follower(history, 0, reading, writing, lambda: None)
+
+
+def test_what_replaying_gets_wrong_is_copied_again(scene: Scene) -> None:
+    source, target, follower = scene
+    play(target, "SET stray 1")
+    while follower.compare_some():
+        pass
+    play(source, "SELECT 4; MULTI; SET session x PX 50; PERSIST session; EXEC; SET clock x PX 50")
+    play(source, "XADD s 1 a b; XADD s 2 a b; XDELEX s IDS 1 1; INCR n")
+    wait_for(lambda: not ask(source, "EXISTS", "clock"), "the first deadline has passed")
+    follower.finish()
+    assert contents(target.port) == contents(source.port)
+    assert (follower.repaired, follower.different) == (3, {})
+    play(source, "ARSET array 0 x")
+    follower.finish()
+    assert [*follower.different] == [(4, b"array")]
+
+
+def test_keys_that_change_during_the_comparison_are_not_copied(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source, target, follower = scene
+    monkeypatch.setattr(module, "CHANGED_KEYS_KEPT", 2)
+    monkeypatch.setattr(module, "CHANGED_KEYS_MAX", 30)
+    for number in range(50):
+        play(
+            source,
+            f"RPUSH hot {number}; MSET" + "".join(f" k{at} {number}" for at in range(number + 1)),
+        )
+        if not follower.compare_some():
+            follower.catch_up()
+    assert follower.compared > 100
+    follower.finish()
+    assert (follower.repaired, contents(target.port)) == (0, contents(source.port))
