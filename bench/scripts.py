@@ -18,6 +18,7 @@ from types import SimpleNamespace
 from typing import cast
 
 from bench.figures import Figure, show
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.slices import Slices
 from rafter_core.state_machine import Update
 from rafter_kv.compilation import describe
@@ -27,7 +28,6 @@ from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import AppliedState, Overlay
 from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.front_end import ClientRegistry, FrontEnd
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import Arguments
 from rafter_kv.script_requests import RUN

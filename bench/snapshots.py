@@ -26,8 +26,8 @@ from bench.children import Child, Stream
 from bench.figures import Figure, show
 from bench.pauses import Pauses, Probe, control
 from rafter_core import Membership
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore

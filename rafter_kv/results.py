@@ -38,6 +38,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Any, Final, TypeAlias, TypeVar
 
 from rafter_core.long_bytes import Assembly
+from rafter_core.sessions.session import ITEM_BYTES, StreamedResult, kept_bytes
 from rafter_core.slices import STEPS_PER_SLICE
 
 Result: TypeAlias = (
@@ -64,8 +65,6 @@ PORTION: Final = "&"
 If the only one of the values is such a piece itself, it belongs to a long array within this one."""
 
 _WHOLE_VALUES_MAX: Final = 8192
-ITEM_BYTES: Final = 8
-"""What a value of a list weighs besides its bytes: see `kept_bytes`."""
 
 WRONG_TYPE: Final = "-WRONGTYPE Operation against a key holding the wrong kind of value"
 SYNTAX_ERROR: Final = "-ERR syntax error"
@@ -90,7 +89,7 @@ EXPIRE_NX_CONFLICT: Final = "-ERR NX and XX, GT or LT options at the same time a
 EXPIRE_GT_LT_CONFLICT: Final = "-ERR GT and LT options at the same time are not compatible"
 
 
-class Portions:
+class Portions(StreamedResult):
     """A long array that was not made yet: `lists` yields its values, some hundred at a time.
 
     `mark` says what kind of list it is, "" for an array. Only a command that changes nothing
@@ -103,6 +102,7 @@ class Portions:
     def __init__(self, mark: str, lists: Iterator[list[Any]], source: object) -> None:
         self.mark = mark
         self.lists = lists
+        self.kept_bytes = 0
         self._source = source
 
     def take_sources(self) -> list[object]:
@@ -147,7 +147,7 @@ class LongList(Portions):
     `kept_bytes` is what `kept_bytes` says of the list that it stands for.
     """
 
-    __slots__ = ("_parts", "kept_bytes")
+    __slots__ = ("_parts",)
 
     def __init__(self, mark: str, parts: list[list[Any]], kept_bytes: int) -> None:
         super().__init__(mark, iter(parts), None)
@@ -286,19 +286,6 @@ def in_parts(result: Any) -> Generator[int, None, Any]:  # noqa: ANN401 - as msg
         result[at] = yield from in_parts(result[at])
     is_nested = any(isinstance(value, LongList) for value in result)
     return NestedList(mark, result[first:]) if is_nested else result
-
-
-def kept_bytes(results: Sequence[Any]) -> int:
-    """Sum up what the values of a list weigh: their bytes and their number. The rest is small."""
-    size_bytes = ITEM_BYTES * len(results)
-    for result in results:
-        if type(result) is bytes:
-            size_bytes += len(result)
-        elif type(result) is list:
-            size_bytes += kept_bytes(result)
-        elif isinstance(result, LongList):
-            size_bytes += result.kept_bytes
-    return size_bytes
 
 
 def joining(pieces: list[bytes]) -> Generator[int, None, bytes]:

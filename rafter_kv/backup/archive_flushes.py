@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from rafter_kv.machine.batch import (
+from rafter_core.sessions.batch import (
     BatchError,
     PayloadError,
     gather_pieces,

@@ -12,6 +12,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import BinaryIO, Final, NamedTuple, Self
 
+from rafter_core.sessions.batch import PayloadError
+from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.state_machine import Update
 from rafter_kv.backup.archive_file import (
     ArchiveReader,
@@ -24,10 +26,8 @@ from rafter_kv.backup.archive_file import (
 from rafter_kv.backup.archive_folder import ArchiveFolder
 from rafter_kv.backup.backup_file import GroupImage
 from rafter_kv.backup.blocks import BackupError, unpacked
-from rafter_kv.machine.batch import PayloadError
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slots import owned_slots
-from rafter_kv.state.image_frames import SnapshotError
 from rafter_kv.state.snapshots import PreparedSnapshot
 
 _ENTRIES_TOGETHER: Final = 64

@@ -12,6 +12,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 import msgspec
 
+from rafter_core.sessions.batch import is_in_pieces, unpack_commands, unpack_payload
 from rafter_kv.backup.archive_file import (
     ArchiveReader,
     ArchiveWriter,
@@ -31,7 +32,6 @@ from rafter_kv.backup.archive_source import (
 )
 from rafter_kv.backup.blocks import BackupError
 from rafter_kv.client.connection import Unavailable
-from rafter_kv.machine.batch import is_in_pieces, unpack_commands, unpack_payload
 from rafter_kv.machine.steps import DECIDE, FINISH, FORGET, step_of
 from rafter_kv.version import RAFTER_VERSION
 

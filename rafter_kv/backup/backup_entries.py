@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, TypeAlias
 
+from rafter_core.sessions.served_machine import SnapshotError
 from rafter_kv.backup.blocks import BackupError
 from rafter_kv.data_commands.plain_streams import plain_stream
 from rafter_kv.data_commands.plain_values import plain_value, with_moved_deadlines
 from rafter_kv.rdb.file_reader import Entry
 from rafter_kv.rdb.values import StreamData, StreamEntry, Value
-from rafter_kv.state.image_frames import SnapshotError
 from rafter_kv.state.snapshots import FrameKind, read_frames
 from rafter_kv.values.kinds import KINDS, NAMES
 from rafter_kv.values.stream import ENTRIES, Stream, unpack_fields

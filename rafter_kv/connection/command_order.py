@@ -11,8 +11,9 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.front_end.jobs import Job, Step
-from rafter_kv.front_end.reply_slot import Replies, ReplySlot, deliver
+from rafter_kv.front_end.reply_slot import Replies, ReplySlot
 from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.steps import TRANSACTION
 from rafter_kv.results import OK, Result

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from mypy_extensions import mypyc_attr
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.connection.client_watch import ClientWatch
 from rafter_kv.connection.command_order import CommandOrder, has_outage, is_ordered
 from rafter_kv.connection.deferred_messages import DeferredMessages, follows_others
@@ -48,7 +49,7 @@ from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
 from rafter_kv.dispatch.other_database import OtherDatabase
 from rafter_kv.dispatch.scatter import scatter, submit_by_keys, submit_run
 from rafter_kv.front_end.front_end import silent_slot
-from rafter_kv.front_end.reply_slot import PENDING, ReplySlot, deliver
+from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.resp.reply_encoding import ERRORS, encode_into
 from rafter_kv.resp.request_parser import RequestParser

@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.connection.command_order import AFTER_FAILURE, has_outage
 from rafter_kv.connection.execution import run_handler
-from rafter_kv.front_end.reply_slot import PENDING, ReplySlot, deliver
+from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import Result
 from rafter_kv.server_commands.table import COMMANDS
 

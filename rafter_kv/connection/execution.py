@@ -15,6 +15,8 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.sessions.batch import COMMANDS_MAX
+from rafter_core.sessions.completion import deliver
 from rafter_kv.connection.command_order import CommandOrder
 from rafter_kv.connection.sampled_commands import sample_transaction
 from rafter_kv.connection.shown_commands import show_commands
@@ -27,8 +29,7 @@ from rafter_kv.dispatch.other_database import OtherDatabase
 from rafter_kv.dispatch.scatter import scatter, submit_run
 from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.message_hub import CHANNEL_KINDS
-from rafter_kv.front_end.reply_slot import PENDING, CommandSource, ReplySlot, deliver
-from rafter_kv.machine.batch import COMMANDS_MAX
+from rafter_kv.front_end.reply_slot import PENDING, CommandSource, ReplySlot
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.resp.nested_replies import nested_reply
 from rafter_kv.results import CHANGED, CROSS_SLOT, NO_ARRAY, OK, CommandError, Result, is_error
@@ -407,7 +408,7 @@ class Execution(CommandSource):
 
     def _forget(self) -> None:
         # The places of the results refer to this object: leave no cycle with them.
-        self._replies.connection = _Nobody(False)
+        self._replies.source = self._replies.connection = _Nobody(False)
         self._recorded.parts = {}
         self._job = None
 

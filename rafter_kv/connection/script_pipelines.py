@@ -10,10 +10,11 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.connection.routes import find_route
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.front_end.jobs import Job, Step
-from rafter_kv.front_end.reply_slot import ReplySlot, deliver
+from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.results import OK, Result
 from rafter_kv.script_requests import EFFECTS_LEVEL
 

@@ -9,12 +9,13 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.connection.command_order import CommandOrder
 from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
-from rafter_kv.front_end.reply_slot import ReplySlot, deliver
+from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.steps import TRANSACTION_COMMANDS_MAX
 from rafter_kv.resp.nested_replies import nested_reply
 from rafter_kv.results import OK, is_error

@@ -4,6 +4,7 @@ from collections.abc import Generator, Iterator
 from itertools import chain, islice
 from typing import Final
 
+from rafter_core.sessions.session import ITEM_BYTES
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Division, Joining, Routing
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
@@ -23,7 +24,6 @@ from rafter_kv.data_commands.rows import (
     counted_keys,
 )
 from rafter_kv.results import (
-    ITEM_BYTES,
     NO_ARRAY,
     NO_SUCH_KEY,
     NOT_AN_INTEGER,

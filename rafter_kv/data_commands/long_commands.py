@@ -9,16 +9,10 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import chain, islice
 from typing import Any, Final, TypeVar
 
+from rafter_core.sessions.session import kept_bytes
 from rafter_core.slices import FREED_AT_ONCE, STEPS_PER_SLICE, STEPS_PER_TURN, freeing
 from rafter_kv.command_spec import Operation
-from rafter_kv.results import (
-    Arguments,
-    LongCommand,
-    LongList,
-    NestedList,
-    Result,
-    kept_bytes,
-)
+from rafter_kv.results import Arguments, LongCommand, LongList, NestedList, Result
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.table import BUCKET_MEMBERS_MAX, Picker, Table

@@ -7,6 +7,7 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Final
 
+from rafter_core.sessions.session import ITEM_BYTES, kept_bytes
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_kv.algorithms.doubles import DIGITS_MAX, parse_double
 from rafter_kv.command_spec import Routing
@@ -16,7 +17,6 @@ from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, begin, sl
 from rafter_kv.data_commands.rows import GROW, MOVABLE, READ, Row
 from rafter_kv.data_commands.sorted_set_encoding import convert
 from rafter_kv.results import (
-    ITEM_BYTES,
     NOT_AN_INTEGER,
     SYNTAX_ERROR,
     WRONG_TYPE,
@@ -24,7 +24,6 @@ from rafter_kv.results import (
     CommandError,
     Portions,
     Result,
-    kept_bytes,
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection

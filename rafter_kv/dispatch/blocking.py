@@ -23,11 +23,12 @@ from collections.abc import Callable, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import NO_WAIT, CommandSpec
 from rafter_kv.data_commands.stream_reading import ReadRequest
 from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
-from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
+from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.machine.steps import TOO_LATE
 from rafter_kv.results import BY_KEY, NO_ARRAY, CommandError, Result, is_error
 from rafter_kv.script_requests import EFFECTS_LEVEL

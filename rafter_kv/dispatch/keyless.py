@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.dispatch.large_commands import list_keys
 from rafter_kv.dispatch.scanning import scan
@@ -25,7 +26,6 @@ from rafter_kv.front_end.reply_slot import (
     combine_ok,
     combine_one,
     combine_sum,
-    deliver,
     joined_error,
 )
 from rafter_kv.front_end.scan_walks import ALL_SLOTS

@@ -14,9 +14,10 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.sessions.completion import deliver
 from rafter_core.slices import STEPS_PER_SLICE, Slices, Work
 from rafter_kv.command_spec import CommandSpec, Routing
-from rafter_kv.front_end.reply_slot import Combine, Gather, Replies, combine_sum, deliver
+from rafter_kv.front_end.reply_slot import Combine, Gather, Replies, combine_sum
 from rafter_kv.front_end.scan_walks import slots_of_groups
 from rafter_kv.resp.marked_values import LongReply, value_bytes
 from rafter_kv.results import Result, is_error, wrong_arity

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.data_commands.long_replies import PORTION_VALUES, VALUES_MAX
 from rafter_kv.data_commands.slot_scan import Round, ScanCall, parse_scan
-from rafter_kv.front_end.reply_slot import deliver
 from rafter_kv.resp.long_array import LongArray
 from rafter_kv.results import PORTION, Result
 from rafter_kv.server_commands.slot_walk import Rounds

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from rafter_core.sessions.session import kept_bytes
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.newer_payloads import RESTORING, permitted
 from rafter_kv.data_commands.scripts import LOW_MEMORY, RUNNING_SCRIPTS, SOURCE
@@ -20,7 +21,7 @@ from rafter_kv.evaluation.script_run import (
     ScriptRun,
     stopped,
 )
-from rafter_kv.machine.batch import REFUSED
+from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import (
     FLUSH_SCRIPTS,
     KEEP_SCRIPT,
@@ -30,7 +31,7 @@ from rafter_kv.machine.effects import (
 )
 from rafter_kv.machine.steps import ONLY_KEY, TOGETHER
 from rafter_kv.machine.wall_times import in_group_time, with_times_of_day
-from rafter_kv.results import OK, OUT_OF_MEMORY, Arguments, CommandError, Result, kept_bytes
+from rafter_kv.results import OK, OUT_OF_MEMORY, Arguments, CommandError, Result
 from rafter_kv.script_requests import CROSS_GROUP, RUN
 from rafter_kv.scripting.functions import Functions, is_flush_mode
 from rafter_kv.scripting.runtime import Program, ScriptStopped, known_script, load_script

@@ -16,6 +16,7 @@ from typing import Any, Final
 import msgpack
 from mypy_extensions import mypyc_attr
 
+from rafter_core.sessions.batch import pack_commands
 from rafter_kv.algorithms.doubles import parse_double
 from rafter_kv.algorithms.patterns import parse_pattern
 from rafter_kv.command_spec import CommandSpec
@@ -23,7 +24,6 @@ from rafter_kv.data_commands.keys import SCAN_COUNT_MAX, scan_options
 from rafter_kv.data_commands.relocation import parse_database
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.machine.batch import pack_commands
 from rafter_kv.machine.effects import (
     FLUSH_SCRIPTS,
     MESSAGES,

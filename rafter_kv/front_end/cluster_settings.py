@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Literal
 
-from rafter_kv.front_end.reply_slot import PENDING, deliver
+from rafter_core.sessions.completion import deliver
+from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.front_end.user_list import ClusterSettings, Finish
 from rafter_kv.results import Result
 

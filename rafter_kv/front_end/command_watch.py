@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from mypy_extensions import mypyc_attr
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.front_end.client_statistics import NEVER
 from rafter_kv.front_end.latency_history import LatencyHistory
 from rafter_kv.front_end.refusal_log import RefusalLog
-from rafter_kv.front_end.reply_slot import PENDING, deliver
+from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.front_end.slow_log import SlowLog
 from rafter_kv.results import OK
 

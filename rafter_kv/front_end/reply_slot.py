@@ -10,11 +10,12 @@ A command whose keys lie in several groups gets a `Gather` of the same form in b
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
 
+from rafter_core.sessions.completion import Completion
 from rafter_kv.front_end.key_waiter import KeyWaiter
 from rafter_kv.front_end.scan_walks import Slots
 from rafter_kv.front_end.slow_log import shortened
@@ -79,16 +80,15 @@ class CommandSource:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Replies:
+class Replies(Completion):
     """Results that are complete together: the part of a slot that groups know."""
 
-    __slots__ = ("connection", "protocol", "replies", "waiting")
+    __slots__ = ("connection", "protocol")
 
     def __init__(self, connection: CommandSource, count: int) -> None:
+        super().__init__(connection, count)
         self.connection = connection
         self.protocol = connection.protocol
-        self.replies: list[Result] = [None] * count
-        self.waiting = count
 
     def reads_values(self) -> bool:
         """Tell whether a long array has to be a list here, and not a `LongReply`."""
@@ -107,10 +107,6 @@ class Replies:
         Otherwise its commands are rerouted for it, which is possible only if they name their keys.
         """
         return False
-
-    def complete(self) -> None:
-        """Go on, since every result is there."""
-        raise NotImplementedError
 
 
 class ReplySlot(Replies):
@@ -252,15 +248,6 @@ class RepeatedGather(Gather):
             self.ask()
         else:
             super().complete()
-
-
-def deliver(slots: Sequence[Replies], positions: Sequence[int], results: Sequence[Result]) -> None:
-    """Put each result at its position of its slot, and complete the slots that are full then."""
-    for slot, position, result in zip(slots, positions, results, strict=True):
-        slot.replies[position] = result
-        slot.waiting -= 1
-        if not slot.waiting:
-            slot.complete()
 
 
 def joined_error(results: list[Result], is_write: bool) -> str | None:

@@ -8,9 +8,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
+from rafter_core.sessions.batch import Batch
 from rafter_kv.data_commands.newer_payloads import permitted
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.batch import REFUSED, Batch, refuse_all
+from rafter_kv.machine.batch_rules import REFUSED, refuse_all
 from rafter_kv.machine.growth import COPYING, EXPANDING, Growth
 from rafter_kv.machine.steps import FINISH, TOGETHER, TRANSACTION, step_of
 from rafter_kv.results import Arguments, CommandError

@@ -12,13 +12,7 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core.entries import new_tuple
 from rafter_core.long_bytes import LongBytes
-from rafter_core.slices import slice_end
-from rafter_core.state_machine import Update
-from rafter_kv.data_commands.newer_payloads import NEWER_LEVEL
-from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
-from rafter_kv.machine.admission import admitted, with_newer_payloads
-from rafter_kv.machine.batch import (
-    REFUSED,
+from rafter_core.sessions.batch import (
     Batch,
     BatchError,
     PayloadError,
@@ -28,7 +22,14 @@ from rafter_kv.machine.batch import (
     unpack_payload,
     unpacking_commands,
 )
-from rafter_kv.machine.batch import BatchOutcome as BatchOutcome  # noqa: PLC0414 - re-exported
+from rafter_core.sessions.batch import BatchOutcome as BatchOutcome  # noqa: PLC0414 - re-exported
+from rafter_core.sessions.session import BatchStatus, Session
+from rafter_core.slices import slice_end
+from rafter_core.state_machine import Update
+from rafter_kv.data_commands.newer_payloads import NEWER_LEVEL
+from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
+from rafter_kv.machine.admission import admitted, with_newer_payloads
+from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import EFFECTS, MESSAGES, replay
 from rafter_kv.machine.key_watch import KeyWatch
 from rafter_kv.machine.machine_state import MachineState
@@ -59,7 +60,6 @@ from rafter_kv.script_requests import RUN
 from rafter_kv.state.databases import without_mark
 from rafter_kv.state.expired_fields import remove_expired_fields
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.state.sessions import BatchStatus, Session
 
 DUE_KEYS_PER_UPDATE_MAX: Final = 64
 """Keys past their deadline that one entry removes. Those left are hidden, and go with the next."""
@@ -97,7 +97,7 @@ class KeyValueMachine(MachineState):
         self._watch = watch
 
     def admit(self, batch: Batch, pending: Sequence[Batch]) -> Batch:
-        """See `ServedMachine`."""
+        """Return the batch to propose behind `pending`: see `rafter_kv.machine.admission`."""
         if self.feature_level() >= NEWER_LEVEL:
             batch = with_newer_payloads(batch)
         return admitted(batch, pending, self._databases, self._stamp_ms)

@@ -10,11 +10,12 @@ from typing import Any, Final
 from mypy_extensions import mypyc_attr
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.sessions.session import Sessions
 from rafter_core.slices import Slices
 from rafter_kv.data_commands.long_strings import whole_text
 from rafter_kv.data_commands.table import READ_OPERATIONS
-from rafter_kv.machine.batch import REFUSED
-from rafter_kv.machine.served_machine import ServedMachine
+from rafter_kv.machine.batch_rules import REFUSED
+from rafter_kv.machine.keyed_machine import KeyedMachine
 from rafter_kv.machine.steps import TOGETHER, VERSION, WATCH
 from rafter_kv.results import (
     CHANGED,
@@ -33,7 +34,6 @@ from rafter_kv.state.image_frames import body_of, checksum
 from rafter_kv.state.key_usage import RECORD_BYTES
 from rafter_kv.state.keyspace import KeySpace, type_name
 from rafter_kv.state.removed import free
-from rafter_kv.state.sessions import Sessions
 from rafter_kv.state.slot_state import SlotState
 from rafter_kv.state.snapshots import (
     ImageReader,
@@ -53,7 +53,7 @@ _HASH_MASK: Final = (1 << 64) - 1
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class MachineState(ServedMachine):
+class MachineState(KeyedMachine):
     """Keys, scripts, sessions and transactions of one replica."""
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class MachineState(ServedMachine):
         self._sessions = Sessions()
         self._transactions = Transactions()
         self._stamp_ms = 0
-        # Of a blob whose batch is still to come: see `rafter_kv.machine.batch`.
+        # Of a blob whose batch is still to come: see `rafter_core.sessions.batch`.
         self._pieces: list[bytes] = []
         # By database, the numbers of keys and of deadlines.
         self._counts: dict[int, tuple[int, int]] = {}
@@ -94,16 +94,16 @@ class MachineState(ServedMachine):
 
     @property
     def epoch(self) -> int:
-        """See `ServedMachine`."""
+        """Requests that an older slot table has routed here must be refused."""
         return self._databases.migration.epoch
 
     def packed_table(self) -> bytes:
-        """See `ServedMachine`."""
+        """Return the slot table of `epoch`, if that is not 0."""
         table = self._databases.migration.table
         return b"" if table is None else table.pack()
 
     def owns(self, key: bytes) -> bool:
-        """See `ServedMachine`."""
+        """Tell whether a key that some table has routed here still belongs here."""
         state = self._databases.migration
         return state.table is None or state.table.group_by_slot[slot_of(key)] == state.group
 
@@ -211,24 +211,24 @@ class MachineState(ServedMachine):
         return isinstance(value, Collection) and value.has_news(seen)
 
     def count_undelivered(self, database: int, key: bytes, group: bytes, count_max: int) -> int:
-        """See `ServedMachine`."""
+        """Count, up to a limit, the entries that are new to a consumer group; -1 if it is gone."""
         value = self._databases.find(database).look_at(key, self._stamp_ms)
         if not isinstance(value, Stream) or (found := value.group(group)) is None:
             return -1
         return len(value.entries.between(found.last_id + 1, ID_MAX, count_max)[0])
 
     def are_unchanged(self, watched: Sequence[bytes], now_ms: int) -> bool:
-        """See `ServedMachine`."""
+        """Tell whether the keys that a client watches are as they were; for a leader."""
         now_ms = max(now_ms, self._stamp_ms)
         return self._watched_keys.are_unchanged(self._databases, watched, now_ms)
 
     def is_late(self) -> bool:
-        """See `ServedMachine`."""
+        """Tell whether further commands should wait for the next turn of the event loop."""
         slices = self.slices
         return slices is not None and slices.is_late()
 
     def takes_pieces(self) -> bool:
-        """See `ServedMachine`."""
+        """Tell whether all replicas can apply a batch that comes in pieces."""
         return self.has_new_formats()
 
     def let_go_of_source(self, result: Portions) -> None:
@@ -254,7 +254,7 @@ class MachineState(ServedMachine):
         return self._look_up(commands, now_ms, False)
 
     def look_up_some(self, commands: Sequence[Arguments], now_ms: int) -> list[Any]:
-        """See `ServedMachine`."""
+        """Do as `lookup` for the first commands: one at least, and all if there is time."""
         return self._look_up(commands, now_ms, True)
 
     def _look_up(self, commands: Sequence[Arguments], now_ms: int, may_stop: bool) -> list[Result]:
@@ -305,12 +305,12 @@ class MachineState(ServedMachine):
 
     @property
     def holds(self) -> Mapping[int, Hold]:
-        """See `ServedMachine`."""
+        """The parts of undecided transactions over several groups, whose keys are held."""
         return self._transactions.holds
 
     @property
     def outcomes(self) -> Mapping[int, Outcome]:
-        """See `ServedMachine`."""
+        """The transactions that this group has decided, and others have yet to finish."""
         return self._transactions.outcomes
 
     def take_counts(self) -> tuple[int, int, int]:

@@ -7,8 +7,9 @@ the bound depends only on the logged commands, and not on whether an array comes
 from bisect import bisect_left
 from typing import Final
 
+from rafter_core.sessions.session import kept_bytes
 from rafter_kv.data_commands.table import DATA_COMMANDS, READ_OPERATIONS
-from rafter_kv.results import Portions, Result, kept_bytes
+from rafter_kv.results import Portions, Result
 
 REPLY_BYTES_MAX: Final = 256 << 20
 """Part of the state machine. The reply that crosses it is still returned."""

@@ -7,10 +7,10 @@ that results tell. So all replicas apply the same commands, whatever their versi
 
 from collections.abc import Sequence
 
+from rafter_core.sessions.batch import Batch
 from rafter_kv.data_commands.arguments import INTEGER_MAX, VALUE_CONDITIONS, parse_integer
 from rafter_kv.data_commands.dumped_deadlines import AHEAD, has_field_deadlines, moved_payload
 from rafter_kv.data_commands.field_arguments import parse_fields
-from rafter_kv.machine.batch import Batch
 from rafter_kv.machine.steps import OTHER, RESULT, TIMING
 from rafter_kv.results import CommandError, Result
 from rafter_kv.state.databases import MARKS, without_mark

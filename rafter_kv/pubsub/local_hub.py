@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr
 
+from rafter_core.sessions.completion import deliver
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.front_end.message_hub import CHANNEL, ClientSubscriptions, MessageHub
-from rafter_kv.front_end.reply_slot import PENDING, deliver
+from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.pubsub.subscriptions import Subscriptions
 from rafter_kv.resp.marked_values import LongReply
 

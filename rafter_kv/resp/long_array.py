@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from rafter_core.sessions.session import kept_bytes
 from rafter_kv.resp.marked_values import LongReply, value_bytes
 from rafter_kv.resp.reply_encoding import RESULT_BYTES_LARGE, encode_into
-from rafter_kv.results import BY_KEY, MAP, PAIRS, PORTION, SET, Result, kept_bytes
+from rafter_kv.results import BY_KEY, MAP, PAIRS, PORTION, SET, Result
 
 CHUNK_BYTES_MAX: Final = 256 << 10
 """A chunk of the reply ends behind the value that makes it as long as this."""

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.front_end.reply_slot import PENDING, deliver
+from rafter_core.sessions.completion import deliver
+from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, User
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.client_line import log_refusal

@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.reply_slot import (
@@ -14,7 +15,6 @@ from rafter_kv.front_end.reply_slot import (
     RepeatedGather,
     ReplySlot,
     combine_sum,
-    deliver,
     joined_error,
 )
 from rafter_kv.front_end.transaction_lanes import StepResults

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.front_end.reply_slot import PENDING, deliver
+from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.results import NOT_AN_INTEGER
 from rafter_kv.server_commands.slot_walk import SlotWalk
 from rafter_kv.slots import SLOT_COUNT

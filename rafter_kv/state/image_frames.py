@@ -25,6 +25,7 @@ from rafter_core.long_bytes import (
     views_of,
 )
 from rafter_core.long_unpacking import unpacking
+from rafter_core.sessions.served_machine import SnapshotError
 from rafter_kv.results import LongList, finish
 from rafter_kv.state.giving_way import give_way
 from rafter_kv.state.removed import free
@@ -39,10 +40,6 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 Body = Sequence[Piece]
 """The body of a frame in pieces, none of them much longer than a chunk."""
-
-
-class SnapshotError(Exception):
-    """An image is corrupt, cut short, or in a format that this build cannot read."""
 
 
 def body_of(frame: list[Any]) -> Body:

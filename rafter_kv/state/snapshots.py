@@ -13,7 +13,7 @@ The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
 - TRANSACTION `[8, record]`, one of `Transactions.records`;
 - SCRIPTS `[9, [source, …]]` in the order in which they are forgotten, and LIBRARIES
   `[10, [name, source, …]]`, of functions;
-- PIECE `[11, piece]`, of a batch that is still to come (`rafter_kv.machine.batch`), in order;
+- PIECE `[11, piece]`, of a batch that is still to come (`rafter_core.sessions.batch`), in order;
 - SLOTS `[12, record]`, one of `SlotState.records`, before all keys;
 - END `[3, sessions, keys, deadlines]`, the counts, last.
 
@@ -30,6 +30,8 @@ import msgpack
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.long_bytes import bytes_header, views_of
+from rafter_core.sessions.served_machine import SnapshotError
+from rafter_core.sessions.session import Session, Sessions
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.results import finish, in_parts
 from rafter_kv.state.databases import DATABASES, Databases
@@ -37,7 +39,6 @@ from rafter_kv.state.giving_way import give_way
 from rafter_kv.state.image_frames import (
     CHUNK_BYTES,
     Body,
-    SnapshotError,
     bodies_in,
     body_of,
     chunks_of,
@@ -47,7 +48,6 @@ from rafter_kv.state.image_frames import (
 from rafter_kv.state.keyspace import BUCKET_COUNT
 from rafter_kv.state.removed import dropped, free
 from rafter_kv.state.scripts import ScriptStore, script_name
-from rafter_kv.state.sessions import Session, Sessions
 from rafter_kv.state.slot_state import MovingSlots
 from rafter_kv.state.transactions import Transactions
 from rafter_kv.values.collection import Collection, Value

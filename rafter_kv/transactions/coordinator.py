@@ -19,7 +19,7 @@ from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.front_end import Groups
 from rafter_kv.front_end.jobs import Job
 from rafter_kv.front_end.transaction_lanes import StepResults
-from rafter_kv.machine.batch import TRANSACTION_WITHOUT_MEMORY
+from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.script_requests import CROSS_GROUP, EFFECTS_LEVEL, RUN, is_logged

@@ -5,13 +5,13 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.script_run import ELAPSED_FACTOR, ScriptEnvironment, ScriptRun, killed
 from rafter_kv.front_end.jobs import Job, Step
-from rafter_kv.front_end.reply_slot import deliver
-from rafter_kv.machine.batch import TRANSACTION_WITHOUT_MEMORY
+from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.steps import ABORTED, BEHIND_SCRIPT, HELD, TOO_LATE
 from rafter_kv.resp.long_array import LongArray
 from rafter_kv.results import OK, OUT_OF_MEMORY, Portions, Result, in_parts

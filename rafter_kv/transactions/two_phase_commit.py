@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
+from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults
 from rafter_kv.machine.steps import (
     ABORTED,

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.front_end.reply_slot import PENDING, Replies, deliver, joined_error
+from rafter_core.sessions.completion import deliver
+from rafter_kv.front_end.reply_slot import PENDING, Replies, joined_error
 from rafter_kv.machine.steps import WATCH
 from rafter_kv.results import OK, Result
 from rafter_kv.slot_table import MOVED

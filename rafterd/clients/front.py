@@ -48,10 +48,10 @@ from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
 from rafterd.config.schema import Config
+from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.rerouter import Rerouter
 from rafterd.library.counters import Counter
 from rafterd.library.leaders.moves import LeaderMoves
-from rafterd.library.routing.router import Router
 from rafterd.library.shared import SharedState
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
@@ -104,7 +104,7 @@ class ClientFront:
         shard: int,
         shared: SharedState,
         registry: Registry,
-        router: Router,
+        router: KvRouter,
         rerouter: Rerouter,
         slices: Slices,
         status: StatusGatherer,

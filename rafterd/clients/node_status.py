@@ -12,9 +12,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices, Work
 from rafter_kv.balancing.quorum_risks import Redundancy
-from rafter_kv.front_end.reply_slot import ReplySlot, deliver
+from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.resp.marked_values import encoded
 from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import Registry

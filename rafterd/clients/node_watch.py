@@ -8,10 +8,11 @@ of another shard go there as items of the channel ADMIN: ["monitored", 0, lines]
 from collections.abc import Callable
 from typing import Any
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.front_end.command_watch import CommandWatch, Join, WatchSettings
 from rafter_kv.front_end.front_end import ClientRegistry
 from rafter_kv.front_end.redirect import Redirect
-from rafter_kv.front_end.reply_slot import PENDING, ReplySlot, deliver
+from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import OK, Result
 from rafter_transport.payload import Channel
 from rafterd.clients.node_questions import NodeQuestions, ShardLinks

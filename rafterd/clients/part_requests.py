@@ -8,7 +8,8 @@ read again is safe.
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
-from rafter_kv.front_end.reply_slot import ReplySlot, deliver
+from rafter_core.sessions.completion import deliver
+from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.results import Result
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.clients.node_questions import ShardLinks

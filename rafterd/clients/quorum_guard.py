@@ -6,8 +6,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.balancing.quorum_risks import Redundancy
-from rafter_kv.front_end.reply_slot import ReplySlot, deliver
+from rafter_kv.front_end.reply_slot import ReplySlot
 from rafterd.clients.node_status import StatusGatherer
 from rafterd.cluster_map.node_requests import NodeRequests, number_in
 from rafterd.cluster_map.requests import REQUESTS_MAX, TOO_MANY, MapRequests

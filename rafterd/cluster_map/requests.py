@@ -11,7 +11,8 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol, cast
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.front_end.reply_slot import ReplySlot, deliver
+from rafter_core.sessions.completion import deliver
+from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.results import Result
 from rafter_kv.slot_table import MIGRATIONS_LEVEL, MigrationReport
 from rafter_transport.payload import Channel

@@ -18,9 +18,9 @@ from rafterd.integrity.examiner import UNKNOWN, Examiner
 from rafterd.integrity.group_check import GroupCheck
 from rafterd.integrity.stored_files import StoredFiles
 from rafterd.integrity.verdict import ALARM, INCOMPLETE, OK, REBUILDING, Verdict
+from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.counters import Counter
 from rafterd.library.engine.replica import Replica
-from rafterd.library.host.group_host import GroupHost
 from rafterd.library.placement import shard_of_group
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
@@ -36,7 +36,7 @@ class Checker:
     def __init__(
         self,
         boot: ShardBoot,
-        host: GroupHost,
+        host: KvHost,
         rebuild: Callable[[int, str], None],
         files: FileSystem,
         loop: asyncio.AbstractEventLoop,

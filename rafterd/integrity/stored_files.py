@@ -11,9 +11,9 @@ from rafter_storage.errors import CorruptionError, Damage, SnapshotCorrupted, St
 from rafter_storage.file_system import FileSystem
 from rafter_storage.snapshot_files import read_manifest
 from rafter_storage.snapshot_reader import SnapshotInfo, SnapshotReader
+from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.counters import Counter
 from rafterd.library.engine.replica import Replica
-from rafterd.library.host.group_host import GroupHost
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
@@ -26,7 +26,7 @@ _RECORD_BYTES_MIN: Final = 4096
 class StoredFiles:
     """Verifies the files of one shard. Use it on the shard's event loop."""
 
-    def __init__(self, host: GroupHost, files: FileSystem, counters: memoryview) -> None:
+    def __init__(self, host: KvHost, files: FileSystem, counters: memoryview) -> None:
         self._host = host
         self._files = files
         self._counters = counters

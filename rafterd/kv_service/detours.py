@@ -12,9 +12,9 @@ detour. Needs feature level 2.
 from collections.abc import Callable
 from typing import Final, cast
 
-from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
+from rafter_core.sessions.completion import Completion, deliver
+from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
 from rafter_kv.machine.steps import TOO_LATE
-from rafter_kv.state.sessions import IDLE_MILLISECONDS_MAX
 from rafterd.library.routing.outbound import OutboundBatch, Route
 from rafterd.library.routing.requests import BRIEF_LOCK
 
@@ -32,16 +32,16 @@ class _Commands:
     def __init__(self, since_seconds: float) -> None:
         self.since_seconds = since_seconds
         self.commands: list[list[bytes]] = []
-        self.slots: list[Replies] = []
+        self.slots: list[Completion] = []
         self.positions: list[int] = []
         self.writes: list[bool] = []
         self.units: list[tuple[int, int]] = []
 
-    def divide(self, numbers: dict[CommandSource, int], by_detour: "dict[int, _Commands]") -> None:
+    def divide(self, numbers: dict[object, int], by_detour: "dict[int, _Commands]") -> None:
         """Append each command to those for the detour of its connection, by default 0."""
         sizes = dict(self.units)
         for at, slot in enumerate(self.slots):
-            number = numbers.get(slot.connection, 0)
+            number = numbers.get(slot.source, 0)
             part = by_detour.get(number)
             if part is None:
                 part = by_detour[number] = _Commands(self.since_seconds)
@@ -89,7 +89,7 @@ class Detours:
             return True
         if not _is_divisible(route, 1):
             return False
-        numbers: dict[CommandSource, int] = {}
+        numbers: dict[object, int] = {}
         _choose(outbound, locks, numbers)
         is_mixed = len({numbers.get(each, 0) for each in connections_on(route)}) > 1
         return is_mixed or any(self._is_late(each, now_seconds) for each in route.outstanding)
@@ -103,12 +103,12 @@ class Detours:
         main = route.main
         assert main is not None, "only the routes of connections are recalled"
         route.doubt_seconds = 0.0  # the recall has removed what had timed out
-        numbers: dict[CommandSource, int] = {}
+        numbers: dict[object, int] = {}
         recalled: dict[int, _Commands] = {}
         if _is_divisible(route, 0):
             for outbound in route.outstanding:
                 if self._is_late(outbound, now_seconds):
-                    numbers.update({slot.connection: _FAILED for slot in outbound.slots})
+                    numbers.update({slot.source: _FAILED for slot in outbound.slots})
                 _choose(outbound, outbound.locks, numbers)
             route.sequence = route.acknowledged_below() - 1
             for outbound in route.outstanding:
@@ -134,7 +134,7 @@ class Detours:
         for part in failed:
             deliver(part.slots, part.positions, [TOO_LATE] * len(part.slots))
 
-    def _move_session(self, main: Route, route: Route, numbers: dict[CommandSource, int]) -> bool:
+    def _move_session(self, main: Route, route: Route, numbers: dict[object, int]) -> bool:
         """Move whole batches with their session to an unused detour; False if there is none."""
         for number in range(2, DETOURS_MAX + 1):
             detour = self._route(main, number)
@@ -144,7 +144,7 @@ class Detours:
                 detour.outstanding, route.outstanding = route.outstanding, detour.outstanding
                 for outbound in detour.outstanding:
                     outbound.route = detour
-                    numbers.update({slot.connection: number for slot in outbound.slots})
+                    numbers.update({slot.source: number for slot in outbound.slots})
                 return True
         return False
 
@@ -187,17 +187,17 @@ def return_idle(detour: Route, now_seconds: float) -> None:
         _release(detour.main, detour, connections_on(detour))
 
 
-def _release(main: Route, route: Route, staying: set[CommandSource]) -> None:
+def _release(main: Route, route: Route, staying: set[object]) -> None:
     for connection in route.connections:
         if connection not in staying:
             del main.diverted[connection]
     route.connections = [each for each in route.connections if each in staying]
 
 
-def connections_on(route: Route) -> set[CommandSource]:
+def connections_on(route: Route) -> set[object]:
     """Return the connections that have unanswered commands on a route."""
-    found = {slot.connection for outbound in route.outstanding for slot in outbound.slots}
-    return found | {slot.connection for slot in route.slots}
+    found = {slot.source for outbound in route.outstanding for slot in outbound.slots}
+    return found | {slot.source for slot in route.slots}
 
 
 def _is_divisible(route: Route, waiting_attempts: int) -> bool:
@@ -209,13 +209,13 @@ def _is_divisible(route: Route, waiting_attempts: int) -> bool:
     return True
 
 
-def _choose(outbound: OutboundBatch, locks: list[int], numbers: dict[CommandSource, int]) -> None:
+def _choose(outbound: OutboundBatch, locks: list[int], numbers: dict[object, int]) -> None:
     """Choose the detour of each connection by the first lock that it meets."""
     for at in range(0, len(locks), 2):
         position, lock = locks[at], locks[at + 1]
         if position < len(outbound.slots):
             number = 1 if lock == BRIEF_LOCK else 2 + lock % (DETOURS_MAX - 1)
-            numbers.setdefault(outbound.slots[position].connection, number)
+            numbers.setdefault(outbound.slots[position].source, number)
 
 
 def _take_unsent(route: Route) -> _Commands:

@@ -14,8 +14,8 @@ from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults, Tran
 from rafter_kv.machine.steps import FINISH, RESOLVE, TOGETHER, UNKNOWN, timing
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.state.transactions import Outcome
+from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lanes import NO_CLIENT
-from rafterd.library.routing.group_service import GroupService
 
 OUTCOME_MILLISECONDS: Final = 5000
 """The age from which on an outcome is ended, which delays nobody; looked at once a second."""
@@ -24,7 +24,7 @@ OUTCOME_MILLISECONDS: Final = 5000
 class UnfinishedTransactions:
     """Looks after the groups that lead on one shard. On its loop."""
 
-    def __init__(self, lanes: TransactionLanes, services: Mapping[int, GroupService]) -> None:
+    def __init__(self, lanes: TransactionLanes, services: Mapping[int, KvService]) -> None:
         self._lanes = lanes
         self._services = services
         self._under_way: set[tuple[int, int]] = set()
@@ -62,7 +62,7 @@ class UnfinishedTransactions:
                 self._resolve_expired(group, service, set())
 
     def _resolve_expired(
-        self, group: int, service: GroupService, executed: set[tuple[int, int]]
+        self, group: int, service: KvService, executed: set[tuple[int, int]]
     ) -> None:
         for number, home in service.old_holds():
             if self._may_begin(group, number):

@@ -8,9 +8,10 @@ and should not overwrite what their clients have written since.
 
 from typing import Final
 
+from rafter_core.sessions.batch import Batch, blob_of
+from rafter_core.sessions.completion import Completion
+from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
 from rafter_kv.front_end.reply_slot import CommandSource, Replies
-from rafter_kv.machine.batch import Batch, blob_of
-from rafter_kv.state.sessions import IDLE_MILLISECONDS_MAX
 from rafterd.library.routing.outbound import OutboundBatch, Route
 
 INQUIRY_SECONDS: Final = IDLE_MILLISECONDS_MAX / 2000
@@ -45,8 +46,12 @@ def take_over(route: Route, node: int, ticket: int, now_seconds: float) -> Route
     return inquiry
 
 
+def _needs_outcome(slot: Completion) -> bool:
+    return isinstance(slot, Replies) and slot.needs_outcome()
+
+
 def _is_needed(outbound: OutboundBatch) -> bool:
-    return any(slot.needs_outcome() for slot in outbound.slots)
+    return any(_needs_outcome(slot) for slot in outbound.slots)
 
 
 def _repeat(old: OutboundBatch, inquiry: Route, ticket: int, now_seconds: float) -> OutboundBatch:
@@ -54,10 +59,10 @@ def _repeat(old: OutboundBatch, inquiry: Route, ticket: int, now_seconds: float)
     batch, discarded = old.batch, _Discarded(CommandSource(False), 1)
     written = batch.write_positions or [*range(len(old.slots))]
     commands = [[*NO_OP]] * len(written)
-    slots: list[Replies] = [discarded] * len(written)
+    slots: list[Completion] = [discarded] * len(written)
     positions = [0] * len(written)
     for to, at in enumerate(written):
-        if old.slots[at].needs_outcome():
+        if _needs_outcome(old.slots[at]):
             commands[to] = [*batch.commands[at]]
             slots[to], positions[to] = old.slots[at], old.positions[at]
             old.slots[at], old.positions[at] = discarded, 0

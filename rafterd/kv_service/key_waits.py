@@ -22,9 +22,9 @@ from rafter_kv.data_commands.stream_ids import parse_id
 from rafter_kv.front_end.key_waiter import AwaitedKeys, KeyWaiter, KeyWaits
 from rafter_kv.results import CommandError
 from rafter_transport.payload import Channel, PayloadError
+from rafterd.kv_service.kv_group import KvService
 from rafterd.library.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.library.placement import shard_of_group
-from rafterd.library.routing.group_service import GroupService
 from rafterd.library.shared import SharedState
 
 BEGIN: Final = 0
@@ -66,7 +66,7 @@ class ClientKeyWaits(KeyWaits):
         node: int,
         shard: int,
         shared: SharedState,
-        services: dict[int, GroupService],
+        services: dict[int, KvService],
         links: PeerLinks,
         shard_counts: ShardCounts,
         now_seconds: Callable[[], float],

@@ -14,8 +14,8 @@ from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults, Tran
 from rafter_kv.machine.steps import DECIDE, FINISH, FORGET, HOLD, TOGETHER, step_of
 from rafter_kv.script_requests import EFFECTS_LEVEL, LEASE
 from rafter_kv.state.transactions import HOLD_SECONDS_MAX
+from rafterd.kv_service.kv_router import KvRouter
 from rafterd.library.routing.clock import Clock
-from rafterd.library.routing.router import Router
 
 UNUSED_SECONDS: Final = 60
 """A lane that was free for this long, or up to twice as long, keeps no sessions."""
@@ -47,7 +47,7 @@ class RouterLanes(TransactionLanes):
     """The lanes of one shard. On its loop."""
 
     def __init__(
-        self, router: Router, clock: Clock, random_bits: Callable[[int], int], bytes_max: int
+        self, router: KvRouter, clock: Clock, random_bits: Callable[[int], int], bytes_max: int
     ) -> None:
         super().__init__(bytes_max)
         self._router = router

@@ -6,7 +6,7 @@ from typing import Final
 from rafter_kv.results import OK
 from rafterd.kv_service.locked_keys import REPORT_MILLISECONDS, HeldKeys
 from rafterd.library.engine.interfaces import RoundScheduler
-from rafterd.library.routing.group_answers import GroupAnswers
+from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.requests import ReplyStatus, Request
 
 GRACE_SECONDS: Final = 0.002
@@ -18,7 +18,7 @@ class LockReports:
 
     def __init__(
         self,
-        answers: GroupAnswers,
+        answers: GroupService,
         held: HeldKeys,
         scheduler: RoundScheduler,
         enqueue: Callable[[list[Request]], None],

@@ -3,7 +3,8 @@
 from collections.abc import Iterable
 from typing import Final
 
-from rafter_kv.machine.served_machine import ServedMachine
+from rafter_kv.machine.batch_rules import refuse_all
+from rafter_kv.machine.keyed_machine import KeyedMachine
 from rafter_kv.machine.steps import (
     BEHIND_SCRIPT,
     DECIDE,
@@ -31,6 +32,7 @@ BRIEF_MILLISECONDS: Final = 100
 """Locks and waits up to this long are ordinary contention."""
 REPORT_MILLISECONDS: Final = 50
 """How often a router hears that its batch still waits."""
+_INSPECTED_BYTES_MAX: Final = 64 << 10
 _INHERITED_AGE_MS: Final = 400
 """How much of a lease a new leader counts as spent."""
 
@@ -48,7 +50,7 @@ class HeldKeys:
         "long_script_ms",
     )
 
-    def __init__(self, machine: ServedMachine, request_timeout_seconds: float = 4.0) -> None:
+    def __init__(self, machine: KeyedMachine, request_timeout_seconds: float = 4.0) -> None:
         self._machine = machine
         self._wait_ms = min(WAIT_MILLISECONDS_MAX, int(500 * request_timeout_seconds))
         self._locks = KeyLocks()
@@ -98,7 +100,7 @@ class HeldKeys:
             else:
                 is_refused = not may_wait and locks.would_wait(keys, self._ending)
             if is_refused:
-                request.refuse(HELD)
+                refuse(request, HELD)
                 return [request]
             request.holds_for = number
             self._admitted[number] = self._admitted.get(number, 0) + 1
@@ -120,7 +122,7 @@ class HeldKeys:
         """Do as `admit` for an OPEN, whose locks are in no log entry. None stands for all keys."""
         request.opens, request.waits_until_ms = number, now_ms + self._wait_ms
         if not may_wait and self._locks.would_wait(keys, self._ending):
-            request.refuse(HELD)
+            refuse(request, HELD)
             return [request]
         return self._locks.hold(request, number, keys, now_ms, may_wait)
 
@@ -283,8 +285,24 @@ class HeldKeys:
         for request in ready:
             if 0 < request.waits_until_ms < now_ms:
                 has_met_script = self.long_script_ms > request.waits_until_ms - self._wait_ms
-                request.refuse(BEHIND_SCRIPT if has_met_script else TOO_LATE)
+                refuse(request, BEHIND_SCRIPT if has_met_script else TOO_LATE)
         return ready
+
+
+def refuse(request: Request, error: str) -> None:
+    """Have the log record that nothing of a request is executed, nor of its retries."""
+    request.refusal = error
+    request.replace(refuse_all(request.batch, error))
+
+
+def may_touch(request: Request, keys: Iterable[bytes] | None) -> bool:
+    """Return whether a request may touch one of some keys; None stands for all keys."""
+    if keys is None or request.stamp_ms or request.size_bytes > _INSPECTED_BYTES_MAX:
+        return True
+    if request.keys_batch is not request.batch:
+        request.keys_batch, request.keys = request.batch, keys_of(request.batch.commands)
+    own = request.keys
+    return own is None or any(key in own for key in keys)
 
 
 def _label(request: Request, lock: Claim, now_ms: int) -> int:

@@ -12,11 +12,12 @@ from __future__ import annotations
 from collections import deque
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.front_end.jobs import Job, Step
-from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
+from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.machine.steps import ONLY_KEY, TOGETHER, TRANSACTION, keys_of
 from rafter_kv.results import OK
 from rafter_kv.script_requests import RUN, is_run
@@ -30,8 +31,8 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.jobs import JobRunner
     from rafter_kv.results import Result
     from rafter_kv.slot_table import SlotTable
+    from rafterd.kv_service.kv_router import KvRouter
     from rafterd.library.routing.outbound import OutboundBatch
-    from rafterd.library.routing.router import Router
 
 COMMANDS_PER_ROUND: Final = 4096
 """A round begins with no further connection after it has submitted so many commands again."""
@@ -126,7 +127,7 @@ class Rerouter:
     The flow control of connections bounds what waits here; the router's timeout bounds a drain.
     """
 
-    def __init__(self, router: Router, table: SlotTable) -> None:
+    def __init__(self, router: KvRouter, table: SlotTable) -> None:
         self._router = router
         self.table = table
         self.listeners: list[Callable[[SlotTable], None]] = []
@@ -301,7 +302,7 @@ def _add(waiting: deque[_Submission], new: _Submission, command: list[bytes], at
 
 
 def _refused_in(outbound: OutboundBatch) -> deque[_Submission]:
-    batch, slots = outbound.batch, outbound.slots
+    batch, slots = outbound.batch, cast("list[Replies]", outbound.slots)
     found: deque[_Submission] = deque()
     if outbound.is_unit:
         found.append(_Submission(None, batch.group, not outbound.is_read, slots[0], True))

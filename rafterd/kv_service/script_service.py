@@ -10,22 +10,24 @@ from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from typing import Final
 
+from rafter_core.sessions.batch import Batch
 from rafter_core.slices import Slices
 from rafter_kv.evaluation.evaluator import Claim, Evaluator
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import AppliedState, Overlay
 from rafter_kv.evaluation.script_run import ScriptEnvironment
-from rafter_kv.machine.batch import REFUSED, Batch
+from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times
 from rafter_kv.results import Arguments, LongCommand, Result, in_parts
 from rafter_kv.script_requests import KILL, LOST
+from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.kv_service.workspaces import Workspaces
 from rafterd.library.engine.interfaces import RoundScheduler
 from rafterd.library.engine.replica import Replica
-from rafterd.library.routing.group_service import ENTRY_BYTES_MAX, GroupService
+from rafterd.library.routing.group_service import ENTRY_BYTES_MAX
 from rafterd.library.routing.requests import ReplyStatus, Request
 
 TICK_SECONDS: Final = 0.1
@@ -41,7 +43,7 @@ class ScriptService(ScriptHooks):
 
     def __init__(
         self,
-        service: GroupService,
+        service: KvService,
         replica: Replica,
         environment: ScriptEnvironment,
         owns_slot: Callable[[int], bool] | None,

@@ -27,7 +27,7 @@ from typing import Final
 
 from rafter_kv.data_commands.stream_ids import parse_id
 from rafter_kv.front_end.key_waiter import AwaitedKeys
-from rafter_kv.machine.served_machine import ServedMachine
+from rafter_kv.machine.keyed_machine import KeyedMachine
 
 WaiterId = tuple[int, int, int]
 """The node and the shard of the client, and the number that the shard has given."""
@@ -95,7 +95,7 @@ class WaitingList:
         "_waiters",
     )
 
-    def __init__(self, machine: ServedMachine, call: CallWaiter, holder_of: HolderOf) -> None:
+    def __init__(self, machine: KeyedMachine, call: CallWaiter, holder_of: HolderOf) -> None:
         self._machine = machine
         self._epoch = 0
         self._call = call

@@ -32,8 +32,10 @@ from rafter_kv.script_requests import (
 )
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.state.databases import without_mark
+from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.locked_keys import may_touch, refuse
+from rafterd.kv_service.long_answers import answer_portions
 from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN
-from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.requests import ReplyStatus, Request
 
 LEASE_MILLISECONDS: Final = 1000
@@ -73,7 +75,7 @@ class Workspaces(LocalWorkspaces):
 
     def __init__(
         self,
-        service: GroupService,
+        service: KvService,
         machine: KeyValueMachine,
         slices: Slices,
         new_number: Callable[[], int],
@@ -178,7 +180,7 @@ class Workspaces(LocalWorkspaces):
     def _find_blockers(self, workspace: _Workspace, keys: Collection[bytes] | None) -> None:
         if keys is None or keys:
             pending = self._service.pending_writes()
-            workspace.blockers += [request for request in pending if request.may_touch(keys)]
+            workspace.blockers += [request for request in pending if may_touch(request, keys)]
 
     def _is_blocked(self, workspace: _Workspace) -> bool:
         """Tell whether pending entries may still change the locked keys, or remove expired ones."""
@@ -209,7 +211,7 @@ class Workspaces(LocalWorkspaces):
         except (CommandError, ScriptStopped) as error:
             results = [error.line] * len(commands)
         if any(isinstance(result, Portions) for result in results):
-            fiber.finish(service.answer_portions(request, results))
+            fiber.finish(answer_portions(service, service.machine, request, results))
         else:
             service.answer(request, ReplyStatus.DONE, results)
         workspace.call, workspace.heard_ms = None, service.now_ms()
@@ -272,9 +274,9 @@ class Workspaces(LocalWorkspaces):
         commands = request.batch.commands
         workspace = self._open.get(step_of(commands)[1])
         if workspace is None or int(commands[-1][1]) != workspace.token:
-            request.refuse(LOST)
+            refuse(request, LOST)
         elif workspace.is_killed:
-            request.refuse(KILLED)
+            refuse(request, KILLED)
         else:
             evaluator = workspace.evaluator
             chunks = [] if evaluator is None else evaluator.overlay.chunks_since(0)

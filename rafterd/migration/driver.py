@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from rafter_core.log_event import LogEvent
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.front_end.transaction_lanes import StepResults
-from rafter_kv.machine.batch import TRANSACTION_WITHOUT_MEMORY
+from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import (
     BEHIND_SCRIPT,
@@ -45,7 +45,7 @@ from rafterd.migration.step_sender import StepError, StepSender, words
 
 if TYPE_CHECKING:
     from rafter_kv.slot_table import Migration
-    from rafterd.library.host.group_host import GroupHost
+    from rafterd.kv_service.kv_host import KvHost
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -69,7 +69,7 @@ class _Abort(Exception):
 class Driver:
     """Starts at once, in a fiber. The shard must lead the source."""
 
-    def __init__(self, host: GroupHost, migration: Migration) -> None:
+    def __init__(self, host: KvHost, migration: Migration) -> None:
         self._host = host
         self._migration = migration
         self._source, self._target = migration.source, migration.target

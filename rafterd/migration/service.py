@@ -11,13 +11,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from rafter_kv.slot_table import Migration
-    from rafterd.library.host.group_host import GroupHost
+    from rafterd.kv_service.kv_host import KvHost
 
 
 class MigrationService:
     """One for each shard, on its loop. `report` sends to the leader of group 0, unreliably."""
 
-    def __init__(self, host: GroupHost, report: Callable[[MigrationReport], None]) -> None:
+    def __init__(self, host: KvHost, report: Callable[[MigrationReport], None]) -> None:
         self._host = host
         self._report = report
         self._driver: Driver | None = None

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices
-from rafter_kv.front_end.reply_slot import PENDING, ReplySlot, deliver
+from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.results import Result
 from rafter_transport.payload import PayloadError

@@ -8,13 +8,13 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from rafter_core.entries import EntryKind
+from rafter_core.sessions.batch import PayloadError
+from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import PayloadError
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import MIGRATE
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
-from rafter_kv.state.image_frames import SnapshotError
 from rafter_kv.state.snapshots import read_frames
 from rafter_kv.state.transactions import Hold, Outcome
 from rafter_storage.file_system import FileSystem

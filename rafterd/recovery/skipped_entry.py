@@ -10,8 +10,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from rafter_kv.machine.batch import (
-    REFUSED,
+from rafter_core.sessions.batch import (
     Batch,
     BatchError,
     PayloadError,
@@ -20,6 +19,7 @@ from rafter_kv.machine.batch import (
     unpack_payload,
     with_expiry,
 )
+from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import EFFECTS
 from rafter_kv.machine.steps import FINISH, FORGET, HOLD, RESOLVE, step_of
 from rafter_kv.migration.commands import ADOPT, HANDOVER

@@ -12,7 +12,7 @@ from itertools import groupby
 from typing import Final
 
 from rafter_core.entries import EntryKind
-from rafter_kv.machine.batch import Batch, pack_commands, pack_payload
+from rafter_core.sessions.batch import Batch, pack_commands, pack_payload
 from rafter_kv.machine.effects import SET_LIBRARY, pack_effects
 from rafter_kv.machine.steps import FINISH, MIGRATE, TOGETHER
 from rafter_kv.migration.commands import ADOPT, LAST_ATTEMPT, prepared_handover

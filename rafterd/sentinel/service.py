@@ -28,8 +28,8 @@ from rafter_kv.front_end.topology import shard_identity
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.boot import ShardBoot
 from rafterd.clients.front import ClientFront
+from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.counters import Counter, ShardState
-from rafterd.library.host.group_host import GroupHost
 from rafterd.sentinel.choice import MasterChoice, Vote
 from rafterd.sentinel.port import SentinelPort
 
@@ -67,7 +67,7 @@ class SentinelService:
     """The Sentinel state of one shard. Call it on the shard's event loop."""
 
     def __init__(
-        self, boot: ShardBoot, host: GroupHost, front: ClientFront, now_seconds: Callable[[], float]
+        self, boot: ShardBoot, host: KvHost, front: ClientFront, now_seconds: Callable[[], float]
     ) -> None:
         config, client = boot.config, boot.config.client
         self._shard, self._shared, self._node = boot.shard, boot.shared, config.node.id

@@ -17,12 +17,12 @@ from rafter_kv.slots import owned_slots
 from rafterd.clients.backup_images import BackupImages
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
+from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.kv_host import KvHost
 from rafterd.kv_service.script_service import ScriptService
 from rafterd.library.counters import GroupWord
 from rafterd.library.engine.replica import Replica
-from rafterd.library.host.group_host import GroupHost
 from rafterd.library.host.replica_making import Unservable
-from rafterd.library.routing.group_service import GroupService
 from rafterd.library.shared import SharedState
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.shard.scripts import connect_scripts
@@ -40,7 +40,7 @@ class DataGroups:
         *,
         config: Config,
         shared: SharedState,
-        host: GroupHost,
+        host: KvHost,
         places: Places,
         messages: MessageExchange,
         images: BackupImages,
@@ -101,7 +101,7 @@ class DataGroups:
             for watch in self._watches.values():
                 watch.use_events(self._events)
 
-    def _make_scripts(self, service: GroupService, replica: Replica) -> ScriptService:
+    def _make_scripts(self, service: KvService, replica: Replica) -> ScriptService:
         engine = self._host.engine
         owns_slot = owned_slots(replica.group, self._config.cluster.groups)
         return ScriptService(service, replica, self._scripts, owns_slot, engine, engine.slices)

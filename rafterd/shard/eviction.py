@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
     from rafter_core.slices import Work
     from rafter_kv.results import Result
+    from rafterd.kv_service.kv_host import KvHost
     from rafterd.library.engine.replica import Replica
-    from rafterd.library.host.group_host import GroupHost
 
 HISTORY_MAX: Final = 256
 FORGET_MILLISECONDS: Final = 5000
@@ -79,7 +79,7 @@ class _Pressed:
 class Evictor:
     """One for each shard, on its loop."""
 
-    def __init__(self, host: GroupHost, counters: memoryview, seed: int) -> None:
+    def __init__(self, host: KvHost, counters: memoryview, seed: int) -> None:
         self._host = host
         self._counters = counters
         self._pressed: dict[int, _Pressed] = {}

@@ -20,8 +20,8 @@ from rafter_core.log_event import LogEvent
 from rafter_storage.errors import SnapshotRefused, StorageError
 from rafter_storage.replica_marks import ReplicaMark, ReplicaMarks
 from rafterd.cluster_map.places import Places
+from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.engine.replica import Replica
-from rafterd.library.host.group_host import GroupHost
 from rafterd.library.host.replica_making import Unservable
 from rafterd.library.placement import SYSTEM_GROUP, generation_of
 from rafterd.shard.repairs import Repairs
@@ -52,7 +52,7 @@ class GroupKeeper:
         groups: Collection[int],
         founded: Collection[int],
         repairs: Repairs,
-        host: GroupHost,
+        host: KvHost,
         marks: ReplicaMarks,
         open_now: Callable[[int, int], None],
         open_beside: Callable[[int, int], Awaitable[None]],

@@ -18,11 +18,11 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from rafter_transport.payload import Channel, PayloadError
+from rafterd.kv_service.kv_group import KvService
 from rafterd.library.counters import Counter
 from rafterd.library.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.library.engine.replica import Replica
 from rafterd.library.placement import shard_of_group
-from rafterd.library.routing.group_service import GroupService
 from rafterd.library.shared import SharedState
 from rafterd.shard.eviction import Evictor
 
@@ -57,7 +57,7 @@ class ShardMemory:
         shard: int,
         bytes_max: int,
         shared: SharedState,
-        services: Mapping[int, GroupService],
+        services: Mapping[int, KvService],
         members: Callable[[int], Iterable[int]],
         links: PeerLinks,
         shard_counts: ShardCounts,

@@ -19,8 +19,8 @@ from rafterd.boot import ShardBoot
 from rafterd.cluster_map.layout import RebuildReplica
 from rafterd.cluster_map.layout_changes import REPAIR_LEVEL
 from rafterd.cluster_map.places import Places
+from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.counters import Counter, GroupState, GroupWord
-from rafterd.library.host.group_host import GroupHost
 from rafterd.shard.repair_advice import NO_MAJORITY, NOT_UPGRADED, bad_disk_advice
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -54,7 +54,7 @@ class Repairs:
         self,
         *,
         boot: ShardBoot,
-        host: GroupHost,
+        host: KvHost,
         places: Places,
         quarantine: Quarantine,
         request: Callable[[RebuildReplica], None],

@@ -28,11 +28,11 @@ from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.resharder import Resharder
 from rafterd.integrity.checker import Checker
+from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.counters import Counter
 from rafterd.library.engine.environment import Environment
 from rafterd.library.engine.replica import Replica
 from rafterd.library.host.events import GroupEvent, GroupStopped, LeaderChanged
-from rafterd.library.host.group_host import GroupHost
 from rafterd.library.host.interfaces import Surroundings
 from rafterd.library.host.replica_making import Unservable
 from rafterd.library.leaders.leader_exchange import LeaderExchange
@@ -76,7 +76,7 @@ class ShardServices:
         loop: asyncio.AbstractEventLoop,
         on_fatal: Callable[[BaseException], None],
         environment: Environment = REAL_ENVIRONMENT,
-        make_host: Callable[..., GroupHost] = GroupHost,
+        make_host: Callable[..., KvHost] = KvHost,
     ) -> None:
         """Recover the log and build the services. Raises StorageError and OSError."""
         self._boot = boot

@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 from rafter_kv.front_end.front_end import FrontEnd
 from rafterd.boot import ShardBoot
+from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.engine.environment import Environment
-from rafterd.library.host.group_host import GroupHost
 from rafterd.sharding.advisor import Advisor
 from rafterd.sharding.meter import Meter
 from rafterd.sharding.survey import Survey
@@ -18,7 +18,7 @@ class ShardSharding:
     def __init__(
         self,
         boot: ShardBoot,
-        host: GroupHost,
+        host: KvHost,
         front_end: FrontEnd,
         environment: Environment,
         now_seconds: Callable[[], float],

@@ -26,9 +26,9 @@ from rafter_kv.slot_table import founding_table
 from rafter_kv.slots import group_by_slot
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.payload import Channel, pack_item, unpack
+from rafterd.kv_service.kv_router import KvRouter
 from rafterd.library.engine.interfaces import RoundScheduler
 from rafterd.library.engine.replica import Replica
-from rafterd.library.routing.router import Router
 
 ShardAddress = tuple[int, int]
 """(node, shard)."""
@@ -107,7 +107,7 @@ def script_environment(
     slices: Slices,
     now_seconds: Callable[[], float],
     groups: int,
-    router: Router | None = None,
+    router: KvRouter | None = None,
 ) -> ScriptEnvironment:
     """Return an environment whose front end has only what scripts and coordinators use."""
     front_end: Any = SimpleNamespace(

@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_transport.payload import Channel, pack_item, unpack
+from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.kv_router import KvRouter
 from rafterd.library.counters import GroupState, GroupWord
-from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.requests import Reply, ReplyStatus, Request, decode_request
-from rafterd.library.routing.router import Router
 from rafterd.library.shared import SharedState
 from tests.daemon.fakes import FakeConnection, FakeScheduler, ShardAddress
 
@@ -49,14 +50,14 @@ class FakePost:
         data = pack_item(item)
         if (node, shard) not in self.up or len(data) > self.item_bytes_max:
             return False
-        self.sent.append(Sent((node, shard), decode_request(unpack(data), (1, 0))))
+        self.sent.append(Sent((node, shard), decode_request(unpack(data), (1, 0), KV_RULES)))
         return True
 
     def flush(self) -> None:
         return
 
 
-class FakeService(GroupService):
+class FakeService(KvService):
     """The local group service: collects, or turns away at once like a replica that follows."""
 
     def __init__(self, bench: RouterBench) -> None:
@@ -86,9 +87,9 @@ class RouterBench:
         if 1 in members:
             self.shared.set_group(GROUP, GroupWord.STATE, GroupState.SERVING)
         self.service = FakeService(self)
-        services: dict[int, GroupService] = {GROUP: self.service} if has_service else {}
+        services: dict[int, KvService] = {GROUP: self.service} if has_service else {}
         self.scheduler = FakeScheduler()
-        self.router = Router(
+        self.router = KvRouter(
             node=1,
             shard=0,
             routes={GROUP: members, 2: members},

@@ -22,19 +22,21 @@ from rafter_core import Config, Membership, MemoryStorage, Message, RawNode, Rea
 from rafter_core.message_wire import messages_from_wire, messages_to_wire
 from rafter_core.slices import Slices
 from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slots import owned_slots
 from rafter_kv.transactions.coordinator import Coordinator
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.payload import Channel
 from rafterd.kv_service.in_doubt import UnfinishedTransactions
+from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.lanes import RouterLanes
 from rafterd.kv_service.script_service import ScriptService
 from rafterd.library.engine.interfaces import RoundScheduler
 from rafterd.library.engine.replica import Replica
 from rafterd.library.placement import shard_of_group
 from rafterd.library.routing.clock import Clock
-from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.reply_sender import ReplySender
 from rafterd.library.routing.requests import (
     Reply,
@@ -45,7 +47,6 @@ from rafterd.library.routing.requests import (
     decode_request,
     not_executed,
 )
-from rafterd.library.routing.router import Router
 from rafterd.library.shared import SharedState
 from tests.daemon.fakes import Fabric, FakeConnection, ShardAddress, reraise, script_environment
 
@@ -98,7 +99,7 @@ class Shard(RoundScheduler):
         self.shared = shared
         self.replicas: dict[int, Replica] = {}
         self.machines: dict[int, KeyValueMachine] = {}
-        self.services: dict[int, GroupService] = {}
+        self.services: dict[int, KvService] = {}
         self.is_scheduled = False
         self._dirty: list[Replica] = []
         self._waiting: list[Stored] = []
@@ -106,7 +107,7 @@ class Shard(RoundScheduler):
         self._timers: list[Callable[[], object]] = []
         self._job: list[Stored] = []
         self._job_due = 0
-        self.router = Router(
+        self.router = KvRouter(
             node=self.node,
             shard=self.shard,
             routes=cluster.members,
@@ -156,7 +157,7 @@ class Shard(RoundScheduler):
         machine.feature_level = lambda: cluster.routers_level
         words = self.shared.group_words(group)
         replica = Replica(group, node, machine, hard_state, words, self.shared.set_route)
-        service = GroupService(
+        service = KvService(
             replica,
             machine,
             cluster.clocks[self.node],
@@ -284,7 +285,7 @@ class Shard(RoundScheduler):
 
     def _on_requests(self, node: int, shard: int, items: list[Any]) -> None:
         for item in items:
-            request = decode_request(item, (node, shard))
+            request = decode_request(item, (node, shard), KV_RULES)
             service = self.services.get(request.batch.group)
             if service is None:
                 self.replies.write(request, not_executed(request, ReplyStatus.NOT_LEADER, 0, 0))

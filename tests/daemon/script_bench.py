@@ -6,10 +6,10 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+from rafter_core.sessions.batch import Batch
 from rafter_core.slices import Slices
 from rafter_core.state_machine import Update
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
-from rafter_kv.machine.batch import Batch
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import finish

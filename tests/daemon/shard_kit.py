@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from rafter_core import Membership, Message, MessageKind
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_storage.data_directory import shard_directory
 from rafter_storage.group_state import GroupChange, GroupWrite

@@ -16,9 +16,9 @@ from collections.abc import Iterator, Sequence
 
 import msgpack
 
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER, keys_of
 from rafter_kv.resp.reply_encoding import encode

@@ -3,7 +3,8 @@
 import random
 from typing import Any
 
-from rafter_kv.machine.batch import Batch, pack_commands
+from rafter_core.sessions.batch import Batch, pack_commands
+from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_transport.payload import PayloadError, pack_item, unpack
 from rafterd.library.routing.requests import (
     Reply,
@@ -63,12 +64,12 @@ def reply_seeds(generator: random.Random) -> list[bytes]:
 def check_request(data: bytes) -> bool:
     """Decode a request."""
     try:
-        request = decode_request(unpack(data), ORIGIN)
+        request = decode_request(unpack(data), ORIGIN, KV_RULES)
     except PayloadError:
         return False
     assert request.origin == ORIGIN
     assert request.batch.commands
-    again = decode_request(unpack(pack_item(encode_request(request))), ORIGIN)
+    again = decode_request(unpack(pack_item(encode_request(request))), ORIGIN, KV_RULES)
     assert (again.ticket, again.attempt) == (request.ticket, request.attempt)
     assert list(again.batch.commands) == list(request.batch.commands)
     return True

@@ -7,9 +7,9 @@ import contextlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import Portions, Result

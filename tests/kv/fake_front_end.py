@@ -19,6 +19,8 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import uvloop
 
+from rafter_core.sessions.batch import Batch
+from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.evaluation.evaluator import Evaluator
@@ -29,11 +31,11 @@ from rafter_kv.front_end.command_watch import USE_USERS
 from rafter_kv.front_end.front_end import ClientConnection, ClientLimits, ClientRegistry
 from rafter_kv.front_end.key_waiter import KeyWaiter, KeyWaits
 from rafter_kv.front_end.message_hub import CHANNEL, SHARD_CHANNEL
-from rafter_kv.front_end.reply_slot import Replies, deliver
+from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.front_end.scan_walks import ScanWalks
 from rafter_kv.front_end.topology import ClusterView, GroupView, NodeView
 from rafter_kv.front_end.tracked_keys import TrackedKeys
-from rafter_kv.machine.batch import REFUSED, Batch, check_commands, without_growth
+from rafter_kv.machine.batch_rules import REFUSED, check_commands, without_growth
 from rafter_kv.machine.effects import EFFECTS, MESSAGES, begin_command, replay
 from rafter_kv.machine.steps import TOGETHER, TRANSACTION, VERSION, WATCH
 from rafter_kv.password import Password

@@ -7,11 +7,12 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.evaluation.evaluator import Evaluator
 from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.front_end.reply_slot import Replies, deliver
+from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
-from rafter_kv.machine.batch import check_commands
+from rafter_kv.machine.batch_rules import check_commands
 from rafter_kv.machine.effects import pack_effects
 from rafter_kv.machine.steps import TOGETHER, begin_batch, fit_results, step_of
 from rafter_kv.results import CHANGED, OK, Result

@@ -2,7 +2,8 @@
 
 import pytest
 
-from rafter_kv.machine.batch import BatchError, check_commands
+from rafter_core.sessions.batch import BatchError
+from rafter_kv.machine.batch_rules import check_commands
 from rafter_kv.script_requests import has_scripts
 
 CALL = "#CALL 1 2 0 3 0"

@@ -36,7 +36,7 @@ MUTANTS = (
         "commands go to the new owner while the old one has not answered earlier ones",
         (
             Change(
-                "rafterd.library.routing.router:Router.end_drain",
+                "rafterd.kv_service.kv_router:KvRouter.end_drain",
                 "route.outstanding or route.commands",
                 "route.commands",
             ),
@@ -66,8 +66,8 @@ MUTANTS = (
         "a group executes commands that were routed before its slots moved",
         (
             Change(
-                "rafterd.library.routing.group_service:GroupService._check_epoch",
-                "request.refuse(MOVED)",
+                "rafterd.kv_service.kv_group:KvService._check_epoch",
+                "refuse(request, MOVED)",
                 "pass",
             ),
         ),

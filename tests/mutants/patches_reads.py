@@ -105,12 +105,12 @@ MUTANTS = (
         "a batch that was applied before is applied again",
         (
             Change(
-                "rafter_kv.state.sessions:Sessions.admit",
+                "rafter_core.sessions.session:Sessions.admit",
                 "if sequence <= session.last_sequence:",
                 "if sequence < session.last_sequence:",
             ),
             Change(
-                "rafter_kv.state.sessions:Session._keep",
+                "rafter_core.sessions.session:Session._keep",
                 "assert sequence == self.last_sequence + 1, "
                 '"batches of a session are applied in order"',
                 "pass",

@@ -17,7 +17,7 @@ MUTANTS = (
         "a script is evaluated while entries are in flight, and does not see their writes",
         (
             Change(
-                "rafterd.library.routing.group_service:GroupService._evaluate",
+                "rafterd.kv_service.kv_group:KvService._evaluate",
                 "self.in_flight or ",
                 "",
             ),
@@ -30,7 +30,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.kv_service.workspaces:Workspaces._find_blockers",
-                "request.may_touch(keys)",
+                "may_touch(request, keys)",
                 "False",
             ),
         ),
@@ -54,8 +54,8 @@ MUTANTS = (
         (
             Change(
                 "rafterd.kv_service.workspaces:Workspaces.prepare",
-                "request.refuse(LOST)",
-                "request.refuse(OK)",
+                "refuse(request, LOST)",
+                "refuse(request, OK)",
             ),
         ),
         ELECTIONS,

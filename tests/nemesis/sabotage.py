@@ -25,7 +25,7 @@ raw_node.RawNode.read_index = read_index
 """,
     # A batch that a router sends again, not knowing that it was applied, is applied again.
     "double-writes": """
-from rafter_kv.state.sessions import Session, Sessions, BatchStatus
+from rafter_core.sessions.session import Session, Sessions, BatchStatus
 
 admit = Sessions.admit
 

@@ -13,7 +13,7 @@ from tests.nemesis.sabotage import SABOTAGES, sabotaged
 
 METHODS = {
     "stale-reads": ("rafter_core.raw_node", "RawNode.read_index"),
-    "double-writes": ("rafter_kv.state.sessions", "Sessions.admit"),
+    "double-writes": ("rafter_core.sessions.session", "Sessions.admit"),
     "forgotten-writes": ("rafter_kv.machine.machine", "KeyValueMachine.update"),
 }
 

@@ -14,11 +14,11 @@ from rafter_kv.slot_table import MOVED
 from rafter_storage.errors import CorruptionError
 from rafter_transport.handshake import LEVEL_VERSION
 from rafterd.boot import ShardBoot
+from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.counters import Counter, ShardState
 from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.environment import Environment
 from rafterd.library.engine.replica import Replica
-from rafterd.library.host.group_host import GroupHost
 from rafterd.library.host.groups import Groups
 from rafterd.library.host.interfaces import Surroundings
 from rafterd.library.host.replica_making import RecoveredReplica
@@ -131,7 +131,7 @@ class SimGroups(Groups):
         return recovered
 
 
-class SimHost(GroupHost):
+class SimHost(KvHost):
     """The real host of groups, with the engine and the groups above."""
 
     def __init__(

@@ -6,7 +6,7 @@ import asyncio
 from collections import deque
 from typing import Any
 
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
+from rafter_core.sessions.completion import Completion
 from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
 from rafterd.library.api.session_machine import FAILED
 from rafterd.library.api.values import unpack_value
@@ -14,12 +14,12 @@ from rafterd.library.api.values import unpack_value
 _UNKNOWN = "-TIMEOUT"
 
 
-class Call(Replies):
+class Call(Completion):
     """One command, and the future that gets its result."""
 
     def __init__(self, future: asyncio.Future[Any], size_bytes: int, room: Room) -> None:
         # Nothing is known of the order in which a program makes calls: each stands for itself.
-        super().__init__(CommandSource(answers_for_shard=False), 1)
+        super().__init__(object(), 1)
         self.future = future
         self._size_bytes = size_bytes
         self._room = room

@@ -11,6 +11,7 @@ from typing import Any, Self
 
 from rafter_core import Membership
 from rafter_core.log_event import LogEvent
+from rafter_core.sessions.batch import CommandRules
 from rafter_storage.snapshot_transfer import export_snapshot
 from rafter_transport.handshake import VERSION_MAX, Hello
 from rafter_transport.registry import NodeInfo
@@ -125,7 +126,7 @@ class Node:
                 LibraryOwner(self._notices, self._voters_of),
                 members={},
                 neighbours={},
-                check_commands=check_commands,
+                rules=CommandRules(check_commands),
             )
             keeper = MemberKeeper(
                 node=config.node.id,

@@ -22,11 +22,16 @@ from typing import Any, Final, NamedTuple
 import msgpack
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.sessions.batch import (
+    Batch,
+    BatchError,
+    BatchOutcome,
+    unpack_commands,
+    unpack_payload,
+)
+from rafter_core.sessions.served_machine import ServedMachine, SnapshotError
+from rafter_core.sessions.session import BatchStatus, Session, Sessions
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, BatchError, BatchOutcome, unpack_commands, unpack_payload
-from rafter_kv.machine.served_machine import ServedMachine
-from rafter_kv.state.image_frames import SnapshotError
-from rafter_kv.state.sessions import BatchStatus, Session, Sessions
 from rafter_storage.errors import CorruptionError, Damage
 from rafterd.library.api.machine import Capture, DurableMachine, Machine
 from rafterd.library.api.values import ValueRefused, pack_value, unpack_value
@@ -266,11 +271,6 @@ class SessionMachine(ServedMachine):
     def stamp_ms(self) -> int:
         """The log's time: the latest stamp of an applied entry."""
         return self._stamp_ms
-
-    @property
-    def next_deadline_ms(self) -> int | None:
-        """Nothing here expires by itself."""
-        return None
 
     @property
     def session_count(self) -> int:

@@ -6,24 +6,17 @@ the pace of raft, `publish` each 0.1 s and `housekeep` once a second, and sends 
 """
 
 import random
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
 from rafter_core import DecodeError, InvariantError
-from rafter_kv.machine.batch import CheckCommands
-from rafter_kv.machine.served_machine import ServedMachine
-from rafter_kv.slot_table import founding_table
+from rafter_core.sessions.batch import CommandRules
+from rafter_core.sessions.served_machine import ServedMachine
 from rafter_storage.errors import CorruptionError
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import Registry
-from rafterd.kv_service.in_doubt import UnfinishedTransactions
-from rafterd.kv_service.key_waits import ClientKeyWaits
-from rafterd.kv_service.lanes import RouterLanes
-from rafterd.kv_service.rerouter import Rerouter
-from rafterd.kv_service.script_hooks import ScriptHooks
-from rafterd.kv_service.waiting_list import WaiterId
 from rafterd.library.counters import Counter
 from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.interfaces import EngineOwner
@@ -56,8 +49,8 @@ class GroupHost(EngineOwner):
 
     `members` has, for each group that commands may be sent to, the nodes that it was founded on,
     preferred leader first. `neighbours` has the members of each group that has a replica here.
-    `groups` opens them, and further ones that come later. `check_commands` refuses commands of
-    other nodes that the state machines do not expect; by default they are key-value machines.
+    `groups` opens them, and further ones that come later. `rules` says which commands the state
+    machines accept from other nodes.
     """
 
     def __init__(
@@ -67,7 +60,7 @@ class GroupHost(EngineOwner):
         *,
         members: Mapping[int, tuple[int, ...]],
         neighbours: Mapping[int, Iterable[int]],
-        check_commands: CheckCommands | None = None,
+        rules: CommandRules,
     ) -> None:
         """Build the parts. Raises StorageError if the snapshots cannot be read."""
         self._surroundings = surroundings
@@ -87,9 +80,8 @@ class GroupHost(EngineOwner):
             environment.elapsed_seconds,
         )
         self._link_limits = link_limits(config)
-        self.services: dict[int, GroupService] = {}
-        self.make_scripts: Callable[[GroupService, Replica], ScriptHooks] | None = None
-        """Set by an owner whose groups run scripts, before it opens them."""
+        self._services: dict[int, GroupService] = {}
+        self.buggify = environment.buggify
         self.clock = Clock(environment.wall_seconds, environment.elapsed_seconds)
         nodes = {node: (address.host, address.port) for node, address in config.nodes.items()}
         self.registry = Registry(config.node.id, nodes)
@@ -100,22 +92,12 @@ class GroupHost(EngineOwner):
         )
         self.engine = self._make_engine()
         self._inbound = InboundRequests(
-            self._submit, self.engine.slices, check_commands, config.peer.node_bytes_max
+            self._submit, self.engine.slices, rules, config.peer.node_bytes_max
         )
         self.leadership = self._make_leadership()
         self.snapshots = self._make_snapshots(self._shared.capacity + 1)
         self.router = self._make_router(members)
-        self.rerouter = Rerouter(self.router, founding_table(config.cluster.groups))
-        self.buggify = environment.buggify
-        self.lanes = RouterLanes(
-            self.router,
-            self.clock,
-            self._surroundings.environment.random_bits,
-            self._surroundings.config.peer.frame_bytes_max // 2,
-        )
-        self._unfinished = UnfinishedTransactions(self.lanes, self.services)
         self._reply_sender = ReplySender(self.exchanger, self.router, self.engine)
-        self.key_waits = self._make_key_waits()
         self._watch = self._make_watch(neighbours)
         self.first_election = self._make_first_election()
         self._waves = Waves(self.router, self.engine, loop.time)
@@ -137,7 +119,6 @@ class GroupHost(EngineOwner):
                 Channel.REPLY: self._receive_replies,
                 Channel.ADMIN: self._receive_admin,
                 Channel.CLUSTER_MAP: self._owner.receive_map,
-                Channel.WAITING: self._receive_waiting,
             },
             on_link_state=self._link_changed,
             loop=self._loop,
@@ -192,13 +173,15 @@ class GroupHost(EngineOwner):
             buggify=self._surroundings.environment.buggify,
         )
 
-    def _make_router(self, members: Mapping[int, tuple[int, ...]]) -> Router:
+    def _make_router(
+        self, members: Mapping[int, tuple[int, ...]], router_type: type[Router] = Router
+    ) -> Router:
         config = self._config
-        return Router(
+        return router_type(
             node=config.node.id,
             shard=self._shard,
             routes=dict(members),
-            services=self.services,
+            services=self._services,
             links=self.exchanger,
             shard_counts=self.registry,
             shared=self._shared,
@@ -208,18 +191,6 @@ class GroupHost(EngineOwner):
             batches_outstanding_max=config.raft.batches_in_flight_max,
             random_bits=self._surroundings.environment.random_bits,
             buggify=self._surroundings.environment.buggify,
-        )
-
-    def _make_key_waits(self) -> ClientKeyWaits:
-        return ClientKeyWaits(
-            node=self._config.node.id,
-            shard=self._shard,
-            shared=self._shared,
-            services=self.services,
-            links=self.exchanger,
-            shard_counts=self.registry,
-            now_seconds=self._loop.time,
-            schedule=self.engine.schedule,
         )
 
     def _make_watch(self, neighbours: Mapping[int, Iterable[int]]) -> PeerWatch:
@@ -261,32 +232,22 @@ class GroupHost(EngineOwner):
             leadership=self.leadership,
             router=self.router,
             watch=self._watch,
-            services=self.services,
+            services=self._services,
             serve=self._serve,
         )
 
     # Groups -----------------------------------------------------------------------------------
 
     def _serve(self, replica: Replica, machine: ServedMachine) -> GroupService:
-        group = replica.group
-
-        def call_waiter(waiter: WaiterId, is_called: bool) -> None:
-            self.key_waits.answer(waiter, group, is_called)
-
-        service = GroupService(
+        return GroupService(
             replica,
             machine,
             self.clock,
             self._counters,
             self.engine,
             self._reply_sender,
-            call_waiter,
-            self._config.client.request_timeout_seconds,
-            self._surroundings.environment.buggify,
+            self.buggify,
         )
-        if self.make_scripts is not None:
-            service.scripts = self.make_scripts(service, replica)
-        return service
 
     def group_condemned(self, replica: Replica, error: CorruptionError) -> None:
         """Take note of a replica that is out of service."""
@@ -312,14 +273,14 @@ class GroupHost(EngineOwner):
             self._lease_guard.tick()
         if may_lead:
             self.engine.tick()
-        self.lanes.tick()
-        self._unfinished.tick()
-        self.router.tick()
-        self.key_waits.tick()
+        self._tick_requests()
         if self._reply_sender.send_waiting():
             self.engine.schedule()
         if may_lead:
             self.first_election.tick()
+
+    def _tick_requests(self) -> None:
+        self.router.tick()
 
     def look_at_clock(self) -> None:
         """Notice a clock that leapt. Some times a second."""
@@ -327,7 +288,7 @@ class GroupHost(EngineOwner):
             self._time_leapt()
 
     def _time_leapt(self) -> None:
-        for service in self.services.values():
+        for service in self._services.values():
             service.time.compare()
 
     def housekeep(self) -> None:
@@ -336,19 +297,11 @@ class GroupHost(EngineOwner):
         self.engine.housekeep()
         self._times.send_time()
         self.leadership.housekeep()
-        self.lanes.housekeep()
-        unfinished, counters = self._unfinished, self._counters
-        unfinished.look()
-        counters[Counter.TRANSACTIONS_HOLDING] = unfinished.holding_count
-        counters[Counter.WAITING_FOR_KEYS] = unfinished.waiting_count
         self.engine.schedule()
 
     def publish(self) -> None:
         """Store counters, and see what has changed and which snapshots are due. Every 0.1 s."""
         counters, transport = self._counters, self.exchanger.counters
-        counters[Counter.BLOCKING_KEYS] = self.key_waits.key_count
-        counters[Counter.CLIENTS_BLOCKED] = len(self.key_waits)
-        counters[Counter.TRANSACTIONS] = self.lanes.under_way
         counters[Counter.PEER_FRAMES_SENT_TOTAL] = transport.frames_sent_total
         counters[Counter.PEER_BYTES_SENT_TOTAL] = transport.bytes_sent_total
         counters[Counter.PEER_FRAMES_RECEIVED_TOTAL] = transport.frames_received_total
@@ -364,7 +317,6 @@ class GroupHost(EngineOwner):
 
     def begin_round(self) -> None:
         """Let the router form its batches, unless a wave of them is under way."""
-        self.rerouter.advance()
         self._waves.begin_round()
         # Behind all commands that this round may answer: see rafterd/library/engine/leases.py.
         if self._has_leases and self._lease_guard.has_missed_ticks():
@@ -393,7 +345,7 @@ class GroupHost(EngineOwner):
         self._inbound.receive(node, shard, items)
 
     def _submit(self, request: Request) -> None:
-        service = self.services.get(request.batch.group)
+        service = self._services.get(request.batch.group)
         if service is not None:
             service.submit(request)
             return
@@ -406,9 +358,6 @@ class GroupHost(EngineOwner):
     def _receive_replies(self, _node: int, _shard: int, items: list[Any]) -> None:
         for item in items:
             self.router.receive_reply(decode_reply(item))
-
-    def _receive_waiting(self, node: int, shard: int, items: list[Any]) -> None:
-        self.key_waits.receive(node, shard, items)
 
     def _receive_admin(self, node: int, shard: int, items: list[Any]) -> None:
         others = self._times.receive(node, items)
@@ -426,7 +375,6 @@ class GroupHost(EngineOwner):
         self._reply_sender.link_changed(node, shard, is_up)
         self._owner.link_changed(node, shard, is_up)
         self.router.link_changed(node, shard, is_up)
-        self.key_waits.link_changed(node, shard, is_up)
         self.engine.schedule()
 
     # The end ----------------------------------------------------------------------------------

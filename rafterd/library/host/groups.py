@@ -12,7 +12,7 @@ from typing import Any
 
 from rafter_core import Membership
 from rafter_core.log_event import LogEvent
-from rafter_kv.machine.served_machine import ServedMachine
+from rafter_core.sessions.served_machine import ServedMachine
 from rafter_storage.errors import CorruptionError
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.library.counters import Counter, GroupState, GroupWord
@@ -308,9 +308,8 @@ class Groups:
 
     def _forget(self, group: int) -> None:
         service = self._services.pop(group, None)
-        if service is not None and service.scripts is not None:
-            service.scripts.leadership_lost()
-            service.scripts = None  # they refer to each other
+        if service is not None:
+            service.close()
         self._replay_targets.pop(group, None)
         self._told.pop(group, None)
 

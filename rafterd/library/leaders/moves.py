@@ -7,7 +7,7 @@ group has the new leader: every shard of a node can read them. Repeating the req
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol
 
-from rafter_kv.front_end.reply_slot import ReplySlot, deliver
+from rafter_core.sessions.completion import Completion, deliver
 from rafterd.library.shared import SharedState
 
 MOVES_MAX: Final = 64
@@ -45,7 +45,7 @@ class LeaderMoves:
         self._schedule = schedule
         self._pending = 0
 
-    def request(self, group: int, node: int, slot: ReplySlot, position: int) -> None:
+    def request(self, group: int, node: int, slot: Completion, position: int) -> None:
         """Make `node` the leader of a group, and fill `slot.replies[position]` with the result."""
         refusal = self._refusal(group, node)
         if refusal:
@@ -65,7 +65,7 @@ class LeaderMoves:
         return ""
 
     def _poll(
-        self, group: int, node: int, slot: ReplySlot, position: int, is_requested: bool, left: int
+        self, group: int, node: int, slot: Completion, position: int, is_requested: bool, left: int
     ) -> None:
         # A node that leads already gets the request too, so that the group stays there.
         is_requested = is_requested or self._leadership.request_takeover(node, group)
@@ -84,6 +84,6 @@ class LeaderMoves:
         self._pending -= 1
         self._deliver(slot, position, answer)
 
-    def _deliver(self, slot: ReplySlot, position: int, answer: str) -> None:
+    def _deliver(self, slot: Completion, position: int, answer: str) -> None:
         deliver((slot,), (position,), (answer,))
         self._schedule()

@@ -1,12 +1,11 @@
 """Which of the commands that wait for a group travel together."""
 
-from collections.abc import Sequence
+from collections.abc import Callable
 from itertools import chain
 from typing import Final
 
 from rafter_core.long_bytes import PIECE_BYTES, LongBytes, array_header, pieces_of
-from rafter_kv.machine.batch import Batch, blob_of, pack_commands
-from rafter_kv.machine.steps import TRANSACTION
+from rafter_core.sessions.batch import Batch, blob_of, pack_commands
 from rafterd.library.routing.outbound import OutboundBatch, Route
 
 BATCH_COMMANDS_MAX: Final = 4096
@@ -16,6 +15,10 @@ READS_UNWEIGHED_MAX: Final = 256
 NO_WRITES: Final = pack_commands([])
 _ARGUMENT_BYTES: Final = 32
 """To pack an argument takes as long as to copy so many bytes."""
+
+
+Boundary = Callable[[list[list[bytes]], int], int]
+"""Returns where a batch may end that would take so many of the commands."""
 
 
 def pack_unit(route: Route) -> bool:
@@ -39,7 +42,9 @@ def pack_unit(route: Route) -> bool:
     return end == count
 
 
-def form_batch(route: Route, ticket: int, count_max: int, timeout_seconds: float) -> OutboundBatch:
+def form_batch(
+    route: Route, ticket: int, count_max: int, timeout_seconds: float, boundary: Boundary
+) -> OutboundBatch:
     """Make one batch of the oldest commands of a group, and take them from those that wait.
 
     There must be one at least. The batch has `count_max` commands at most, and gets the next
@@ -50,7 +55,7 @@ def form_batch(route: Route, ticket: int, count_max: int, timeout_seconds: float
     if route.units:
         count, is_unit = route.until_unit(count)
     if count < len(route.commands) and not is_unit:
-        count = _whole(route.commands, count)
+        count = boundary(route.commands, count)
     blob: bytes | LongBytes
     while True:
         commands = route.commands if count == len(route.commands) else route.commands[:count]
@@ -76,7 +81,7 @@ def form_batch(route: Route, ticket: int, count_max: int, timeout_seconds: float
                 size_bytes = sum(map(len, chain.from_iterable(commands)))
         if size_bytes <= BATCH_BYTES_MAX or is_unit:
             break
-        smaller = _whole(route.commands, (count + 1) // 2)
+        smaller = boundary(route.commands, (count + 1) // 2)
         if smaller >= count:
             break
         count = smaller
@@ -93,19 +98,3 @@ def form_batch(route: Route, ticket: int, count_max: int, timeout_seconds: float
     outbound = OutboundBatch(route, ticket, batch, slots, positions, deadline_seconds)
     outbound.is_unit = is_unit
     return outbound
-
-
-def _whole(commands: Sequence[Sequence[bytes]], count: int) -> int:
-    """Return how many commands a batch takes instead of `count`, so as to divide no transaction.
-
-    It takes fewer, or the whole transaction if that is the first of them.
-    """
-    end = 0
-    while end < count:
-        begin = end
-        end += 1
-        if commands[begin][0] == TRANSACTION:
-            end += int(commands[begin][1])
-            if begin and end > count:
-                return begin
-    return end

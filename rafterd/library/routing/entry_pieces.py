@@ -1,4 +1,4 @@
-"""A batch of megabytes goes into the log in several entries: see `rafter_kv.machine.batch`.
+"""A batch of megabytes goes into the log in several entries: see `rafter_core.sessions.batch`.
 
 One entry would be copied whole many times on its way to the replicas, each time for milliseconds.
 """
@@ -6,7 +6,7 @@ One entry would be copied whole many times on its way to the replicas, each time
 from typing import Final
 
 from rafter_core.long_bytes import PieceReader, pieces_of
-from rafter_kv.machine.batch import Batch, pack_piece
+from rafter_core.sessions.batch import Batch, pack_piece
 
 ENTRY_PIECE_BYTES: Final = 64 << 10
 """A leader copies a piece several times for each follower, in the round that proposes it."""

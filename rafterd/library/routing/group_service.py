@@ -1,4 +1,4 @@
-"""The key-value service of one group on one node: turns request batches into entries and reads.
+"""The service of one group on one node: turns request batches into entries and reads.
 
 Order. Requests of one route take effect in the order of their arrival. Every batch with a write
 becomes part of an entry; the state machine evaluates its reads between its writes. A batch of reads
@@ -22,56 +22,31 @@ become the next, larger entry. If raft drops a proposal while an entry is in fli
 bytes are uncommitted, its requests keep their place in the queue: if a large batch were refused,
 smaller batches would take its room again and again. A batch that is longer than an entry stays at
 the head of the queue while its pieces are proposed, one in each round.
-
-A batch with scripts waits until no entry is in flight, and is evaluated first: see `ScriptHooks`.
 """
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Generator, Iterable
 from typing import Any, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
 from rafter_core import ReadDropped
-from rafter_kv.machine.admission import needs_check
-from rafter_kv.machine.batch import (
-    Batch,
-    pack_behind_pieces,
-    pack_payload,
-    with_expiry,
-    without_growth,
-)
-from rafter_kv.machine.served_machine import ServedMachine
-from rafter_kv.machine.steps import DECIDE, HOLD, TOGETHER, step_of
-from rafter_kv.machine.wall_times import with_group_times
-from rafter_kv.results import CHANGED
-from rafter_kv.script_requests import (
-    DIRECT_REQUESTS,
-    EFFECTS_LEVEL,
-    LEASE,
-    PREPARED,
-    RECALL,
-    has_scripts,
-)
-from rafter_kv.slot_table import MOVED
-from rafter_kv.state.transactions import Outcome
-from rafterd.kv_service.entry_keys import EntryKeys
-from rafterd.kv_service.lock_reports import LockReports
-from rafterd.kv_service.locked_keys import HeldKeys
-from rafterd.kv_service.script_hooks import ScriptHooks
-from rafterd.kv_service.waiting_list import CallWaiter, WaiterId, WaitingList
+from rafter_core.entries import new_tuple
+from rafter_core.sessions.batch import Batch, pack_behind_pieces, pack_payload
+from rafter_core.sessions.served_machine import ServedMachine
+from rafter_core.sessions.session import BatchStatus
 from rafterd.library.counters import Counter, GroupWord
 from rafterd.library.engine.environment import Buggify, never
 from rafterd.library.engine.interfaces import RoundScheduler
-from rafterd.library.engine.replica import Proposal, Replica
+from rafterd.library.engine.replica import Proposal, Replica, ReplicaListener
 from rafterd.library.routing.clock import Clock
 from rafterd.library.routing.entry_pieces import (
     ENTRY_PIECE_BYTES,
     PIECES_IN_FLIGHT_MAX,
     EntryPieces,
 )
-from rafterd.library.routing.group_answers import GroupAnswers
-from rafterd.library.routing.requests import ReplyStatus, ReplyWriter, Request
+from rafterd.library.routing.group_time import GroupTime
+from rafterd.library.routing.requests import Reply, ReplyStatus, ReplyWriter, Request
 
 ENTRIES_IN_FLIGHT_MAX: Final = 2
 SHARED_COMMANDS_MIN: Final = 8
@@ -82,19 +57,18 @@ Otherwise each router's batch would be an entry, and an entry costs as much as d
 LARGE_COMMANDS_MIN: Final = 128
 READ_ROUNDS_IN_FLIGHT_MAX: Final = 2
 ENTRY_BYTES_MAX = 1 << 20
-LINGER_SECONDS: Final = 0.002
-"""How long the end of a transaction, if nobody waits for it, may wait for others to share an entry:
-mostly the next command of the same client."""
+
+SLICES_PER_SIGN: Final = 256
+"""Slices of what takes long between two signs for those who wait for it: a tenth of a second."""
+STATUS_OF_OUTCOME: Final = {
+    BatchStatus.RUN: ReplyStatus.DONE,
+    BatchStatus.DUPLICATE: ReplyStatus.DUPLICATE,
+    BatchStatus.GAP: ReplyStatus.GAP,
+    BatchStatus.EXPIRED: ReplyStatus.EXPIRED,
+    BatchStatus.REFUSED: ReplyStatus.REFUSED,
+}
 
 Origin = tuple[int, int] | None
-
-
-def _call_nobody(_waiter: WaiterId, _is_called: bool) -> None:
-    """Do nothing: no client of this process waits for keys."""
-
-
-def _do_nothing() -> None:
-    """Stand for what cancels a timer, while none runs."""
 
 
 def _commands(requests: Iterable[Request]) -> int:
@@ -193,28 +167,8 @@ class _ReadRound(NamedTuple):
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class GroupService(GroupAnswers):
+class GroupService(ReplicaListener):
     """Serves one group where its replica leads; elsewhere it refuses, and names the leader."""
-
-    __slots__ = (
-        "_buggify",
-        "_cancel_linger",
-        "_is_settled",
-        "_lingering",
-        "_lock_reports",
-        "_may_expire_more",
-        "_pieces",
-        "_queue",
-        "_queued_writes",
-        "_read_rounds",
-        "_round_number",
-        "_scheduler",
-        "held_keys",
-        "in_flight",
-        "may_grow",
-        "scripts",
-        "waiting",
-    )
 
     def __init__(
         self,
@@ -224,41 +178,28 @@ class GroupService(GroupAnswers):
         counters: memoryview,
         scheduler: RoundScheduler,
         replies: ReplyWriter,
-        call_waiter: CallWaiter = _call_nobody,
-        request_timeout_seconds: float = 4.0,
         buggify: Buggify = never,
     ) -> None:
-        super().__init__(replica, machine, clock, counters, replies)
+        self.replica = replica
+        self._machine = machine
+        self.time = GroupTime(clock)
+        self._counters = counters
+        self._replies = replies
         self._buggify = buggify
-        self.held_keys = HeldKeys(machine, request_timeout_seconds)
-        self._lock_reports: LockReports | None = None
-        self._may_expire_more = False
         self._is_settled = False
         self._scheduler = scheduler
         self._queue: deque[Request] = deque()
         self._queued_writes = 0
         # Of the first write in the queue, if the last entries have pieces of it.
         self._pieces: EntryPieces | None = None
-        # Requests that the next one takes along, and what cancels the timer that does so as well.
-        self._lingering: list[Request] = []
-        self._cancel_linger: Callable[[], object] = _do_nothing
         self._read_rounds: dict[int, _ReadRound] = {}
         self._round_number = 0
         self.in_flight: deque[ProposedEntry] = deque()
-        self.scripts: ScriptHooks | None = None
-        self.may_grow = True
-        """Whether all nodes of the group have memory left."""
-        self.waiting = WaitingList(machine, call_waiter, self.held_keys.holder_of)
 
     @property
     def is_settled(self) -> bool:
         """Whether this node leads, and has applied the entries of the leaders before."""
-        return self._is_settled and self._replica.is_leader
-
-    @property
-    def has_leases(self) -> bool:
-        """Whether all routers renew leases and take detours: from feature level 2 on."""
-        return self.scripts is not None and self.scripts.feature_level() >= EFFECTS_LEVEL
+        return self._is_settled and self.replica.is_leader
 
     # Input ------------------------------------------------------------------------------------
 
@@ -266,69 +207,35 @@ class GroupService(GroupAnswers):
         """Take one request; exactly one reply follows, unless this process ends.
 
         If an attempt of the same batch still waits here, one reply answers both, with the number of
-        the newer. So the queue is bounded: each router has only few batches of a group outstanding.
+        the newer. So the queue is bounded: each router has only few batches of a group in flight.
         """
-        scripts = self.scripts
-        if scripts is not None and request.batch.commands[0][0] in DIRECT_REQUESTS:
-            self._receive_direct(request, scripts)
-            return
-        if not self._replica.is_leader:
+        if not self.replica.is_leader:
             self.answer(request, ReplyStatus.NOT_LEADER)
             return
-        if self._lingering:
-            self._end_lingering()
         self._count(request.batch)
-        if not (self.may_grow or request.is_read):
-            request.batch = without_growth(request.batch)
-        if not request.is_read and needs_check(request.batch):
-            pending = [earlier.batch for earlier in self.pending_writes()]
-            request.replace(self._machine.admit(request.batch, pending))
-        may_be_known = request.attempt > 1 or self.held_keys.find(request) is not None
-        if may_be_known and self._join_earlier_attempt(request):
-            return
-        if not (request.is_read or self._accept_write(request)):
-            return
-        if self._is_settled and self.held_keys.concerns(request):
-            admitted = self._admit(request)
-            if not self._queue and self.held_keys.may_linger(request):
-                self._lingering = admitted
-                self._cancel_linger = self._scheduler.call_later(
-                    LINGER_SECONDS, self._end_lingering
-                )
+        earlier = self._queued_attempt(request) if request.attempt > 1 else None
+        if earlier is not None:
+            if request.attempt < earlier.attempt:  # delayed on a link that has broken since
                 return
-            self.enqueue(admitted)
-            return
-        self._check_epoch(request)
+            self._withdraw(earlier)
+        if request.is_read or self._accept_write(request):
+            self._push(request)
+
+    def _push(self, request: Request) -> None:
         self._queue.append(request)
-        if not request.is_read:
-            self._queued_writes += 1
-        self._scheduler.mark(self._replica)
+        self._queued_writes += not request.is_read
+        self._scheduler.mark(self.replica)
 
-    def _receive_direct(self, request: Request, scripts: ScriptHooks) -> None:
-        name = request.batch.commands[0][0]
-        if name == RECALL:
-            if self.is_settled:
-                self._reports().recall(request)
-        elif not self.is_settled:
-            self.answer(request, ReplyStatus.NOT_LEADER)
-        elif name == LEASE:
-            self._reports().renew(request)
-        else:
-            if self._lingering:
-                self._end_lingering()
-            self._count(request.batch)
-            scripts.receive(request)
+    def _queued_attempt(self, request: Request) -> Request | None:
+        for waiting in self._queue:
+            is_same = waiting.ticket == request.ticket and waiting.origin == request.origin
+            if is_same and not waiting.stamp_ms:
+                return waiting
+        return None
 
-    def _admit(self, request: Request) -> list[Request]:
-        admitted = self.held_keys.admit(request, self.now_ms())
-        if not admitted and self.has_leases:
-            self._reports().wait_began(request)
-        return admitted
-
-    def _reports(self) -> LockReports:
-        if self._lock_reports is None:
-            self._lock_reports = LockReports(self, self.held_keys, self._scheduler, self.enqueue)
-        return self._lock_reports
+    def _withdraw(self, request: Request) -> None:
+        self._queue.remove(request)
+        self._queued_writes -= not request.is_read
 
     def _accept_write(self, request: Request) -> bool:
         """Get a batch with writes ready for the queue, or answer it and return False."""
@@ -340,159 +247,26 @@ class GroupService(GroupAnswers):
             # An expired session: this repetition would run as the first batch of a new one.
             self.answer(request, ReplyStatus.EXPIRED)
             return False
-        if self.scripts is not None:
-            if batch.commands[-1][0] == PREPARED:
-                self.scripts.prepare(request)
-            else:
-                request.has_scripts = has_scripts(batch.writes())
         return True
-
-    def pending_writes(self) -> list[Request]:
-        """Return the batches with writes that have passed the locks and are not applied yet."""
-        pending = [request for entry in self.in_flight for request in entry.writes]
-        return pending + [request for request in self._queue if not request.is_read]
-
-    def keep_waiting_alive(self) -> None:
-        """Send a keepalive for each request that waits, as it may behind a long script."""
-        self.held_keys.long_script_ms = self.now_ms()
-        for request in [*self._queue, *self.held_keys.waiting()]:
-            self.keep_alive(request)
 
     def _count(self, batch: Batch) -> None:
         """Count the commands of the group, by which its load is known."""
-        words, count = self._replica.words, len(batch.commands)
+        words, count = self.replica.words, len(batch.commands)
         words[GroupWord.COMMANDS_TOTAL] += count
         positions = batch.write_positions
         words[GroupWord.WRITES_TOTAL] += count if positions is None else len(positions)
-
-    def _end_lingering(self) -> None:
-        self._cancel_linger()  # it would wake the process for nothing
-        self._cancel_linger = _do_nothing
-        lingering, self._lingering = self._lingering, []
-        self.enqueue(lingering)
-
-    def enqueue(self, requests: list[Request]) -> None:
-        """Put requests that need not wait for keys into the queue; answer an OPEN instead."""
-        for request in requests:
-            self._check_epoch(request)
-            if not request.opens:
-                self._queue.append(request)
-                self._queued_writes += not request.is_read
-        for request in requests:
-            if request.opens and self.scripts is not None:
-                self.scripts.lock_wait_ended(request)
-        if requests and self._queue:
-            self._scheduler.mark(self._replica)
-
-    def _check_epoch(self, request: Request) -> None:
-        """Refuse a request for keys that has passed the locks, if slots have moved since its table.
-
-        They cannot move before it is executed, since a handover locks all keys. Writes are refused
-        in the log, where the session knows whether an earlier attempt was executed.
-        """
-        is_outdated = request.epoch < self._machine.epoch
-        if is_outdated and step_of(request.batch.commands)[0] in (b"", HOLD, DECIDE):
-            request.refuse(MOVED)
-
-    def _join_earlier_attempt(self, request: Request) -> bool:
-        """Let one reply answer an attempt that waits here and this one; tell if the first stays.
-
-        It does if it is a step of a transaction. Otherwise this one takes its own place: its router
-        has sent again what comes before it, which may have been refused in between. An evaluated
-        attempt stays as well, since later ones depend on it; this one then becomes a duplicate.
-        """
-        earlier = self.held_keys.find(request)
-        is_queued = False
-        for waiting in self._queue:
-            is_same = waiting.ticket == request.ticket and waiting.origin == request.origin
-            if is_same and not waiting.stamp_ms:
-                earlier, is_queued = waiting, True
-                break
-        if earlier is None:
-            return False
-        if request.attempt < earlier.attempt:  # delayed on a link that has broken since
-            return True
-        if step_of(request.batch.commands)[0]:
-            earlier.join(request)
-            return True
-        if is_queued:
-            self._queue.remove(earlier)
-            self._queued_writes -= not earlier.is_read
-        else:
-            withdrawn, ready = self.held_keys.withdraw(earlier, self.now_ms())
-            if self.has_leases:  # so that the router need not reckon with these attempts
-                self._reports().hand_back(withdrawn)
-            self.enqueue(ready)
-        return False
-
-    def keep_time(self) -> None:
-        """Keep the group's time; several times a second."""
-        if self._replica.is_leader:
-            self.time.approach(self._machine.stamp_ms)
-            if not self.held_keys.is_idle:
-                self.enqueue(self.held_keys.end_waits(self.now_ms()))
-            if self._queue:
-                self._scheduler.mark(self._replica)  # one may wait for a change of members
-        else:
-            self.time.follow(self._machine.stamp_ms)
-
-    def expire_due_keys(self) -> None:
-        """Propose an entry without commands if keys are due and no other entry brings the time."""
-        replica = self._replica
-        if not self.is_settled or self._queued_writes or replica.proposals_count:
-            return
-        deadline_ms = self._machine.next_deadline_ms
-        if (
-            deadline_ms is not None
-            and deadline_ms <= self._expiry_ms(self.now_ms())
-            and not self._scheduler.is_disk_full
-        ):
-            self._propose([], [], [], set(), self.now_ms())
-
-    @property
-    def has_transactions(self) -> bool:
-        """Whether this node leads, and knows of transactions over several groups."""
-        return self._is_settled and bool(self._machine.holds or self._machine.outcomes)
-
-    @property
-    def holding_count(self) -> int:
-        """The number of transactions that hold keys."""
-        return len(self._machine.holds)
-
-    @property
-    def waiting_count(self) -> int:
-        """The number of batches that wait for held keys."""
-        return self.held_keys.waiting_count
-
-    def old_holds(self) -> list[tuple[int, int]]:
-        """Return number and home of the transactions whose leases have expired."""
-        return self.held_keys.expired(self.now_ms())
-
-    def old_outcomes(self, age_ms: int) -> list[tuple[int, Outcome]]:
-        """Return the transactions that were decided before that."""
-        before_ms = self.now_ms() - age_ms
-        outcomes = self._machine.outcomes.items()
-        return [(number, known) for number, known in outcomes if known.stamp_ms < before_ms]
-
-    def due_ms(self) -> int | None:
-        """Return the clock's elapsed time at which the next key is due; None for never."""
-        deadline_ms = self._machine.next_deadline_ms
-        return None if deadline_ms is None else self.time.elapsed_ms_at(deadline_ms)
 
     # The replica's listener -------------------------------------------------------------------
 
     def advance(self) -> None:
         """Form entries and start read rounds from the waiting requests."""
-        if self._may_expire_more:
-            self._may_expire_more = False
-            self.expire_due_keys()
         if not self._queue:
             return
-        replica = self._replica
+        replica = self.replica
         if not replica.is_leader:
             self.leadership_lost()
             return
-        if not self._is_settled or (self.scripts is not None and self.scripts.is_evaluating):
+        if not self._may_propose():
             return
         while self._queued_writes and replica.proposals_count < self._entries_max():
             if not self._form_entry():
@@ -501,17 +275,10 @@ class GroupService(GroupAnswers):
             self._start_reads()
 
     def term_applied(self) -> None:
-        """Begin to serve: the entries of the leaders before are applied, which may hold keys."""
+        """Begin to serve: the entries of earlier leaders are applied."""
         self._is_settled = True
-        self.held_keys.begin(self.now_ms())
-        waiting = [*self._queue]
-        self._queue.clear()
-        self._queued_writes = 0
-        for request in waiting:
-            if self.held_keys.concerns(request):
-                self.enqueue(self._admit(request))
-            else:
-                self.enqueue([request])
+        if self._queue:
+            self._scheduler.mark(self.replica)
 
     def read_confirmed(self, context: bytes) -> None:
         """Answer the reads of one ReadIndex round."""
@@ -519,18 +286,11 @@ class GroupService(GroupAnswers):
 
     def leadership_lost(self) -> None:
         """Refuse all waiting requests; none of them was proposed."""
-        self.waiting.clear()
-        self._lock_reports = None  # it refers to this object
-        if self.scripts is not None:
-            self.scripts.leadership_lost()
         waiting = [request for round_ in self._read_rounds.values() for request in round_.requests]
         waiting.extend(self._queue)
-        waiting.extend(self._lingering)
-        waiting.extend(self.held_keys.clear())
         self._is_settled = False
         self._read_rounds.clear()
         self._queue.clear()
-        self._lingering = []
         self._queued_writes = 0
         self._pieces = None
         for request in waiting:
@@ -538,11 +298,9 @@ class GroupService(GroupAnswers):
 
     def entry_applied(self, writes: list[Request]) -> None:
         """Propose in the coming round what waited for an entry to be applied."""
-        self.waiting.look()
         self._writes_ended(writes)
-        self._may_expire_more = not writes  # an entry removes only so many keys
         if self._queue or not writes:
-            self._scheduler.mark(self._replica)
+            self._scheduler.mark(self.replica)
 
     # Writes -----------------------------------------------------------------------------------
 
@@ -565,9 +323,9 @@ class GroupService(GroupAnswers):
         and after a piece of it: the next follows in another round.
         """
         first = next(request for request in self._queue if not request.is_read)
-        if first.has_scripts and not self._evaluate(first):
+        if not self._begin_entry(first):
             return False
-        now_ms, keys = first.stamp_ms or self.now_ms(), EntryKeys()
+        now_ms = first.stamp_ms or self.now_ms()
         taken: list[Request] = []
         before: list[Request] = []
         writes: list[Request] = []
@@ -597,7 +355,7 @@ class GroupService(GroupAnswers):
                         return False
                 if request.origin in readers_after:
                     break  # that read must not see this write
-                if not self._may_enter(request, writes, keys, now_ms):
+                if not self._may_enter(request, writes, now_ms):
                     break
                 writes.append(request)
                 writers.add(request.origin)
@@ -610,16 +368,6 @@ class GroupService(GroupAnswers):
             return True
         self._dropped(taken)
         return False
-
-    def _evaluate(self, first: Request) -> bool:
-        """Have the scripts at the head of the queue evaluated; tell whether that is done."""
-        scripts, now_ms = self.scripts, self.now_ms()
-        assert scripts is not None, "otherwise no request has scripts"
-        if self.in_flight or not self._may_enter(first, [], EntryKeys(), now_ms):
-            return False
-        if first.has_scripts:  # unless a watched key has changed
-            scripts.evaluate(self._queue, now_ms)
-        return not scripts.is_evaluating
 
     def _dropped(self, taken: list[Request]) -> None:
         """Put the requests of an entry that raft has dropped back, or refuse them."""
@@ -635,12 +383,6 @@ class GroupService(GroupAnswers):
             self.answer(request, ReplyStatus.NOT_LEADER)
         self._writes_ended(taken)
 
-    def _writes_ended(self, requests: list[Request]) -> None:
-        if not self.held_keys.is_idle:
-            self.enqueue(self.held_keys.applied(requests, self.now_ms()))
-            if self.scripts is not None:
-                self.scripts.writes_ended()
-
     def _pieces_of(self, request: Request) -> EntryPieces | None:
         """Return the pieces of the batch that is to be proposed next; None if it goes whole."""
         pieces, batch = self._pieces, request.batch
@@ -650,8 +392,7 @@ class GroupService(GroupAnswers):
         is_divided = size_bytes > ENTRY_BYTES_MAX or self._buggify("service.small_pieces")
         if not (is_divided and self._machine.takes_pieces()):
             return None
-        ahead_ms = 0 if request.stamp_ms else self.time.ahead_ms
-        moved = with_group_times(batch, ahead_ms) if ahead_ms else batch
+        moved = self._in_group_time(request)
         return EntryPieces(batch, moved, min(ENTRY_PIECE_BYTES, 1 + size_bytes // 2))
 
     def _propose_piece(self, pieces: EntryPieces, reads: list[Request], now_ms: int) -> None:
@@ -663,25 +404,6 @@ class GroupService(GroupAnswers):
         else:
             self._dropped([*reads, self._queue.popleft()])
 
-    def _may_enter(
-        self, request: Request, writes: list[Request], keys: EntryKeys, now_ms: int
-    ) -> bool:
-        """Tell whether a batch may follow `writes` in the entry that is forming.
-
-        If the client of a transaction watches keys, all earlier entries have to be applied, and the
-        writes must not touch these keys: only then can be told whether they have changed. If they
-        have, it is refused in the log, since an earlier attempt may have been executed. `now_ms`
-        will be the stamp of the entry.
-        """
-        header = request.batch.commands[0]
-        if header[0] != TOGETHER or len(header) == 1 or request.stamp_ms:
-            return True
-        if not self._machine.are_unchanged(header[1:], now_ms):
-            request.refuse(CHANGED)
-            return True
-        node = self._replica.node
-        return node.applied == node.last_index and not keys.touch(writes, header[2::3])
-
     def _propose(
         self,
         before: list[Request],
@@ -691,29 +413,23 @@ class GroupService(GroupAnswers):
         now_ms: int,
     ) -> bool:
         entry = ProposedEntry(self, tuple(self._read_rounds), before, writes, after, writers)
-        pieces, ahead_ms = self._pieces, self.time.ahead_ms
+        pieces = self._pieces
         if pieces is not None and entry.batches == [pieces.asked]:
             entry.batches = [pieces.batch]
             payload = pack_behind_pieces(now_ms, pieces.batch)
         else:
-            if ahead_ms and not (writes and writes[0].stamp_ms):  # evaluation converts the times
-                entry.batches = [with_group_times(batch, ahead_ms) for batch in entry.batches]
+            if self.time.ahead_ms:
+                entry.batches = [self._in_group_time(request) for request in writes]
             payload = pack_payload(now_ms, entry.batches)
         if not self._append(payload, entry, now_ms):
             return False
         self._pieces = None
         return True
 
-    def _expiry_ms(self, now_ms: int) -> int:
-        return now_ms if self.scripts is None else self.scripts.expiry_ms(now_ms)
-
-    def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:
-        entry.expiry_ms = self._expiry_ms(now_ms)
-        if entry.expiry_ms < now_ms:
-            payload = with_expiry(payload, entry.expiry_ms)
-        if not self._replica.propose(payload, entry):
+    def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:  # noqa: ARG002
+        if not self.replica.propose(payload, entry):
             return False
-        self._scheduler.mark(self._replica)
+        self._scheduler.mark(self.replica)
         self._counters[Counter.PROPOSALS_TOTAL] += 1
         self.in_flight.append(entry)
         return True
@@ -722,14 +438,14 @@ class GroupService(GroupAnswers):
 
     def confirm(self, leader: int) -> tuple[int, int] | None:
         """Return the id and the term of this replica, if it follows the node `leader` now."""
-        replica = self._replica
+        replica = self.replica
         if replica.is_condemned or replica.leader != leader:
             return None
         return replica.node.node_id, replica.node.term
 
     def _start_reads(self) -> None:
         """Start the reads in the queue, which has no writes."""
-        node, rounds = self._replica.node, len(self._read_rounds)
+        node, rounds = self.replica.node, len(self._read_rounds)
         if rounds > READ_ROUNDS_IN_FLIGHT_MAX:
             return
         confirmed: list[Request] = []
@@ -754,7 +470,7 @@ class GroupService(GroupAnswers):
 
     def _start_read_round(self, requests: list[Request]) -> None:
         try:
-            self._replica.node.read_index(self._add_round(requests))
+            self.replica.node.read_index(self._add_round(requests))
         except ReadDropped:
             del self._read_rounds[self._round_number]
             for request in requests:
@@ -767,7 +483,7 @@ class GroupService(GroupAnswers):
         round_ = self._read_rounds.pop(number, None)
         if round_ is None:
             return
-        self._scheduler.mark(self._replica)
+        self._scheduler.mark(self.replica)
         requests = round_.requests
         for entry in reversed(round_.entries):
             if entry.is_open and entry.writers:
@@ -780,3 +496,99 @@ class GroupService(GroupAnswers):
                 entry.before += [r for r in requests if r.origin in readers]
                 requests = [r for r in requests if r.origin not in readers]
         self.read(requests)
+
+    def read(self, requests: list[Request]) -> None:
+        """Evaluate reads in the current state; the caller has proved that it is new enough."""
+        for request in requests:
+            results = self._machine.lookup((request.batch.commands, self.now_ms()))
+            self.answer(request, ReplyStatus.DONE, results)
+
+    # Replies ----------------------------------------------------------------------------------
+
+    def answer_writes(self, requests: list[Request], outcomes: list[Any]) -> None:
+        """Answer the requests of an entry that was just applied."""
+        for request, outcome in zip(requests, outcomes, strict=True):
+            self.answer(request, STATUS_OF_OUTCOME[outcome.status], outcome.results)
+
+    def with_signs(
+        self, work: Generator[int, None, Any], requests: list[Request], start: int = 0
+    ) -> Generator[int, None, Any]:
+        """Do what takes long, and return its result. Its routers are sent empty pieces of a reply.
+
+        So they neither give up what is being executed, nor send it again.
+        """
+        slices = 0
+        while True:
+            try:
+                steps = next(work)
+            except StopIteration as end:
+                return end.value
+            slices += 1
+            if slices % SLICES_PER_SIGN == 0:
+                for request in requests:
+                    self.answer(request, ReplyStatus.DONE, [], start, is_last=False)
+            yield steps
+
+    def answer(
+        self,
+        request: Request,
+        status: ReplyStatus,
+        results: list[Any] | None = None,
+        start: int = 0,
+        is_last: bool = True,  # positional on the hot path
+    ) -> None:
+        """Send the reply of `request`, or a piece of it, to the router that it came from."""
+        fields = (
+            request.ticket,
+            request.attempt,
+            status,
+            start,
+            self._in_wall_time(request, results, start) if results else [],
+            is_last,
+            self.replica.leader,
+            self.replica.node.term,
+            self._newer_table(request),
+        )
+        self._replies.write(request, new_tuple(Reply, fields))
+
+    def keep_alive(self, request: Request) -> None:
+        """Tell a router that its request is in progress, so that it neither resends nor fails."""
+        self.answer(request, ReplyStatus.DONE, [], 0, is_last=False)
+
+    def now_ms(self) -> int:
+        """Return the group's time."""
+        return self.time.now_ms(self._machine.stamp_ms)
+
+    # Extension points -------------------------------------------------------------------------
+
+    def close(self) -> None:
+        """Free what outlives a leadership; the group is no longer served here."""
+
+    def count_keys(self) -> None:
+        """Publish the statistics of the commands that were just executed."""
+
+    def _may_propose(self) -> bool:
+        return self._is_settled
+
+    def _begin_entry(self, first: Request) -> bool:  # noqa: ARG002
+        """Return whether an entry may be formed now that begins with this write."""
+        return True
+
+    def _may_enter(self, request: Request, writes: list[Request], now_ms: int) -> bool:  # noqa: ARG002
+        """Return whether a batch may follow `writes` in an entry with the timestamp `now_ms`."""
+        return True
+
+    def _writes_ended(self, requests: list[Request]) -> None:
+        """Handle requests that were applied or dropped."""
+
+    def _in_group_time(self, request: Request) -> Batch:
+        """Return the batch with its wall-clock times converted to the group's time."""
+        return request.batch
+
+    def _in_wall_time(self, request: Request, results: list[Any], start: int) -> list[Any]:  # noqa: ARG002
+        """Convert back the times in the results of the commands from `start` on."""
+        return results
+
+    def _newer_table(self, request: Request) -> bytes:  # noqa: ARG002
+        """Return the packed routing table if the request's is outdated."""
+        return b""

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from rafter_core.log_event import LogEvent
+from rafter_core.sessions.batch import CommandRules
 from rafter_core.slices import Slices, Work
-from rafter_kv.machine.batch import CheckCommands
 from rafter_transport.payload import PayloadError
 from rafterd.library.routing.requests import (
     REQUEST_FIELDS,
@@ -29,19 +29,19 @@ _ITEM_BYTES: Final = 1024
 class InboundRequests:
     """Decodes the items of the channel REQUEST for `submit`. On the shard's loop only.
 
-    Requests of up to `waiting_bytes_max` may wait; `check` is that of `decode_request`.
+    Requests of up to `waiting_bytes_max` may wait.
     """
 
     def __init__(
         self,
         submit: Callable[[Request], None],
         slices: Slices,
-        check: CheckCommands | None,
+        rules: CommandRules,
         waiting_bytes_max: int,
     ) -> None:
         self._submit = submit
         self._slices = slices
-        self._check = check
+        self._rules = rules
         self._room_bytes = waiting_bytes_max
         # By node, shard and group; the first item is being decoded.
         self._waiting: dict[tuple[int, int, int], deque[Any]] = {}
@@ -58,7 +58,7 @@ class InboundRequests:
                 if place in self._waiting or size_bytes > AT_ONCE_BYTES_MAX:
                     self._add(place, item, size_bytes)
                     continue
-            self._submit(decode_request(item, (node, shard), self._check))
+            self._submit(decode_request(item, (node, shard), self._rules))
 
     def _add(self, place: tuple[int, int, int], item: object, size_bytes: int) -> None:
         if size_bytes > self._room_bytes:
@@ -75,7 +75,7 @@ class InboundRequests:
         waiting = self._waiting[place]
         while waiting:
             try:
-                request = yield from decode_in_slices(waiting[0], (node, shard), self._check)
+                request = yield from decode_in_slices(waiting[0], (node, shard), self._rules)
             except PayloadError as error:
                 logger.error(LogEvent("bad request", peer=node, peer_shard=shard, error=error))
             else:

@@ -4,11 +4,8 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Any
 
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
-from rafter_kv.machine.batch import Batch
-from rafter_kv.resp.long_array import LongArray
-from rafter_kv.results import PORTION
-from rafterd.library.routing.requests import Reply
+from rafter_core.sessions.batch import Batch
+from rafter_core.sessions.completion import Completion
 
 
 class OutboundBatch:
@@ -47,7 +44,7 @@ class OutboundBatch:
         route: "Route",
         ticket: int,
         batch: Batch,
-        slots: list[Replies],
+        slots: list[Completion],
         positions: list[int],
         deadline_seconds: float,
     ) -> None:
@@ -103,38 +100,6 @@ class OutboundBatch:
         """Begin anew to wait for its reply."""
         self.sent_seconds = now_seconds
         self.deadline_seconds = now_seconds + timeout_seconds
-
-    def take_portion(self, reply: Reply) -> bool:
-        """Take a piece of a reply if it is a portion of one result; tell whether it is."""
-        portion = reply.results[0] if len(reply.results) == 1 else None
-        if type(portion) is not list or not portion or portion[0] != PORTION:
-            return False
-        _, mark, position, values = portion
-        results = self.results
-        if not position:
-            if not reply.start:
-                results.clear()
-            if reply.start == len(results):
-                self._end_array(reply.start - 1)
-                results.append(LongArray(mark))
-        if reply.start == len(results) - 1:
-            array = results[-1]
-            if isinstance(array, LongArray):
-                array.take(position, values)
-        return True
-
-    def whole_results(self) -> list[Any]:
-        """Return the results when all pieces have arrived."""
-        for position in range(len(self.results)):
-            self._end_array(position)
-        return self.results[: len(self.slots)]
-
-    def _end_array(self, position: int) -> None:
-        """Make the result of an array whose pieces have all arrived, if there is such an array."""
-        if 0 <= position < len(self.slots):
-            array, slot = self.results[position], self.slots[position]
-            if isinstance(array, LongArray):
-                self.results[position] = array.result(slot.protocol, slot.reads_values())
 
     def poison(self, index: int, after: int) -> None:
         """Mark a read that must not be answered from attempts later than `after`."""
@@ -196,7 +161,7 @@ class Route:
         """That of the slot table which has routed the waiting commands."""
         self.set_members(members, own_node)
         self.commands: list[list[bytes]] = []
-        self.slots: list[Replies] = []
+        self.slots: list[Completion] = []
         self.positions: list[int] = []
         self.writes: list[bool] = []
         self.units: list[tuple[int, int]] = []
@@ -225,8 +190,8 @@ class Route:
         """The route that connections take by default; None for lanes. See `detours.py`."""
         self.detour = 0
         self.detours: dict[int, Route] = {}
-        self.diverted: dict[CommandSource, Route] = {}
-        self.connections: list[CommandSource] = []
+        self.diverted: dict[object, Route] = {}
+        self.connections: list[object] = []
         """Those that are diverted to this route."""
         self.needs_recall = False
         self.recalled_count = 0
@@ -317,7 +282,7 @@ class Route:
         first, size = self.units[0]
         return (min(count, first), False) if first else (size, True)
 
-    def take(self, count: int) -> tuple[list[list[bytes]], list[Replies], list[int], list[bool]]:
+    def take(self, count: int) -> tuple[list[list[bytes]], list[Completion], list[int], list[bool]]:
         """Remove and return the oldest `count` waiting commands with their places."""
         arrivals = self.arrivals
         self.recalled_count = max(0, self.recalled_count - count)
@@ -363,7 +328,7 @@ def poison_reads(outstanding: deque[OutboundBatch]) -> None:
         writes = outbound.batch.write_positions
         is_write = set(range(len(outbound.slots))) if writes is None else set(writes)
         for index in range(len(outbound.slots) - 1, -1, -1):
-            connection = id(outbound.slots[index].connection)
+            connection = id(outbound.slots[index].source)
             if index in is_write:
                 later_writers.add(connection)
             elif connection in later_writers:
@@ -377,7 +342,7 @@ def poison_overtaken(outstanding: deque[OutboundBatch], finished: OutboundBatch)
     will be, and their reads are then evaluated after later commands of the same connections.
     """
     moved = set(finished.moved)  # not executed: they are sent again in their turn
-    connections = {id(slot.connection) for at, slot in enumerate(finished.slots) if at not in moved}
+    connections = {id(slot.source) for at, slot in enumerate(finished.slots) if at not in moved}
     for outbound in outstanding:
         if outbound is finished:
             return
@@ -389,5 +354,5 @@ def _poison(outbound: OutboundBatch, connections: set[int], after: int) -> None:
     if connections and outbound.batch.write_positions is not None:
         writes = set(outbound.batch.write_positions)
         for index, slot in enumerate(outbound.slots):
-            if index not in writes and id(slot.connection) in connections:
+            if index not in writes and id(slot.source) in connections:
                 outbound.poison(index, after)

@@ -6,15 +6,13 @@ channels REQUEST and REPLY, decoded here strictly: a malformed item is an error 
 never reaches a state machine.
 """
 
-from collections.abc import Generator, Iterable
+from collections.abc import Generator
 from enum import IntEnum
 from typing import Any, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
-from rafter_kv.machine.batch import Batch, BatchError, CheckCommands, batch_in_slices, refuse_all
-from rafter_kv.machine.steps import keys_of
-from rafter_kv.slot_table import unpack_table
+from rafter_core.sessions.batch import Batch, BatchError, CommandRules, batch_in_slices
 from rafter_transport.payload import PayloadError
 from rafterd.library.placement import node_of
 
@@ -27,7 +25,6 @@ BRIEF_LOCK: Final = 0
 key, followed by the transaction that has the lock; or by this, if the lock is young."""
 CONFIRMATION_LEVEL: Final = 2
 RESULTS_BYTES_PER_ITEM = 512 << 10
-_INSPECTED_BYTES_MAX: Final = 64 << 10
 _VALUE_BYTES: Final = 512
 """What a value of an array counts besides its content: each is unpacked into an object."""
 
@@ -67,8 +64,6 @@ class Request:
     """
 
     __slots__ = (
-        "_keys",
-        "_keys_batch",
         "attempt",
         "batch",
         "confirmation",
@@ -77,6 +72,8 @@ class Request:
         "has_scripts",
         "holds_for",
         "is_read",
+        "keys",
+        "keys_batch",
         "opens",
         "origin",
         "refusal",
@@ -108,8 +105,8 @@ class Request:
         self.opens = 0
         self.has_scripts = False
         self.stamp_ms = 0
-        self._keys: dict[bytes, None] | None = None
-        self._keys_batch: Batch | None = None
+        self.keys: dict[bytes, None] | None = None
+        self.keys_batch: Batch | None = None
 
     def replace(self, batch: Batch) -> None:
         """Have another batch proposed in its place, and clear `has_scripts`."""
@@ -117,24 +114,10 @@ class Request:
         self.size_bytes = len(batch.blob)
         self.has_scripts = False
 
-    def refuse(self, error: str) -> None:
-        """Have the log say that nothing of it is executed, and its repetitions alike."""
-        self.refusal = error
-        self.replace(refuse_all(self.batch, error))
-
     def join(self, later: "Request") -> None:
         """Stand for a later attempt of the same batch as well, which may have another sequence."""
         self.attempt = later.attempt
         self.batch = later.batch.with_commands(self.batch.commands)
-
-    def may_touch(self, keys: Iterable[bytes] | None) -> bool:
-        """Tell whether it may touch one of some keys; None stands for all keys."""
-        if keys is None or self.stamp_ms or self.size_bytes > _INSPECTED_BYTES_MAX:
-            return True
-        if self._keys_batch is not self.batch:
-            self._keys_batch, self._keys = self.batch, keys_of(self.batch.commands)
-        own = self._keys
-        return own is None or any(key in own for key in keys)
 
 
 class Reply(NamedTuple):
@@ -199,15 +182,14 @@ def encode_request(request: Request) -> list[Any]:
 def decode_request(
     item: Any,  # noqa: ANN401 - from the wire
     origin: tuple[int, int],
-    check: CheckCommands | None = None,
+    rules: CommandRules,
 ) -> Request:
     """Return the request in a REQUEST item that came from the shard `origin`.
 
-    `check` refuses commands that the state machines do not expect; by default it is that of the
-    key-value machine. Raises PayloadError for what `encode_request` would not have written.
+    Raises PayloadError for what `encode_request` would not have written.
     """
     try:
-        return _request(item, Batch.from_wire(_batch_fields(item), check), origin)
+        return _request(item, Batch.from_wire(_batch_fields(item), rules), origin)
     except BatchError as error:
         raise PayloadError(f"a request's batch is malformed: {error}") from error
 
@@ -215,11 +197,11 @@ def decode_request(
 def decode_in_slices(
     item: Any,  # noqa: ANN401 - from the wire
     origin: tuple[int, int],
-    check: CheckCommands | None = None,
+    rules: CommandRules,
 ) -> Generator[int, None, Request]:
     """Do as `decode_request`, in slices."""
     try:
-        batch = yield from batch_in_slices(_batch_fields(item), check)
+        batch = yield from batch_in_slices(_batch_fields(item), rules)
     except BatchError as error:
         raise PayloadError(f"a request's batch is malformed: {error}") from error
     return _request(item, batch, origin)
@@ -307,10 +289,6 @@ def _size(result: Any) -> int:  # noqa: ANN401 - any result value
 def decode_reply(item: Any) -> Reply:  # noqa: ANN401 - from the wire
     """Return the reply in a REPLY item; raises PayloadError for a malformed one."""
     if type(item) is list and len(item) == 9 and type(item[8]) is bytes:
-        try:
-            unpack_table(item[8])
-        except ValueError as error:
-            raise PayloadError(f"a reply's slot table is malformed: {error}") from error
         return decode_reply(item[:8])._replace(table=item[8])
     if type(item) is not list or len(item) != 8:
         raise PayloadError("a reply is an array of eight")

@@ -23,32 +23,20 @@ ticks.
 
 The parts of this module decide about the same few fields of `Route` and `OutboundBatch`, and the
 order of those decisions is the point. Which commands go together is decided in `batch_forming.py`,
-where their leader is in `leader_lookup.py`, and who waits apart for locked keys in `detours.py`.
+and where their leader is in `leader_lookup.py`.
 """
 
 import logging
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from itertools import takewhile
 from typing import Any, Final
 
 from rafter_core.log_event import LogEvent
+from rafter_core.sessions.batch import Batch
+from rafter_core.sessions.completion import Completion, deliver
 from rafter_core.slices import look_through_new_objects
-from rafter_kv.front_end.reply_slot import CommandSource, Replies, deliver
-from rafter_kv.machine.batch import Batch
-from rafter_kv.machine.steps import FINISH, TOO_LATE, step_of
-from rafter_kv.script_requests import EFFECTS_LEVEL, RECALL, has_scripts
-from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel
-from rafterd.kv_service.detours import (
-    ASIDE,
-    STAY_SECONDS,
-    Detours,
-    connections_on,
-    note_timeout,
-    return_idle,
-)
-from rafterd.kv_service.inquiry import take_over
 from rafterd.library.counters import Counter
 from rafterd.library.engine.environment import Buggify, never
 from rafterd.library.engine.interfaces import RoundScheduler
@@ -56,7 +44,7 @@ from rafterd.library.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.library.placement import shard_of_group
 from rafterd.library.routing.batch_forming import (
     BATCH_COMMANDS_MAX,
-    NO_WRITES,
+    Boundary,
     form_batch,
     pack_unit,
 )
@@ -113,7 +101,7 @@ class Router:
         node: int,
         shard: int,
         routes: dict[int, tuple[int, ...]],
-        services: dict[int, GroupService],
+        services: Mapping[int, GroupService],
         links: PeerLinks,
         shard_counts: ShardCounts,
         shared: SharedState,
@@ -141,15 +129,7 @@ class Router:
         self._routes: dict[int, Route] = {}
         for group, members in routes.items():
             self.add_group(group, members)
-        self._detours = Detours(node, request_timeout_seconds, self._new_session)
-        # By group and lane.
-        self._lanes: dict[tuple[int, int], Route] = {}
-        self._lane_epochs: dict[int, int] = {}
-        # For the `Rerouter`: the epoch of its table, a table to install, and batches to reroute.
-        self.epoch = 0
-        self.newer_table: SlotTable | None = None
-        self.refused: list[OutboundBatch] = []
-        self.is_draining = False
+        self._boundary: Boundary = _anywhere
         self._dirty: list[Route] = []
         # Groups with commands that wait or are under way, and some that had them lately.
         self._busy: list[Route] = []
@@ -167,9 +147,7 @@ class Router:
 
     def set_members(self, group: int, members: tuple[int, ...]) -> None:
         """Take note that a group has other members now."""
-        for route in [*self._routes[group].with_detours(), *self._lanes.values()]:
-            if route.group == group:
-                route.set_members(members, self._node)
+        self._routes[group].set_members(members, self._node)
 
     @property
     def feature_level(self) -> int:
@@ -180,30 +158,6 @@ class Router:
         """Tell whether commands may be submitted to a group."""
         return group in self._routes
 
-    def learn(self, table: SlotTable) -> None:
-        """Keep a slot table for the next round, if it is the newest."""
-        newer = self.newer_table
-        if table.epoch > (self.epoch if newer is None else newer.epoch):
-            self.newer_table = table
-            self.scheduler.schedule()
-
-    def end_drain(self, groups: set[int]) -> bool:
-        """Move the routes of groups to the current epoch, if all of them are idle; tell if so."""
-        routes = [route for group in groups for route in self._routes[group].with_detours()]
-        self.is_draining = any(route.outstanding or route.commands for route in routes)
-        if not self.is_draining:
-            for route in routes:
-                route.epoch = self.epoch
-        return not self.is_draining
-
-    def busy_connections(self) -> set[CommandSource]:
-        """Return the connections that have unanswered commands, except on lanes."""
-        return {each for route in self._busy if route.main for each in connections_on(route)}
-
-    def begin_lane(self, lane: int) -> None:
-        """Take note that the next transaction on a lane goes by the current slot table."""
-        self._lane_epochs[lane] = self.epoch
-
     # From connections -------------------------------------------------------------------------
 
     def submit(
@@ -211,16 +165,13 @@ class Router:
         group: int,
         command: list[bytes],
         is_write: bool,
-        slot: Replies,
+        slot: Completion,
         position: int,
     ) -> None:
-        """Take one command; its result goes to `slot.replies[position]` later.
-
-        The `submit` of `rafter_kv.front_end.front_end.FrontEnd`: `RespConnection` calls it.
-        """
+        """Take one command; its result goes to `slot.replies[position]` later."""
         route = self._routes[group]
         if route.diverted:
-            route = route.diverted.get(slot.connection, route)
+            route = route.diverted.get(slot.source, route)
         if not route.commands:
             route.waiting_since_seconds = self._now_seconds()
         route.commands.append(command)
@@ -231,66 +182,22 @@ class Router:
             self._mark(route)
 
     def submit_together(
-        self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
+        self, group: int, commands: list[list[bytes]], is_write: bool, slot: Completion, first: int
     ) -> None:
         """Take commands that are executed at one moment; their results go from `first` on.
 
         They are a batch of their own, for which the leader may take several turns of its loop.
         """
         route = self._routes[group]
-        self._take_unit(route.diverted.get(slot.connection, route), commands, is_write, slot, first)
-
-    def submit_on_lane(
-        self, lane: int, group: int, commands: list[list[bytes]], slot: Replies
-    ) -> None:
-        """Take a step of a transaction, whose results go to `slot`.
-
-        It is a batch of writes, and no batch that is not on the same lane delays it.
-        """
-        self._take_unit(self._lane_route(lane, group), commands, True, slot, 0)
-
-    def call_on_lane(
-        self, lane: int, group: int, commands: list[list[bytes]], slot: Replies
-    ) -> None:
-        """Send a batch that the log does not see, without waiting for a round or a wave."""
-        route, count = self._lane_route(lane, group), len(commands)
-        self.newest_ticket += 1
-        batch = Batch(group, route.session, 0, 0, commands, [], NO_WRITES)
-        deadline_seconds = self._now_seconds() + self._request_timeout_seconds
-        outbound = OutboundBatch(
-            route, self.newest_ticket, batch, [slot] * count, [*range(count)], deadline_seconds
-        )
-        self._tickets[outbound.ticket] = outbound
-        route.outstanding.append(outbound)
-        self._watch(route)
-        self._send_waiting(route)
-        if slot.waiting:
-            self.scheduler.schedule_flush()
-
-    def _lane_route(self, lane: int, group: int) -> Route:
-        route = self._lanes.get((group, lane))
-        if route is None:
-            members = self._routes[group].members
-            route = Route(group, members, self._node, self._new_session())
-            self._lanes[group, lane] = route
-        route.epoch = self._lane_epochs.get(lane, 0)
-        return route
-
-    def is_unreachable(self, lane: int, group: int) -> bool:
-        """Tell whether a lane finds no leader of a group, or has to repeat its step."""
-        route = self._lanes[group, lane]
-        is_repeated = any(each.attempt > 1 or each.target is None for each in route.outstanding)
-        return is_repeated or not self._leaders.find(route)
-
-    def close_lanes(self, lanes: set[int]) -> None:
-        """Forget the sessions of lanes on which nothing is under way."""
-        for place in [place for place in self._lanes if place[1] in lanes]:
-            route = self._lanes[place]
-            if not (route.outstanding or route.commands):
-                del self._lanes[place]
+        self._take_unit(route.diverted.get(slot.source, route), commands, is_write, slot, first)
 
     def _take_unit(
-        self, route: Route, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
+        self,
+        route: Route,
+        commands: list[list[bytes]],
+        is_write: bool,
+        slot: Completion,
+        first: int,
     ) -> None:
         count = len(commands)
         if not route.commands:
@@ -322,8 +229,7 @@ class Router:
         for route in dirty:
             route.is_dirty = False
             if route.outstanding:
-                self._follow_leader(route)
-                self._avoid_locks(route)
+                self._revisit(route)
             while (
                 route.commands
                 and not route.is_being_recalled()
@@ -339,34 +245,6 @@ class Router:
                     break
                 self._form(route)
                 self._send_waiting(route)
-
-    def _avoid_locks(self, route: Route) -> None:
-        """Recall the batches of a route that wait for locks, or divert them once all are back."""
-        is_wanted, route.needs_recall = route.needs_recall, False
-        if is_wanted and route.outstanding:
-            self._recall(route.outstanding[-1])
-        if route.is_recalled():
-            self._take_back(route)
-            for outbound in route.outstanding:
-                outbound.recalled_attempt = -1
-            if route.main is not None:
-                self._detours.divert(route, self._tickets, self._now_seconds())
-            for each in (route.main or route).with_detours():
-                if (each.commands or each.outstanding) and not each.is_dirty:
-                    self._mark(each)
-
-    def _recall(self, last: OutboundBatch) -> None:
-        route, target = last.route, last.target
-        if target is None:
-            return
-        last.wanted_attempt = last.attempt
-        batch = Batch(route.group, 0, 0, 0, [[RECALL, b"%d" % last.attempt]], [], NO_WRITES)
-        request = Request(batch, last.ticket, 0, None)
-        request.detour = route.detour
-        if target != (self._node, self._shard):
-            self._links.post(*target, Channel.REQUEST, encode_request(request))
-        elif route.group in self._services:
-            self._services[route.group].submit(request)
 
     def _mark(self, route: Route) -> None:
         """Form batches of a group in the coming round; it must not be marked already."""
@@ -387,10 +265,12 @@ class Router:
         recalled_count = route.recalled_count
         count_max = min(count_max, recalled_count or count_max)
         self.newest_ticket += 1
-        outbound = form_batch(route, self.newest_ticket, count_max, self._request_timeout_seconds)
+        outbound = form_batch(
+            route, self.newest_ticket, count_max, self._request_timeout_seconds, self._boundary
+        )
         self._tickets[outbound.ticket] = outbound
         route.outstanding.append(outbound)
-        if step_of(outbound.batch.commands)[0] != FINISH and not route.detour:
+        if self._is_awaited(outbound):
             self.newest_awaited = outbound.ticket
         if recalled_count:
             return  # they were counted before
@@ -461,9 +341,7 @@ class Router:
             return
         target = (node, shard_of_group(route.group, shards))
         request = Request(outbound.batch, outbound.ticket, outbound.attempt + 1, None)
-        request.epoch, request.detour = outbound.epoch, route.detour
-        if route.main is None and not (outbound.is_read or step_of(outbound.batch.commands)[0]):
-            request.detour = ASIDE if self.feature_level >= EFFECTS_LEVEL else 0
+        request.epoch, request.detour = outbound.epoch, self._detour_of(outbound)
         if outbound.is_read and node != self._node:
             request.confirmation = self._confirmation(outbound, node)
         if target == (self._node, self._shard):
@@ -517,12 +395,8 @@ class Router:
         target = outbound.target
         if not is_current or target is None:
             return  # an attempt that was taken back; it will be sent again, or was
-        if status is ReplyStatus.BLOCKED:
-            self.newest_answered = max(self.newest_answered, reply.ticket)
-            if self._detours.take_report(outbound, reply.results[0], self._now_seconds()):
-                route.needs_recall = True
-        elif status is ReplyStatus.RECALLED:
-            outbound.recalled_attempt, outbound.locks = reply.attempt, reply.results[0]
+        if status is ReplyStatus.BLOCKED or status is ReplyStatus.RECALLED:
+            self._take_lock_report(outbound, reply)
         elif status in _ENDS_SESSION:
             self._replace_session(outbound, status)
         elif status is ReplyStatus.GAP:
@@ -550,7 +424,7 @@ class Router:
     def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
         results = reply.results
         if reply.start or not reply.is_last:
-            is_portion = outbound.take_portion(reply)
+            is_portion = self._take_page(outbound, reply)
             if not reply.is_last and outbound.target != (self._node, self._shard):
                 look_through_new_objects()  # as the slices do in the shard that makes the reply
             if is_portion or not (results or reply.is_last):
@@ -564,7 +438,7 @@ class Router:
             if not reply.is_last:
                 self._piece_arrived(outbound, reply)
                 return
-            results = outbound.whole_results()
+            results = self._joined_results(outbound)
         if len(results) != len(outbound.slots):
             logger.error(
                 LogEvent(
@@ -586,15 +460,6 @@ class Router:
             self._note_moved(outbound, results, reply.table)
         outbound.route.doubt_seconds = 0.0
         self._finish(outbound, results)
-
-    def _note_moved(self, outbound: OutboundBatch, results: list[Any], table: bytes) -> None:
-        """Leave refused commands to the `Rerouter`. A transaction on a lane restarts by itself."""
-        if MOVED in results:
-            self.learn(unpack_table(table))
-            if outbound.route.main is not None:
-                outbound.moved = [at for at, result in enumerate(results) if result == MOVED]
-                self.refused.append(outbound)
-                self.is_draining = True
 
     def _piece_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
         """Wait anew for a reply that is on its way. The other groups do not wait for its end."""
@@ -636,21 +501,12 @@ class Router:
         else:
             poison_overtaken(route.outstanding, outbound)
             route.outstanding.remove(outbound)
-        if route.detour:
-            return_idle(route, self._now_seconds())
-        if not outbound.moved:
-            deliver(outbound.slots, outbound.positions, results)
-        else:
-            for at in sorted({*range(len(results))} - {*outbound.moved}):
-                deliver((outbound.slots[at],), (outbound.positions[at],), (results[at],))
-        if self.is_draining:
-            self.scheduler.schedule()
+        self._deliver(outbound, results)
         if (route.commands or route.is_being_recalled()) and not route.is_dirty:
             self._mark(route)
 
     def _fail(self, outbound: OutboundBatch, error: str) -> None:
         if error == UNKNOWN_OUTCOME:
-            note_timeout(outbound.route, self._now_seconds())
             self._counters[Counter.TIMEOUTS_TOTAL] += len(outbound.slots)
         self._finish(outbound, [error] * len(outbound.slots))
 
@@ -699,11 +555,7 @@ class Router:
                     route.is_held = False
                     self._send_waiting(route)
             elif any(o.target == target for o in route.outstanding):
-                if _may_crash_leaders(route, target):
-                    self._time_out(route)
-                    continue
-                self._take_back(route)
-                self._send_waiting(route)
+                self._link_lost(route, target)
 
     def leader_changed(self, group: int) -> None:
         """Send in the coming round what waits for the next leader of a group, which is known now.
@@ -724,14 +576,10 @@ class Router:
         is_removed = self._shared.is_removed
         # The others do not speak to a node that has left.
         timeout_seconds = 0.0 if is_removed else self._request_timeout_seconds
-        if self.is_draining:
-            self.scheduler.schedule()
         busy = self._busy
         self._busy = []
         for route in busy:
             route.is_held = False
-            if route.detour:
-                return_idle(route, now_seconds)
             if not (route.outstanding or route.commands or route.is_dirty or route.connections):
                 route.is_busy = False
                 continue
@@ -756,11 +604,6 @@ class Router:
 
     def _time_out(self, route: Route) -> None:
         """Answer all outstanding batches of a group and leave its session behind."""
-        inquiry = take_over(route, self._node, self.newest_ticket, self._now_seconds())
-        for repeated in inquiry.outstanding:  # the next tick sends them
-            self.newest_ticket = repeated.ticket
-            self._tickets[repeated.ticket] = repeated
-            self._watch(inquiry)
         for outbound in list(route.outstanding):
             is_unknown = outbound.unresolved and not outbound.is_read
             self._fail(outbound, UNKNOWN_OUTCOME if is_unknown else self._unanswered(route))
@@ -768,28 +611,53 @@ class Router:
         # The node that was asked does not answer.
         self._leaders.pass_over(route, route.leader)
 
-    def _unanswered(self, route: Route) -> str:
-        if self._now_seconds() < route.locked_seconds + STAY_SECONDS:
-            return TOO_LATE
-        return REMOVED if self._shared.is_removed else NO_LEADER
-
     def _fail_waiting(self, route: Route, error: str, count: int) -> None:
         """Answer the oldest commands of a group that were never sent."""
         _, slots, positions, _ = route.take(count)
         deliver(slots, positions, [error] * len(slots))
 
+    # Extension points -------------------------------------------------------------------------
 
-def _may_crash_leaders(route: Route, target: tuple[int, int]) -> bool:
-    """Note that a shard was lost; tell whether it is the second to be lost with the same script.
+    def _revisit(self, route: Route) -> None:
+        """Look after the batches in flight, before further ones are formed."""
+        self._follow_leader(route)
 
-    The first may have been killed, which clients should not notice.
-    """
-    is_second = False
-    for outbound in route.outstanding:
-        if outbound.target == target and has_scripts(outbound.batch.commands):
-            is_second = is_second or outbound.lost_with not in (None, target)
-            outbound.lost_with = target
-    return is_second
+    def _is_awaited(self, outbound: OutboundBatch) -> bool:
+        """Return whether the next wave should wait for the reply."""
+        return not outbound.route.detour
+
+    def _detour_of(self, outbound: OutboundBatch) -> int:
+        """Return the number under which the leader keeps this batch in order with others."""
+        return outbound.route.detour
+
+    def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
+        """Handle BLOCKED or RECALLED."""
+
+    def _take_page(self, outbound: OutboundBatch, reply: Reply) -> bool:  # noqa: ARG002
+        """Take a partial reply if it is a page of a single result; return whether it is."""
+        return False
+
+    def _joined_results(self, outbound: OutboundBatch) -> list[Any]:
+        """Return the results once all partial replies have arrived."""
+        return outbound.results
+
+    def _note_moved(self, outbound: OutboundBatch, results: list[Any], table: bytes) -> None:
+        """Handle the routing table of a reply to an outdated request."""
+
+    def _deliver(self, outbound: OutboundBatch, results: list[Any]) -> None:
+        deliver(outbound.slots, outbound.positions, results)
+
+    def _link_lost(self, route: Route, target: tuple[int, int]) -> None:  # noqa: ARG002
+        self._take_back(route)
+        self._send_waiting(route)
+
+    def _unanswered(self, route: Route) -> str:  # noqa: ARG002
+        """Return the error for commands that timed out and were not executed."""
+        return REMOVED if self._shared.is_removed else NO_LEADER
+
+
+def _anywhere(_commands: list[list[bytes]], count: int) -> int:
+    return count
 
 
 def _before(route: Route, outbound: OutboundBatch) -> list[OutboundBatch]:

@@ -8,8 +8,8 @@ from typing import Any
 import msgpack
 import pytest
 
+from rafter_core.sessions.batch import Batch
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_transport.payload import PayloadError
 from rafterd.clients.archive_parts import PART_BYTES, ArchiveParts

@@ -25,10 +25,10 @@ from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
+from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.rerouter import Rerouter
 from rafterd.library.counters import Counter, GroupState, GroupWord
 from rafterd.library.leaders.moves import LeaderMoves
-from rafterd.library.routing.router import Router
 from rafterd.library.shared import SharedState
 from tests.daemon.clients.test_status_report import MapView
 from tests.daemon.fakes import FakeScheduler, lone_hub
@@ -67,7 +67,7 @@ class Bench:
         self.scheduler = FakeScheduler()
         self.links: set[tuple[int, int]] = set()
         self.now_seconds = 100.0
-        self.router = Router(
+        self.router = KvRouter(
             node=1,
             shard=shard,
             routes={group: config.members(group) for group in range(1, 5)},

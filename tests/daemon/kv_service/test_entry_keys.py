@@ -1,4 +1,4 @@
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
 from rafter_kv.machine.steps import TOGETHER
 from rafterd.kv_service.entry_keys import EntryKeys
 from rafterd.library.routing.requests import Request

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
 from rafterd.kv_service.key_locks import STALE_MILLISECONDS, KeyLocks
 from rafterd.library.routing.requests import Request
 

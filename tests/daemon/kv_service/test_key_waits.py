@@ -8,8 +8,8 @@ import pytest
 from rafter_kv.front_end.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.kv_service.key_waits import HURRY_SECONDS, REPLANS_MAX, ClientKeyWaits
+from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.waiting_list import WaiterId, WaitingList
-from rafterd.library.routing.group_service import GroupService
 from rafterd.library.shared import SharedState
 from tests.daemon.kv_service.test_waiting_list import Sizes
 
@@ -35,13 +35,13 @@ class Waiter(KeyWaiter):
         self.told.append("hurried")
 
 
-class Service(GroupService):
+class Service(KvService):
     """A group with keys and waiters."""
 
     def __init__(self, side: "Side") -> None:
-        self.machine = Sizes()
+        self.sizes = Sizes()
         self.leads = True
-        self.waiting = WaitingList(self.machine, self._call, lambda _keys: 0)
+        self.waiting = WaitingList(self.sizes, self._call, lambda _keys: 0)
         self._side = side
 
     @property
@@ -106,7 +106,7 @@ class Cluster:
 
     def push(self, leader: int, key: bytes, size: int) -> None:
         service = self.sides[leader].service
-        service.machine.set(key, size)
+        service.sizes.set(key, size)
         service.waiting.look()
         self.deliver()
 
@@ -278,7 +278,7 @@ def test_waiters_follow_a_new_table_some_at_a_time() -> None:
 def test_level_1_sends_only_what_its_nodes_know() -> None:
     cluster, waiter = Cluster(), Waiter()
     waiter.places[1] = AwaitedKeys(1, 0, "stream", [b"s"], [b"1"], b"group", 5)
-    cluster.sides[1].service.machine.set(b"s", 2, "stream")
+    cluster.sides[1].service.sizes.set(b"s", 2, "stream")
     cluster.sides[3].waits.begin(waiter, 1)
     _, _, item = cluster.items.pop()
     assert item == [0, 1, 1, 0, 0, "stream", [b"s"], [b"1"]]

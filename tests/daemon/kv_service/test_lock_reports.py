@@ -1,6 +1,6 @@
 """What a leader tells routers about locks, and what it hands back."""
 
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.script_requests import RECALL
 from rafterd.library.routing.requests import ReplyStatus, Request

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import REFUSED, Batch, pack_payload
+from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import HELD, TOGETHER, TOO_LATE
 from rafter_kv.scripting.level1 import script_reach

@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.front_end.reply_slot import ReplySlot, deliver
+from rafter_core.sessions.completion import deliver
+from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.steps import TOO_LATE
 from rafter_kv.results import CHANGED
 from rafter_kv.transactions.two_phase_commit import GroupPart, execute_across

@@ -1,10 +1,10 @@
 from rafter_kv.front_end.key_waiter import AwaitedKeys
-from rafter_kv.machine.served_machine import ServedMachine
+from rafter_kv.machine.keyed_machine import KeyedMachine
 from rafter_kv.state.transactions import Hold
 from rafterd.kv_service.waiting_list import WaiterId, WaitingList
 
 
-class Sizes(ServedMachine):
+class Sizes(KeyedMachine):
     """A machine that has only the sizes of keys."""
 
     def __init__(self) -> None:

@@ -3,8 +3,7 @@
 import pytest
 
 from rafter_core.entries import Entry, EntryKind
-from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import (
+from rafter_core.sessions.batch import (
     Batch,
     pack_behind_pieces,
     pack_commands,
@@ -13,6 +12,7 @@ from rafter_kv.machine.batch import (
     unpack_payload,
     with_expiry,
 )
+from rafter_core.state_machine import Update
 from rafter_kv.machine.effects import pack_effects
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_storage.salvage import EditedLog

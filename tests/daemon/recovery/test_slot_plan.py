@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from rafter_kv.machine.batch import pack_commands
+from rafter_core.sessions.batch import pack_commands
 from rafter_kv.machine.effects import SET_LIBRARY, pack_effects
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import DECIDE, HOLD

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.machine.batch import Batch, pack_payload
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_transport import Channel
 from rafter_transport.payload import pack_item, unpack
 from rafterd.cluster_map.layout import LayoutRecord, Placement

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
 from rafter_storage.errors import CorruptionError, Damage
 from rafterd.library.counters import Counter, GroupWord
 from rafterd.library.routing.requests import Request

@@ -8,9 +8,9 @@ from typing import Any, cast
 import pytest
 
 from rafter_transport.payload import Channel, PayloadError
+from rafterd.kv_service.kv_group import KvService
 from rafterd.library.counters import Counter
 from rafterd.library.engine.replica import Replica
-from rafterd.library.routing.group_service import GroupService
 from rafterd.library.shared import SharedState
 from rafterd.shard.eviction import Evictor
 from rafterd.shard.memory import FULL_SECONDS, SLACK_BYTES, ShardMemory
@@ -33,7 +33,7 @@ class Bench:
             shard=0,
             bytes_max=bytes_max,
             shared=self.shared,
-            services=cast("dict[int, GroupService]", self.services),
+            services=cast("dict[int, KvService]", self.services),
             members=MEMBERS.__getitem__,
             links=self,
             shard_counts=self,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.machine.batch import Batch, pack_payload
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_transport import Channel
 from rafterd.library.counters import Counter, GroupState, GroupWord
 from rafterd.library.routing.requests import Request

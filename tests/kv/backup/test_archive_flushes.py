@@ -1,13 +1,13 @@
 """Flushes are found in every form that a log has them in."""
 
-from rafter_kv.backup.archive_flushes import find_flushes
-from rafter_kv.machine.batch import (
+from rafter_core.sessions.batch import (
     Batch,
     pack_behind_pieces,
     pack_commands,
     pack_payload,
     pack_piece,
 )
+from rafter_kv.backup.archive_flushes import find_flushes
 from rafter_kv.machine.effects import pack_effects
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from rafter_core.sessions.session import Sessions
 from rafter_kv.backup.backup_entries import ImageCounts, image_content
 from rafter_kv.backup.blocks import BackupError
 from rafter_kv.data_commands.plain_values import plain_value
@@ -18,7 +19,6 @@ from rafter_kv.rdb.values import (
     Value,
 )
 from rafter_kv.state.databases import Databases
-from rafter_kv.state.sessions import Sessions
 from rafter_kv.state.snapshots import PreparedSnapshot, write_image
 from tests.kv.data_commands.test_keys import run
 

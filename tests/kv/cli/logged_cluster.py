@@ -8,11 +8,11 @@ from typing import Any
 
 import msgpack
 
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
 from rafter_kv.backup.archive_folder import ArchiveFolder
 from rafter_kv.backup.backup_file import GroupImage
 from rafter_kv.backup.file_store import file_store
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, MIGRATE, TOGETHER
 from rafter_kv.migration.commands import COPY, EXPORT, HANDOVER, IMPORT, LAST_ATTEMPT, SWEEP

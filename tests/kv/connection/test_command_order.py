@@ -5,7 +5,7 @@ import random
 import pytest
 
 from rafter_kv.connection.command_order import AFTER_FAILURE
-from rafter_kv.machine.batch import TRANSACTION_WITHOUT_MEMORY
+from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.steps import DECIDE, HOLD
 from rafter_kv.results import OK, OUT_OF_MEMORY
 from rafter_kv.slot_table import MOVED

@@ -5,14 +5,14 @@ from typing import Any
 
 import pytest
 
+from rafter_core.sessions.batch import Batch, pack_payload
+from rafter_core.sessions.session import NOT_KEPT, BatchStatus
 from rafter_core.state_machine import Update
 from rafter_kv.data_commands.plain_streams import kept_stream
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.rdb.values import StreamData, StreamEntry
 from rafter_kv.results import OK, CommandError
-from rafter_kv.state.sessions import NOT_KEPT, BatchStatus
 
 MEBIBYTE = b"x" * (1 << 20)
 

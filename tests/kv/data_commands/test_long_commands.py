@@ -9,6 +9,8 @@ from typing import cast
 
 import pytest
 
+from rafter_core.sessions.batch import Batch, pack_payload
+from rafter_core.sessions.session import BatchStatus, kept_bytes
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_core.state_machine import Update
 from rafter_kv.data_commands import (
@@ -22,14 +24,12 @@ from rafter_kv.data_commands import (
 )
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
 from rafter_kv.data_commands.plain_values import keep_parts
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.rdb.payload import load_in_slices
-from rafter_kv.results import LongCommand, LongList, Portions, Result, finish, kept_bytes
+from rafter_kv.results import LongCommand, LongList, Portions, Result, finish
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.state.sessions import BatchStatus
 from rafter_kv.values.table import Table
 from tests.garbage import uncollected
 

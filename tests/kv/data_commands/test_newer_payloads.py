@@ -1,6 +1,6 @@
 import pytest
 
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
 from rafter_kv.results import CommandError
 from rafter_kv.scripting.functions import Functions
 from rafter_kv.state.scripts import ScriptStore

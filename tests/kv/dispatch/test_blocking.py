@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_kv.front_end.reply_slot import deliver
+from rafter_core.sessions.completion import deliver
 from rafter_kv.machine.steps import TOO_LATE
 from rafter_kv.script_requests import OPEN
 from rafter_kv.slots import slot_of

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from rafter_kv.evaluation.evaluator import Evaluator
-from rafter_kv.machine.batch import REFUSED
+from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import EFFECTS
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import OK, Arguments

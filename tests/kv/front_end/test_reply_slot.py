@@ -1,5 +1,6 @@
 import pytest
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.front_end.reply_slot import (
     PENDING,
@@ -8,7 +9,6 @@ from rafter_kv.front_end.reply_slot import (
     combine_ok,
     combine_one,
     combine_sum,
-    deliver,
     joined_error,
 )
 from rafter_kv.results import Result

@@ -4,8 +4,9 @@ from typing import Any
 
 import pytest
 
+from rafter_core.sessions.batch import Batch
 from rafter_kv.machine.admission import needs_check
-from rafter_kv.machine.batch import REFUSED, Batch
+from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.machine import KeyValueMachine
 from tests.daemon.library.routing.test_group_service import Bench
 

@@ -1,7 +1,7 @@
 """Replicas apply the effects of scripts. `evaluation/test_overlay.py` replays random ones."""
 
+from rafter_core.sessions.batch import Batch, pack_commands, pack_payload, with_expiry
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, pack_commands, pack_payload, with_expiry
 from rafter_kv.machine.effects import locked_keys, pack_effects, replay, time_of
 from rafter_kv.results import OK, Arguments, Portions, Result, finish
 from tests.kv.evaluation.kit import NOW_MS, State

@@ -12,20 +12,20 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from rafter_core.sessions import session as sessions_module
+from rafter_core.sessions.batch import Batch, PayloadError, pack_payload
+from rafter_core.sessions.served_machine import SnapshotError
+from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX, BatchStatus
 from rafter_core.slices import STEPS_PER_SLICE, TURN_SECONDS, Slices, freeing
 from rafter_core.state_machine import StateMachine, Update
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.batch import Batch, PayloadError, pack_payload
 from rafter_kv.machine.machine import (
     DUE_KEYS_PER_UPDATE_MAX,
     BatchOutcome,
     KeyValueMachine,
 )
 from rafter_kv.results import OK, Result
-from rafter_kv.state import sessions as sessions_module
-from rafter_kv.state.image_frames import SnapshotError
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.state.sessions import IDLE_MILLISECONDS_MAX, BatchStatus
 from tests.garbage import key_spaces, uncollected
 from tests.kv.state.test_removed import buckets_in
 

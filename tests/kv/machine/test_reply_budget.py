@@ -3,8 +3,8 @@
 from itertools import product
 from typing import Any
 
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.reply_budget import REPLY_DROPPED
 from rafter_kv.results import finish

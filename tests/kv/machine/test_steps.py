@@ -4,16 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from rafter_core.sessions.batch import Batch, BatchError, pack_payload
 from rafter_core.slices import Work
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import (
-    REFUSED,
-    Batch,
-    BatchError,
-    check_commands,
-    pack_payload,
-    without_growth,
-)
+from rafter_kv.machine.batch_rules import REFUSED, check_commands, without_growth
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import ABORTED, TOGETHER, UNKNOWN, keys_of, step_of
 from rafter_kv.results import OK, Result

@@ -2,9 +2,9 @@
 
 import pytest
 
+from rafter_core.sessions.batch import Batch, unpack_commands
 from rafter_kv.data_commands.arguments import INTEGER_MAX
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.batch import Batch, unpack_commands
 from rafter_kv.machine.steps import DECIDE, OTHER, TOGETHER
 from rafter_kv.machine.wall_times import with_group_times, with_times_of_day
 

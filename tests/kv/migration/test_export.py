@@ -2,7 +2,7 @@ import random
 
 import pytest
 
-from rafter_kv.machine.batch import pack_commands
+from rafter_core.sessions.batch import pack_commands
 from rafter_kv.machine.effects import SEEDED, pack_effects
 from rafter_kv.state.databases import with_mark
 from tests.kv.migration.kit import HALF, Move

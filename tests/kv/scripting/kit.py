@@ -1,8 +1,8 @@
 """A state machine whose commands are written as in a shell."""
 
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import Result
 from rafter_kv.state.scripts import script_name

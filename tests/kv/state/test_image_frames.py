@@ -6,10 +6,10 @@ from typing import Any
 import msgpack
 import pytest
 
+from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX, Sessions, kept_bytes
 from rafter_core.slices import STEPS_PER_SLICE, freeing
-from rafter_kv.results import BY_KEY, MAP, SET, LongList, finish, in_parts, kept_bytes
+from rafter_kv.results import BY_KEY, MAP, SET, LongList, finish, in_parts
 from rafter_kv.state.image_frames import CHUNK_BYTES, bodies_in, body_of, chunks_of, unpacked
-from rafter_kv.state.sessions import IDLE_MILLISECONDS_MAX, Sessions
 
 MEMBERS = [b"member %d" % number for number in range(50_000)]
 LONG_RESULTS = [

@@ -8,9 +8,9 @@ from collections.abc import Sized
 
 import pytest
 
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.slices import STEPS_PER_SLICE, freeing
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import Portions
 from rafter_kv.state import giving_way

@@ -8,13 +8,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.sessions.served_machine import SnapshotError
+from rafter_core.sessions.session import Sessions
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.state import giving_way
 from rafter_kv.state.databases import Databases
-from rafter_kv.state.image_frames import CHUNK_BYTES, SnapshotError
+from rafter_kv.state.image_frames import CHUNK_BYTES
 from rafter_kv.state.key_walk import keys_of
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.state.sessions import Sessions
 from rafter_kv.state.snapshots import (
     FrameKind,
     ImageReader,

@@ -1,6 +1,6 @@
 """Transactions while older nodes lead. `test_dispatch.py` runs random commands this way too."""
 
-from rafter_kv.machine.batch import check_commands
+from rafter_kv.machine.batch_rules import check_commands
 from rafter_kv.script_requests import PREPARED, has_scripts
 from rafter_kv.state.scripts import script_name
 from tests.kv.transactions.kit import Client, connected, script

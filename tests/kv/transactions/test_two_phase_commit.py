@@ -4,9 +4,9 @@ from typing import cast
 
 import pytest
 
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
 from rafter_kv.front_end.reply_slot import Replies
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import (
     ABORTED,

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.values.packed_collection import pack
 from rafter_kv.values.sorted_set import UNSORTED_MAX, SortedSet

@@ -5,8 +5,8 @@ import weakref
 
 import pytest
 
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, pack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.values.untracked import untracked
 

@@ -9,9 +9,9 @@ from typing import Any
 import msgpack
 import pytest
 
+from rafter_core.sessions.batch import Batch, BatchError, pack_payload
+from rafter_core.sessions.session import BatchStatus
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, BatchError, pack_payload
-from rafter_kv.state.sessions import BatchStatus
 from rafterd.library.api.session_machine import (
     COMMAND,
     FOUND,

@@ -8,7 +8,7 @@ import pytest
 
 from rafter_core import Message, MessageKind
 from rafter_core.messages import CAMPAIGN_TRANSFER
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
 from rafter_transport import Channel
 from rafterd.library.counters import GroupState, GroupWord
 from rafterd.library.routing.requests import ReplyStatus, Request, decode_reply

@@ -11,7 +11,7 @@ import pytest
 
 from rafter_core import Membership
 from rafter_core.conf_change import ChangeKind
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_storage.errors import CorruptionError, Damage
 from rafterd.library.counters import GroupState, GroupWord

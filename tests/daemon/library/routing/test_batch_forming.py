@@ -6,6 +6,7 @@ import pytest
 
 from rafter_kv.front_end.reply_slot import Gather, combine_sum
 from rafter_kv.machine.steps import TRANSACTION
+from rafterd.kv_service.kv_router import between_transactions
 from rafterd.library.routing.batch_forming import (
     BATCH_BYTES_MAX,
     BATCH_COMMANDS_MAX,
@@ -97,7 +98,7 @@ def test_no_cut_divides_a_small_transaction(before: int, size: int, expected: li
     route.slots, route.positions = [FakeConnection().slot()] * len(commands), [0] * len(commands)
     sizes = []
     while route.commands:
-        sizes.append(len(form_batch(route, 1, size, 1.0).slots))
+        sizes.append(len(form_batch(route, 1, size, 1.0, between_transactions).slots))
     assert sizes == expected
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
+from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_kv.results import Result
 from rafter_transport.payload import PayloadError
 from rafterd.library.routing.requests import (
@@ -96,6 +97,6 @@ def test_a_router_confirms_only_reads_that_follow_no_other_batch(
 @pytest.mark.parametrize("tail", [[0, 3, 1], [0, 0], [0, 2, 1, 1], [0, 2, -1], [0, b"2", 1]])
 def test_a_malformed_confirmation_or_that_of_another_node_is_refused(tail: list[Result]) -> None:
     item = encode_request(read_of(2, 1))
-    assert decode_request(item, A).confirmation == (2, 1)
+    assert decode_request(item, A, KV_RULES).confirmation == (2, 1)
     with pytest.raises(PayloadError):
-        decode_request(item[:-3] + tail, A)
+        decode_request(item[:-3] + tail, A, KV_RULES)

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
+from rafter_core.sessions.batch import Batch, PayloadError, pack_behind_pieces, pack_piece
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, PayloadError, pack_behind_pieces, pack_piece
 from rafter_kv.machine.machine import KeyValueMachine
 from rafterd.library.routing.entry_pieces import ENTRY_PIECE_BYTES, PIECES_IN_FLIGHT_MAX
 from rafterd.library.routing.requests import ReplyStatus, Request

@@ -6,10 +6,11 @@ from typing import Any
 import pytest
 
 from rafter_core import Config, Membership, MemoryStorage, Message, MessageKind, RawNode
+from rafter_core.sessions.batch import Batch, pack_payload, unpack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, pack_payload, unpack_payload
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import OUT_OF_MEMORY
+from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.waiting_list import WaiterId
 from rafterd.library.counters import Counter
 from rafterd.library.engine.replica import Replica
@@ -19,7 +20,6 @@ from rafterd.library.routing.group_service import (
     ENTRY_BYTES_MAX,
     LARGE_COMMANDS_MIN,
     SHARED_COMMANDS_MIN,
-    GroupService,
 )
 from rafterd.library.routing.requests import (
     Reply,
@@ -72,7 +72,7 @@ class Bench:
         )
         self.clock = Clock(lambda: self.now_seconds + self.ahead_seconds, lambda: self.now_seconds)
         self.waiters_told: list[tuple[WaiterId, bool]] = []
-        self.service = GroupService(
+        self.service = KvService(
             self.replica,
             self.machine,
             self.clock,

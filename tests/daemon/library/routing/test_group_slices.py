@@ -7,10 +7,11 @@ from typing import Any
 import msgpack
 import pytest
 
+from rafter_core.sessions.batch import Batch
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
-from rafter_kv.machine.batch import Batch
 from rafter_kv.resp.marked_values import LongReply
 from rafter_kv.resp.reply_encoding import encode
+from rafterd.kv_service.long_answers import take_portion, whole_results
 from rafterd.library.routing.outbound import OutboundBatch, Route
 from rafterd.library.routing.requests import (
     Reply,
@@ -105,12 +106,12 @@ def _gathered(replies: list[tuple[str, Reply]], name: str, count: int) -> list[A
         item, rest = encode_reply(reply)
         assert rest is None
         piece = decode_reply(msgpack.unpackb(msgpack.packb(item)))
-        if not outbound.take_portion(piece):
+        if not take_portion(outbound, piece):
             assert piece.start == len(outbound.results)
             outbound.results += piece.results
     return [
         _taken(result) if isinstance(result, LongReply) else result
-        for result in outbound.whole_results()
+        for result in whole_results(outbound)
     ]
 
 

@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
+from rafter_core.sessions.batch import Batch
 from rafter_core.slices import Slices
-from rafter_kv.machine.batch import Batch
+from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_kv.machine.steps import TOGETHER
 from rafter_transport.payload import PayloadError
 from rafterd.library.routing.inbound import AT_ONCE_BYTES_MAX, InboundRequests
@@ -23,7 +24,7 @@ class Shard:
         self.turns: list[Callable[[], None]] = []
         self.submitted: list[Request] = []
         slices = Slices(self.turns.append, lambda error: pytest.fail(repr(error)))
-        self.inbound = InboundRequests(self.submitted.append, slices, None, waiting_bytes_max)
+        self.inbound = InboundRequests(self.submitted.append, slices, KV_RULES, waiting_bytes_max)
 
     def settle(self) -> int:
         """Run the loop until it is idle; return the number of turns."""

@@ -4,8 +4,9 @@ from collections import deque
 
 import pytest
 
-from rafter_kv.front_end.reply_slot import Gather, Replies, ReplySlot, combine_sum
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
+from rafter_core.sessions.completion import Completion
+from rafter_kv.front_end.reply_slot import Gather, ReplySlot, combine_sum
 from rafterd.library.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
 from tests.daemon.fakes import FakeConnection
 
@@ -31,7 +32,7 @@ def outbound(*commands: tuple[FakeConnection, str], unresolved: int = 1) -> Outb
         positions = None
     sequence = 0 if positions == [] else 1
     batch = Batch(1, 77, sequence, 1, words, positions)
-    slots: list[Replies] = [connection.slot() for connection, _ in commands]
+    slots: list[Completion] = [connection.slot() for connection, _ in commands]
     made = OutboundBatch(route_of(), 1, batch, slots, [0] * len(slots), 9.0)
     made.unresolved = unresolved
     return made

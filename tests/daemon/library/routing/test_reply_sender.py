@@ -1,7 +1,7 @@
 from collections.abc import Sequence
 from typing import Any
 
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
 from rafter_transport.payload import Channel
 from rafterd.library.routing.reply_sender import NO_ROOM, WAITING_MAX, ReplySender
 from rafterd.library.routing.requests import (

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafter_kv.machine.batch import Batch, pack_commands
+from rafter_core.sessions.batch import Batch, pack_commands
+from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_transport.payload import PayloadError, pack_item, unpack
 from rafterd.library.routing.requests import (
     RESULTS_BYTES_PER_ITEM,
@@ -65,7 +66,7 @@ def reply_of(results: list[Any]) -> Reply:
 @given(st.lists(command, min_size=1, max_size=6))
 def test_a_request_arrives_as_it_was_sent(commands: list[list[bytes]]) -> None:
     sent = request_of(*commands)
-    got = decode_request(over_the_wire(encode_request(sent)), ORIGIN)
+    got = decode_request(over_the_wire(encode_request(sent)), ORIGIN, KV_RULES)
     assert [list(one) for one in got.batch.commands] == commands
     assert (got.ticket, got.attempt, got.origin) == (17, 2, ORIGIN)
     assert (got.batch.group, got.batch.session, got.batch.sequence) == (3, 9, 4)
@@ -78,7 +79,7 @@ def test_a_request_arrives_as_it_was_sent(commands: list[list[bytes]]) -> None:
 @given(junk)
 def test_junk_is_never_taken_for_a_request(item: Any) -> None:
     with pytest.raises(PayloadError):
-        decode_request(item, ORIGIN)
+        decode_request(item, ORIGIN, KV_RULES)
 
 
 @given(st.integers(0, 8), junk)
@@ -86,7 +87,7 @@ def test_a_request_with_one_field_replaced_is_decoded_or_refused(field: int, val
     item = encode_request(request_of([b"SET", b"k", b"v"], [b"GET", b"k"]))
     item[field] = value
     try:
-        got = decode_request(over_the_wire(item), ORIGIN)
+        got = decode_request(over_the_wire(item), ORIGIN, KV_RULES)
     except PayloadError:
         return
     assert got.batch.commands
@@ -111,7 +112,7 @@ def test_batches_that_a_router_would_not_make_are_refused(
 ) -> None:
     item = [1, 1, 3, 9, 4, 2, pack_commands(writes), positions, pack_commands(reads)]
     with pytest.raises(PayloadError):
-        decode_request(item, ORIGIN)
+        decode_request(item, ORIGIN, KV_RULES)
 
 
 def test_an_answer_without_results_carries_what_is_known_of_the_leader() -> None:

@@ -6,8 +6,9 @@ from collections import deque
 
 import pytest
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.front_end.jobs import Job, Step
-from rafter_kv.front_end.reply_slot import Replies, deliver
+from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.results import Result
 from rafter_kv.slots import group_by_slot, slot_of

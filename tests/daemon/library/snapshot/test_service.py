@@ -11,7 +11,7 @@ from typing import Self
 import pytest
 
 from rafter_core import Membership
-from rafter_kv.machine.batch import Batch
+from rafter_core.sessions.batch import Batch
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.group_log import GroupLog
 from rafter_storage.group_state import GroupChange, GroupWrite

@@ -4,9 +4,10 @@ from collections.abc import Generator
 
 import pytest
 
+from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import Batch, pack_payload, without_growth
+from rafter_kv.machine.batch_rules import without_growth
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.scripting.level1 import engine

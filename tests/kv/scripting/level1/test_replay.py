@@ -2,7 +2,8 @@
 
 import pytest
 
-from rafter_kv.machine.batch import Batch, without_growth
+from rafter_core.sessions.batch import Batch
+from rafter_kv.machine.batch_rules import without_growth
 from rafter_kv.scripting.level1 import redis_library
 from tests.kv.scripting.kit import Group
 

@@ -2,15 +2,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafter_kv.results import Result
-from rafter_kv.state import sessions as sessions_module
-from rafter_kv.state.sessions import (
+from rafter_core.sessions import session as sessions_module
+from rafter_core.sessions.session import (
     IDLE_MILLISECONDS_MAX,
     UNACKNOWLEDGED_MAX,
     BatchStatus,
     Session,
     Sessions,
 )
+from rafter_kv.results import Result
 
 
 def send(

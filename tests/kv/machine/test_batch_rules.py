@@ -6,10 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafter_core.long_bytes import LongBytes
-from rafter_core.state_machine import Update
-from rafter_kv.machine.batch import (
+from rafter_core.sessions.batch import (
     COMMANDS_MAX,
-    REFUSED,
     WORD_MAX,
     Batch,
     BatchError,
@@ -19,8 +17,9 @@ from rafter_kv.machine.batch import (
     pack_payload,
     unpack_commands,
     unpack_payload,
-    without_growth,
 )
+from rafter_core.state_machine import Update
+from rafter_kv.machine.batch_rules import KV_RULES, REFUSED, without_growth
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import (
     DECIDE,
@@ -77,7 +76,9 @@ def test_long_arguments_are_copied_first_for_the_entry() -> None:
     long, short = Batch(1, 5, 1, 1, commands, None, blob), Batch(1, 6, 1, 1, [SET])
     items = [5, 1, 1, pack_commands(commands), 6, 1, 1, pack_commands([SET])]
     assert pack_payload(9, [long, short]) == msgpack.packb([9, items])
-    assert Batch.from_wire(unpack(pack_item(long.to_wire()))).blob == pack_commands(commands)
+    assert Batch.from_wire(unpack(pack_item(long.to_wire())), KV_RULES).blob == pack_commands(
+        commands
+    )
 
 
 @pytest.mark.parametrize(
@@ -99,7 +100,7 @@ def test_a_batch_survives_the_wire(
     commands: list[list[bytes]], positions: list[int] | None
 ) -> None:
     sent = Batch(1, 2, 3, 2, commands, positions)
-    received = Batch.from_wire(msgpack.unpackb(msgpack.packb(sent.to_wire())))
+    received = Batch.from_wire(msgpack.unpackb(msgpack.packb(sent.to_wire())), KV_RULES)
     assert [list(command) for command in received.commands] == commands
     assert received.write_positions == positions
     assert received.blob == sent.blob
@@ -153,13 +154,14 @@ def test_a_batch_survives_the_wire(
 )
 def test_what_apply_could_not_trust_is_refused(item: object) -> None:
     with pytest.raises(BatchError):
-        Batch.from_wire(item)
+        Batch.from_wire(item, KV_RULES)
 
 
 def test_repeated_positions_are_refused() -> None:
     with pytest.raises(BatchError, match="distinct"):
         Batch.from_wire(
-            wire(blob=pack_commands([SET, SET]), positions=[0, 0], reads=pack_commands([GET]))
+            wire(blob=pack_commands([SET, SET]), positions=[0, 0], reads=pack_commands([GET])),
+            KV_RULES,
         )
 
 

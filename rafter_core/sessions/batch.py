@@ -1,81 +1,47 @@
-"""Batches: what a router sends to a group in one piece, and how they lie in a log entry.
+"""Batches: the commands that a router sends to a group together, and their format in the log.
 
-A batch holds commands of many connections in their order. Its writes are packed once, where the
-batch is made; the same bytes (`blob`) travel to the leader, into the log and to the followers.
-Its reads never enter the log: the leader evaluates them between the writes, at apply.
+A batch holds the commands of many connections in order. Its writes are packed once, by the router,
+and the same bytes (`blob`) go to the leader, the log and the followers. Its reads never enter the
+log: the leader evaluates them between the writes when it applies the entry.
 
 The payload of an entry is msgpack `[stamp_ms, [session, sequence, acknowledged_below, blob, …]]`.
 From feature level 2 on it may have a third field, `expiry_ms`: the entry then removes only keys
 that expired by that earlier time, since an open transaction still sees the others.
 
-A blob of megabytes comes in *pieces*, each in an entry `[stamp_ms, [nil, nil, offset, piece]]`. The
-entry behind them has its batch alone, with nil for the blob. Pieces that any other entry follows
-were given up.
+A blob of megabytes is split into chunks, each in an entry `[stamp_ms, [nil, nil, offset, chunk]]`.
+The entry after them has its batch alone, with nil for the blob. Any other entry discards them.
 """
 
-from collections.abc import Callable, Generator, Sequence
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Generator, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgpack
-import msgspec
 
 from rafter_core.entries import new_tuple
 from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, pack_array, pieces_of
 from rafter_core.long_unpacking import unpacking
+from rafter_core.sessions.session import BatchStatus
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.data_commands.scripts import LOGGED_SCRIPTS, LOW_MEMORY
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.machine.effects import MESSAGES
-from rafter_kv.machine.steps import (
-    DECIDE,
-    FINISH,
-    HOLD,
-    TOGETHER,
-    TRANSACTION,
-    TRANSACTION_COMMANDS_MAX,
-    VERSION,
-    WATCH,
-    is_step,
-    step_of,
-)
-from rafter_kv.migration.commands import COPY, MIGRATION_COMMANDS, is_well_formed
-from rafter_kv.results import OUT_OF_MEMORY, Result
-from rafter_kv.script_requests import CALL, DIRECT_REQUESTS, PREPARED, RUN, is_direct_request
-from rafter_kv.state.databases import DATABASE_NUMBERS, MARKS, without_mark
-from rafter_kv.state.sessions import BatchStatus
 
 WORD_MAX: Final = (1 << 64) - 1
 COMMANDS_MAX: Final = 1 << 17
 """Commands in one batch."""
-
-REFUSED: Final = b"RAFTER.REFUSED"
-"""What a leader puts in place of a command that it refuses; no client can send it. Its argument is
-the result."""
-
 _NO_LIMIT: Final = 1 << 61
 _CHECKED_AT_ONCE: Final = 16
 """Commands between two yields, and arguments in a step."""
-_PREFIXES: Final = frozenset(MARKS[1:])
-_HEADS: Final = (TOGETHER, TRANSACTION, CALL)
-_COUNTS: Final = frozenset(b"%d" % count for count in range(1, TRANSACTION_COMMANDS_MAX + 1))
-_GROWING: Final = frozenset(
-    name for name, spec in DATA_COMMANDS.items() if "denyoom" in spec.flags
-) | {COPY}
-_SCRIPTING: Final = {
-    name: spec for name, spec in DATA_COMMANDS.items() if spec.group == "scripting"
-}
-_LOW_MEMORY_NAMES: Final = {name: other for other, name in LOW_MEMORY.items()}
-_NO_MEMORY: Final = (REFUSED, OUT_OF_MEMORY.encode())
-TRANSACTION_WITHOUT_MEMORY: Final = (
-    f"-EXECABORT Transaction discarded because of: {OUT_OF_MEMORY[1:]}"
-)
-
-_encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
-"""Writes the same bytes as msgpack's own packer, which takes ten times as long to get ready."""
 
 
-CheckCommands = Callable[[Sequence[Sequence[bytes]], bool], None]
-"""Refuses commands that a state machine does not expect; True: they are writes."""
+class CommandRules(NamedTuple):
+    """What a state machine accepts from other processes."""
+
+    check: Callable[[Sequence[Sequence[bytes]], bool], None]
+    """Raises BatchError for unexpected commands; the flag says that they are writes."""
+    headers: Container[bytes] = ()
+    """Commands that change what may follow. `check` sees the first again before each page."""
+    read_only_headers: Container[bytes] = ()
+    """Reads that must not begin a batch that has writes."""
 
 
 class BatchError(ValueError):
@@ -103,15 +69,15 @@ class BatchOutcome(NamedTuple):
     """
 
     status: BatchStatus
-    results: list[Result]
+    results: list[Any]
 
 
 class Batch:
     """Commands for one group, to be applied once however often they are sent.
 
-    `session` and `sequence` identify it (see `rafter_kv.state.sessions`). `write_positions` says
-    which of `commands` are writes, None that all are; `blob` is the msgpack of the writes alone,
-    in pieces if it was packed here and has long arguments. A batch is never changed.
+    `session` and `sequence` identify it (see `rafter_core.sessions.session`). `write_positions`
+    says which of `commands` are writes, None that all are; `blob` is the msgpack of the writes
+    alone, in pieces if it was packed here and has long arguments. A batch is never changed.
     """
 
     __slots__ = (
@@ -168,23 +134,18 @@ class Batch:
         ]
 
     @classmethod
-    def from_wire(cls, item: object, check: "CheckCommands | None" = None) -> "Batch":
-        """Rebuild a batch and check everything that apply relies on. Raises BatchError.
-
-        `check` takes the place of `check_commands` for machines that have other commands.
-        """
-        if check is None:
-            check = check_commands
+    def from_wire(cls, item: object, rules: CommandRules) -> Batch:
+        """Rebuild a batch and check everything that apply relies on. Raises BatchError."""
         group, session, sequence, acknowledged_below, blob, positions, reads_blob = _fields(item)
         commands = unpack_commands(blob)
-        check(commands, True)
+        rules.check(commands, True)
         if positions is not None:
             reads = unpack_commands(reads_blob)
-            check(reads, False)
-            commands = _interleave(commands, positions, reads)
+            rules.check(reads, False)
+            commands = _interleave(commands, positions, reads, rules)
         return cls(group, session, sequence, acknowledged_below, commands, positions, blob)
 
-    def with_commands(self, commands: Sequence[Sequence[bytes]]) -> "Batch":
+    def with_commands(self, commands: Sequence[Sequence[bytes]]) -> Batch:
         """Return the batch with others in place of its commands, each of the same kind."""
         positions = self.write_positions
         writes = [*commands] if positions is None else [commands[at] for at in positions]
@@ -199,13 +160,13 @@ class Batch:
         )
 
 
-def batch_in_slices(item: object, check: CheckCommands | None) -> Generator[int, None, Batch]:
+def batch_in_slices(item: object, rules: CommandRules) -> Generator[int, None, Batch]:
     """Do as `Batch.from_wire`, in slices."""
     group, session, sequence, acknowledged_below, blob, positions, reads_blob = _fields(item)
-    commands = yield from _checked(blob, True, check or check_commands)
+    commands = yield from _checked(blob, True, rules)
     if positions is not None:
-        reads = yield from _checked(reads_blob, False, check or check_commands)
-        commands = _interleave(commands, positions, reads)
+        reads = yield from _checked(reads_blob, False, rules)
+        commands = _interleave(commands, positions, reads, rules)
     return Batch(group, session, sequence, acknowledged_below, commands, positions, blob)
 
 
@@ -218,62 +179,22 @@ def _fields(item: object) -> list[Any]:
     return item
 
 
-def _checked(blob: object, is_write: bool, check: CheckCommands) -> Generator[int, None, list[Any]]:
+def _checked(blob: object, is_write: bool, rules: CommandRules) -> Generator[int, None, list[Any]]:
     commands = yield from unpacking_commands(blob)
     if len(commands) > COMMANDS_MAX:
         raise BatchError(f"a batch has at most {COMMANDS_MAX} commands")
-    # What begins a transaction: behind it reads may stand among the writes.
     heads: list[Any] = []
     for begin in range(0, len(commands), _CHECKED_AT_ONCE):
         part = commands[begin : begin + _CHECKED_AT_ONCE]
-        check(heads + part, is_write)
-        heads = heads or [each for each in part if each[0] in _HEADS][:1]
+        rules.check(heads + part, is_write)
+        heads = heads or [each for each in part if each[0] in rules.headers][:1]
         yield sum(map(len, part)) // _CHECKED_AT_ONCE
     return commands
 
 
-def without_growth(batch: Batch) -> Batch:
-    """Return the batch with a refusal in place of each command that may take more memory.
-
-    What is left runs, and the results are the same at all replicas: the refusals are in the log.
-    Scripts are told by another name that they may not begin with such a command. What a transaction
-    over several groups has decided is executed all the same.
-    """
-    names = [without_mark(command)[1][0] for command in batch.commands]
-    if _GROWING.isdisjoint(names) and LOGGED_SCRIPTS.isdisjoint(names):
-        return batch
-    if batch.commands[0][0] == TOGETHER:
-        is_decided = step_of(batch.commands)[0] == FINISH
-        if is_decided or _GROWING.isdisjoint(names):
-            return batch
-        return refuse_all(batch, TRANSACTION_WITHOUT_MEMORY)
-    commands = [
-        _NO_MEMORY if name in _GROWING else _with_low_memory(command, name)
-        for command, name in zip(batch.commands, names, strict=True)
-    ]
-    for position, name in enumerate(names):
-        if name == TRANSACTION:
-            end = position + 1 + int(batch.commands[position][1])
-            if not _GROWING.isdisjoint(names[position:end]):
-                commands[position:end] = [_refusal(TRANSACTION_WITHOUT_MEMORY)] * (end - position)
-    return batch.with_commands(commands)
-
-
-def _with_low_memory(command: Sequence[bytes], name: bytes) -> Sequence[bytes]:
-    other = _LOW_MEMORY_NAMES.get(name)
-    if other is None:
-        return command
-    at = command[0] in MARKS
-    return [*command[:at], other, *command[at + 1 :]]
-
-
-def refuse_all(batch: Batch, error: str) -> Batch:
-    """Return the batch with a refusal in place of each command."""
-    return batch.with_commands([_refusal(error)] * len(batch.commands))
-
-
-def _refusal(error: str) -> Sequence[bytes]:
-    return (REFUSED, error.encode())
+def _encode(value: object) -> bytes:
+    packed: bytes = msgpack.Packer(buf_size=4096).pack(value)  # the default is slow to allocate
+    return packed
 
 
 def pack_commands(commands: Sequence[Sequence[bytes]]) -> bytes:
@@ -409,75 +330,14 @@ def unpack_payload(payload: bytes) -> Payload:
     return new_tuple(Payload, (stamp_ms, items, rest[0] if rest else _NO_LIMIT))
 
 
-def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
-    """Refuse what operations do not expect: they trust names and arities. Raises BatchError.
-
-    In a transaction there are reads among the writes, and in a CALL writes among the reads.
-    """
-    is_mixed = False
-    if len(commands) > COMMANDS_MAX:
-        raise BatchError(f"a batch has at most {COMMANDS_MAX} commands")
-    for command in commands:
-        if type(command) is not tuple or not command:
-            raise BatchError("a command is a non-empty list")
-        for argument in command:
-            if type(argument) is not bytes:
-                raise BatchError("arguments are bytes")
-        spec = DATA_COMMANDS.get(command[0])
-        size = len(command)
-        if spec is None and is_write and is_step(command) and _is_in_place(commands, command):
-            continue
-        if spec is None and size > 1 and command[0] in _PREFIXES:
-            spec, size = DATA_COMMANDS.get(command[1]), size - 1
-        if spec is None and _is_internal(command, size, is_write, commands[0][0]):
-            is_mixed = is_mixed or (is_write and command[0] in (TOGETHER, TRANSACTION))
-            continue
-        if spec is None and not is_write and _is_direct(commands, command):
-            is_mixed = True
-            continue
-        if spec is None and size > 2 and command[-size] == RUN:
-            spec, size = _SCRIPTING.get(command[2 - size]), size - 2
-            is_right = spec is not None and (is_write or not spec.is_write)
-        else:
-            is_right = spec is not None and spec.is_write == is_write
-            if is_mixed and not is_write and command[-size] in _SCRIPTING:
-                spec = None  # a workspace runs them only inside RUN
-        if spec is None or not (is_right or is_mixed):
-            raise BatchError(f"{command[0][:32]!r} is no {'write' if is_write else 'read'}")
-        if not spec.accepts(size):
-            raise BatchError(f"{spec.name!r} does not take {size - 1} arguments")
-
-
-def _is_in_place(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) -> bool:
-    """Tell whether a command is not a stray PREPARED, which would enter the log unreplaced."""
-    return command[0] != PREPARED or (
-        len(commands) == 3 and command is commands[2] and step_of(commands)[0] in (HOLD, DECIDE)
-    )
-
-
-def _is_direct(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) -> bool:
-    """Tell whether a command heads a direct request, or is a message in a CALL."""
-    if command is commands[0]:
-        return is_direct_request(command) and (len(commands) == 1 or command[0] == CALL)
-    return commands[0][0] == CALL and command[0] in MESSAGES and len(command) == 3
-
-
-def _is_internal(command: Sequence[bytes], size: int, is_write: bool, head: bytes) -> bool:
-    """Tell whether a command, of so many words without its mark, is one that routers add."""
-    if command[0] == TRANSACTION:
-        return is_write and size == 2 and command[1] in _COUNTS
-    if command[0] in MIGRATION_COMMANDS:
-        return is_write and head == TOGETHER and is_well_formed(command)
-    if command[0] == TOGETHER:
-        return size % 3 == 1 and all(number in DATABASE_NUMBERS for number in command[1::3])
-    return command[-size] in (WATCH, VERSION) and size > 1 and not is_write and head != CALL
-
-
 def _interleave(
-    writes: list[tuple[bytes, ...]], positions: object, reads: list[tuple[bytes, ...]]
+    writes: list[tuple[bytes, ...]],
+    positions: object,
+    reads: list[tuple[bytes, ...]],
+    rules: CommandRules,
 ) -> list[tuple[bytes, ...]]:
     """Put writes and reads back in the order in which their connections sent them."""
-    if writes and reads and reads[0][0] in DIRECT_REQUESTS:
+    if writes and reads and reads[0][0] in rules.read_only_headers:
         raise BatchError("a direct request has no writes")
     count = len(writes) + len(reads)
     if (

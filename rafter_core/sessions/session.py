@@ -9,12 +9,11 @@ log's.
 """
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import IntEnum
 from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE, Work
-from rafter_kv.results import ITEM_BYTES, OK, LongList, Result, kept_bytes
 
 IDLE_MILLISECONDS_MAX: Final = 600_000
 """A session without a batch for this long, in log time, is forgotten."""
@@ -40,6 +39,8 @@ EVICTIONS_PER_UPDATE_MAX = 64
 """Sessions that one entry forgets, at most: the next ones go with the next entry."""
 
 
+ITEM_BYTES: Final = 8
+"""What a value of a list weighs besides its bytes: see `kept_bytes`."""
 _LONG_BYTES: Final = 32768
 _SLICE_BYTES: Final = 4096
 
@@ -59,6 +60,14 @@ class BatchStatus(IntEnum):
     """Not applied: a limit is reached. It may be sent again."""
 
 
+class StreamedResult:
+    """The base of results that are too long for a plain list. `kept_bytes` is their weight."""
+
+    __slots__ = ("kept_bytes",)
+
+    kept_bytes: int
+
+
 class Session:
     """The replicated state of one session."""
 
@@ -75,7 +84,7 @@ class Session:
         self.last_sequence = last_sequence
         self.acknowledged_below = acknowledged_below
         self.last_stamp_ms = last_stamp_ms
-        self.results: dict[int, list[Result]] = {}
+        self.results: dict[int, list[Any]] = {}
         """Results of the writes of acknowledged_below … last_sequence."""
         self.result_bytes = 0
         # What the results of a batch weigh, where it would take long to weigh them again.
@@ -86,11 +95,11 @@ class Session:
         """Tell whether no more results may be kept until some are acknowledged."""
         return len(self.results) >= UNACKNOWLEDGED_MAX or self.result_bytes > RESULT_BYTES_MAX
 
-    def record(self, sequence: int, results: list[Result]) -> None:
+    def record(self, sequence: int, results: list[Any]) -> None:
         """Keep the results of the next batch. The list is shared and must not change."""
         self._keep(sequence, results, _size(results))
 
-    def record_in_slices(self, sequence: int, results: list[Result]) -> Work:
+    def record_in_slices(self, sequence: int, results: list[Any]) -> Work:
         """Do as `record` for a batch that took long: its arrays may have very many values."""
         size_bytes = _size([result for result in results if type(result) is not list])
         slice_bytes = 0
@@ -102,7 +111,7 @@ class Session:
                     yield STEPS_PER_SLICE
         self._keep(sequence, results, size_bytes + slice_bytes)
 
-    def _keep(self, sequence: int, results: list[Result], size_bytes: int) -> None:
+    def _keep(self, sequence: int, results: list[Any], size_bytes: int) -> None:
         assert sequence == self.last_sequence + 1, "batches of a session are applied in order"
         if size_bytes > BATCH_RESULT_BYTES_MAX:
             share = BATCH_RESULT_BYTES_MAX // len(results)
@@ -116,18 +125,20 @@ class Session:
         if size_bytes > _LONG_BYTES:
             self._long_bytes[sequence] = size_bytes
 
-    def acknowledge(self, below: int) -> list[Result]:
+    def acknowledge(self, below: int) -> list[Any]:
         """Drop the results that the router has. Never goes back, never beyond what was run.
 
         Returns the arrays among them if they take long to be freed.
         """
         below = min(below, self.last_sequence + 1)
-        dropped: list[Result] = []
+        dropped: list[Any] = []
         for sequence in range(self.acknowledged_below, below):
             results = self.results.pop(sequence)
             if sequence in self._long_bytes:
                 self.result_bytes -= self._long_bytes.pop(sequence)
-                dropped += [result for result in results if isinstance(result, (list, LongList))]
+                dropped += [
+                    result for result in results if isinstance(result, (list, StreamedResult))
+                ]
             else:
                 self.result_bytes -= _size(results)
         self.acknowledged_below = max(self.acknowledged_below, below)
@@ -253,12 +264,25 @@ class Sessions:
         return BatchStatus.RUN, session
 
 
-def _size(results: list[Result]) -> int:
+def _size(results: list[Any]) -> int:
     """Sum up what the results of a batch weigh: bytes, also those in lists. The rest is small."""
-    if results and type(results[-1]) is str and results.count(OK) == len(results):
+    if results and type(results[-1]) is str and results.count(results[-1]) == len(results):
         return 0
     return kept_bytes(results) - ITEM_BYTES * len(results)
 
 
 def _free(_results: list[Any]) -> None:
     """Do nothing: they are freed when the caller drops them."""
+
+
+def kept_bytes(results: Sequence[Any]) -> int:
+    """Sum up what the values of a list weigh: their bytes and their number. The rest is small."""
+    size_bytes = ITEM_BYTES * len(results)
+    for result in results:
+        if type(result) is bytes:
+            size_bytes += len(result)
+        elif type(result) is list:
+            size_bytes += kept_bytes(result)
+        elif isinstance(result, StreamedResult):
+            size_bytes += result.kept_bytes
+    return size_bytes

@@ -1,0 +1,1 @@
+"""Exactly-once execution of opaque commands: the batch format, sessions and completions."""

@@ -1,0 +1,31 @@
+"""Where the results of submitted commands go."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from mypy_extensions import mypyc_attr
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Completion:
+    """Collects the results of `count` commands. Commands of one `source` keep their order."""
+
+    __slots__ = ("replies", "source", "waiting")
+
+    def __init__(self, source: object, count: int) -> None:
+        self.source = source
+        self.replies: list[Any] = [None] * count
+        self.waiting = count
+
+    def complete(self) -> None:
+        """Continue, now that every result has arrived."""
+        raise NotImplementedError
+
+
+def deliver(slots: Sequence[Completion], positions: Sequence[int], results: Sequence[Any]) -> None:
+    """Put each result at its position of its slot, and complete the slots that are full then."""
+    for slot, position, result in zip(slots, positions, results, strict=True):
+        slot.replies[position] = result
+        slot.waiting -= 1
+        if not slot.waiting:
+            slot.complete()

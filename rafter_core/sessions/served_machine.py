@@ -1,0 +1,34 @@
+"""The interface of a state machine that routers send batches to."""
+
+from typing import Any
+
+from mypy_extensions import mypyc_attr
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class ServedMachine:
+    """A state machine that gets batches of commands, and executes each batch once."""
+
+    @property
+    def stamp_ms(self) -> int:
+        """The log's time: the latest stamp of an applied entry. It never goes back."""
+        raise NotImplementedError
+
+    def forgets(self, session: int, now_ms: int) -> bool:
+        """Tell whether a session was forgotten lately, or is before a batch with this stamp runs.
+
+        Its first batch must not be proposed again: it would run as that of a new session.
+        """
+        raise NotImplementedError
+
+    def lookup(self, query: object) -> list[Any]:
+        """Evaluate reads: `query` is (commands, now_ms), the result one value for each command."""
+        raise NotImplementedError
+
+    def takes_pieces(self) -> bool:
+        """Tell whether all replicas can apply a batch that comes in pieces."""
+        return False
+
+
+class SnapshotError(Exception):
+    """Snapshot data is corrupt, truncated, or in a format that this build cannot read."""

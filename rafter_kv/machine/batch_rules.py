@@ -1,0 +1,160 @@
+"""Which Redis commands a batch may hold, and how a leader refuses them in the log."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from rafter_core.sessions.batch import (
+    COMMANDS_MAX,
+    Batch,
+    BatchError,
+    CommandRules,
+)
+from rafter_kv.data_commands.scripts import LOGGED_SCRIPTS, LOW_MEMORY
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.machine.effects import MESSAGES
+from rafter_kv.machine.steps import (
+    DECIDE,
+    FINISH,
+    HOLD,
+    TOGETHER,
+    TRANSACTION,
+    TRANSACTION_COMMANDS_MAX,
+    VERSION,
+    WATCH,
+    is_step,
+    step_of,
+)
+from rafter_kv.migration.commands import COPY, MIGRATION_COMMANDS, is_well_formed
+from rafter_kv.results import OUT_OF_MEMORY
+from rafter_kv.script_requests import CALL, DIRECT_REQUESTS, PREPARED, RUN, is_direct_request
+from rafter_kv.state.databases import DATABASE_NUMBERS, MARKS, without_mark
+
+REFUSED: Final = b"RAFTER.REFUSED"
+"""What a leader puts in place of a command that it refuses; no client can send it. Its argument is
+the result."""
+
+_PREFIXES: Final = frozenset(MARKS[1:])
+_HEADS: Final = (TOGETHER, TRANSACTION, CALL)
+_COUNTS: Final = frozenset(b"%d" % count for count in range(1, TRANSACTION_COMMANDS_MAX + 1))
+_GROWING: Final = frozenset(
+    name for name, spec in DATA_COMMANDS.items() if "denyoom" in spec.flags
+) | {COPY}
+_SCRIPTING: Final = {
+    name: spec for name, spec in DATA_COMMANDS.items() if spec.group == "scripting"
+}
+_LOW_MEMORY_NAMES: Final = {name: other for other, name in LOW_MEMORY.items()}
+_NO_MEMORY: Final = (REFUSED, OUT_OF_MEMORY.encode())
+TRANSACTION_WITHOUT_MEMORY: Final = (
+    f"-EXECABORT Transaction discarded because of: {OUT_OF_MEMORY[1:]}"
+)
+
+
+def without_growth(batch: Batch) -> Batch:
+    """Return the batch with a refusal in place of each command that may take more memory.
+
+    What is left runs, and the results are the same at all replicas: the refusals are in the log.
+    Scripts are told by another name that they may not begin with such a command. What a transaction
+    over several groups has decided is executed all the same.
+    """
+    names = [without_mark(command)[1][0] for command in batch.commands]
+    if _GROWING.isdisjoint(names) and LOGGED_SCRIPTS.isdisjoint(names):
+        return batch
+    if batch.commands[0][0] == TOGETHER:
+        is_decided = step_of(batch.commands)[0] == FINISH
+        if is_decided or _GROWING.isdisjoint(names):
+            return batch
+        return refuse_all(batch, TRANSACTION_WITHOUT_MEMORY)
+    commands = [
+        _NO_MEMORY if name in _GROWING else _with_low_memory(command, name)
+        for command, name in zip(batch.commands, names, strict=True)
+    ]
+    for position, name in enumerate(names):
+        if name == TRANSACTION:
+            end = position + 1 + int(batch.commands[position][1])
+            if not _GROWING.isdisjoint(names[position:end]):
+                commands[position:end] = [_refusal(TRANSACTION_WITHOUT_MEMORY)] * (end - position)
+    return batch.with_commands(commands)
+
+
+def _with_low_memory(command: Sequence[bytes], name: bytes) -> Sequence[bytes]:
+    other = _LOW_MEMORY_NAMES.get(name)
+    if other is None:
+        return command
+    at = command[0] in MARKS
+    return [*command[:at], other, *command[at + 1 :]]
+
+
+def refuse_all(batch: Batch, error: str) -> Batch:
+    """Return the batch with a refusal in place of each command."""
+    return batch.with_commands([_refusal(error)] * len(batch.commands))
+
+
+def _refusal(error: str) -> Sequence[bytes]:
+    return (REFUSED, error.encode())
+
+
+def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
+    """Refuse what operations do not expect: they trust names and arities. Raises BatchError.
+
+    In a transaction there are reads among the writes, and in a CALL writes among the reads.
+    """
+    is_mixed = False
+    if len(commands) > COMMANDS_MAX:
+        raise BatchError(f"a batch has at most {COMMANDS_MAX} commands")
+    for command in commands:
+        if type(command) is not tuple or not command:
+            raise BatchError("a command is a non-empty list")
+        for argument in command:
+            if type(argument) is not bytes:
+                raise BatchError("arguments are bytes")
+        spec = DATA_COMMANDS.get(command[0])
+        size = len(command)
+        if spec is None and is_write and is_step(command) and _is_in_place(commands, command):
+            continue
+        if spec is None and size > 1 and command[0] in _PREFIXES:
+            spec, size = DATA_COMMANDS.get(command[1]), size - 1
+        if spec is None and _is_internal(command, size, is_write, commands[0][0]):
+            is_mixed = is_mixed or (is_write and command[0] in (TOGETHER, TRANSACTION))
+            continue
+        if spec is None and not is_write and _is_direct(commands, command):
+            is_mixed = True
+            continue
+        if spec is None and size > 2 and command[-size] == RUN:
+            spec, size = _SCRIPTING.get(command[2 - size]), size - 2
+            is_right = spec is not None and (is_write or not spec.is_write)
+        else:
+            is_right = spec is not None and spec.is_write == is_write
+            if is_mixed and not is_write and command[-size] in _SCRIPTING:
+                spec = None  # a workspace runs them only inside RUN
+        if spec is None or not (is_right or is_mixed):
+            raise BatchError(f"{command[0][:32]!r} is no {'write' if is_write else 'read'}")
+        if not spec.accepts(size):
+            raise BatchError(f"{spec.name!r} does not take {size - 1} arguments")
+
+
+def _is_in_place(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) -> bool:
+    """Tell whether a command is not a stray PREPARED, which would enter the log unreplaced."""
+    return command[0] != PREPARED or (
+        len(commands) == 3 and command is commands[2] and step_of(commands)[0] in (HOLD, DECIDE)
+    )
+
+
+def _is_direct(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) -> bool:
+    """Tell whether a command heads a direct request, or is a message in a CALL."""
+    if command is commands[0]:
+        return is_direct_request(command) and (len(commands) == 1 or command[0] == CALL)
+    return commands[0][0] == CALL and command[0] in MESSAGES and len(command) == 3
+
+
+def _is_internal(command: Sequence[bytes], size: int, is_write: bool, head: bytes) -> bool:
+    """Tell whether a command, of so many words without its mark, is one that routers add."""
+    if command[0] == TRANSACTION:
+        return is_write and size == 2 and command[1] in _COUNTS
+    if command[0] in MIGRATION_COMMANDS:
+        return is_write and head == TOGETHER and is_well_formed(command)
+    if command[0] == TOGETHER:
+        return size % 3 == 1 and all(number in DATABASE_NUMBERS for number in command[1::3])
+    return command[-size] in (WATCH, VERSION) and size > 1 and not is_write and head != CALL
+
+
+KV_RULES: Final = CommandRules(check_commands, _HEADS, DIRECT_REQUESTS)

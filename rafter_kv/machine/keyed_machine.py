@@ -1,0 +1,60 @@
+"""What key locks and wait queues need to know of a state machine."""
+
+from collections.abc import Mapping
+
+from mypy_extensions import mypyc_attr
+
+from rafter_core.sessions.served_machine import ServedMachine
+from rafter_kv.state.transactions import Hold
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class KeyedMachine(ServedMachine):
+    """A state machine with keys, which clients may lock or wait for."""
+
+    has_long_results: bool = False
+    """Whether `Portions` are among the results since this was last set to False.
+
+    Until they are made, no further entry may be applied.
+    """
+
+    @property
+    def holds(self) -> Mapping[int, Hold]:
+        """The parts of undecided transactions over several groups, whose keys are held.
+
+        See docs/internals/transactions.md; machines without such transactions have none.
+        """
+        return {}
+
+    @property
+    def epoch(self) -> int:
+        """Requests that an older slot table has routed here must be refused."""
+        return 0
+
+    def owns(self, key: bytes) -> bool:  # noqa: ARG002 - overridden
+        """Tell whether a key that some table has routed here still belongs here."""
+        return True
+
+    def await_key(self, database: int, key: bytes) -> None:
+        """Watch a key for commands that wait for it. No part of the state; for a leader."""
+        raise NotImplementedError
+
+    def forget_key(self, database: int, key: bytes) -> None:
+        """Watch a key no longer."""
+        raise NotImplementedError
+
+    def take_touched(self) -> list[tuple[int, bytes]]:
+        """Return the watched keys whose members have changed since this was last asked."""
+        raise NotImplementedError
+
+    def kind_of_key(self, database: int, key: bytes) -> tuple[str, int]:
+        """Return the type of a key's value and the number of its members; "" without the key."""
+        raise NotImplementedError
+
+    def has_news(self, database: int, key: bytes, seen: bytes) -> bool:
+        """Return whether a stream has later entries than the id `seen`."""
+        raise NotImplementedError
+
+    def count_undelivered(self, database: int, key: bytes, group: bytes, count_max: int) -> int:
+        """Count, up to a limit, the entries that are new to a consumer group; -1 if it is gone."""
+        raise NotImplementedError

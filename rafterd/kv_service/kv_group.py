@@ -1,0 +1,405 @@
+"""The service of a Redis group: key locks, scripts, WATCH and expiry around a `GroupService`.
+
+A batch with scripts waits until no entry is in flight, and is evaluated first: see `ScriptHooks`.
+"""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from mypy_extensions import mypyc_attr
+
+from rafter_core.sessions.batch import Batch, with_expiry
+from rafter_kv.machine.admission import needs_check
+from rafter_kv.machine.batch_rules import without_growth
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.steps import DECIDE, HOLD, TOGETHER, step_of
+from rafter_kv.machine.wall_times import with_group_times, with_times_of_day
+from rafter_kv.results import CHANGED
+from rafter_kv.script_requests import (
+    DIRECT_REQUESTS,
+    EFFECTS_LEVEL,
+    LEASE,
+    PREPARED,
+    RECALL,
+    has_scripts,
+)
+from rafter_kv.slot_table import MOVED
+from rafter_kv.state.transactions import Outcome
+from rafterd.kv_service import long_answers
+from rafterd.kv_service.entry_keys import EntryKeys
+from rafterd.kv_service.lock_reports import LockReports
+from rafterd.kv_service.locked_keys import HeldKeys, refuse
+from rafterd.kv_service.script_hooks import ScriptHooks
+from rafterd.kv_service.waiting_list import CallWaiter, WaiterId, WaitingList
+from rafterd.library.counters import Counter
+from rafterd.library.engine.environment import Buggify, never
+from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.engine.replica import Replica
+from rafterd.library.routing.clock import Clock
+from rafterd.library.routing.group_service import STATUS_OF_OUTCOME, GroupService, ProposedEntry
+from rafterd.library.routing.requests import ReplyStatus, ReplyWriter, Request
+
+LINGER_SECONDS: Final = 0.002
+"""How long the end of a transaction, if nobody waits for it, may wait for others to share an entry:
+mostly the next command of the same client."""
+
+
+def _call_nobody(_waiter: WaiterId, _is_called: bool) -> None:
+    """Do nothing: no client of this process waits for keys."""
+
+
+def _do_nothing() -> None:
+    """Stand for what cancels a timer, while none runs."""
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class KvService(GroupService):
+    """Serves a group of the key-value store where its replica leads."""
+
+    def __init__(
+        self,
+        replica: Replica,
+        machine: KeyValueMachine,
+        clock: Clock,
+        counters: memoryview,
+        scheduler: RoundScheduler,
+        replies: ReplyWriter,
+        call_waiter: CallWaiter = _call_nobody,
+        request_timeout_seconds: float = 4.0,
+        buggify: Buggify = never,
+    ) -> None:
+        super().__init__(replica, machine, clock, counters, scheduler, replies, buggify)
+        self.machine = machine
+        self.held_keys = HeldKeys(machine, request_timeout_seconds)
+        self._lock_reports: LockReports | None = None
+        self._may_expire_more = False
+        self._entry_keys: EntryKeys | None = None
+        # Requests that the next one takes along, and what cancels the timer that does so as well.
+        self._lingering: list[Request] = []
+        self._cancel_linger: Callable[[], object] = _do_nothing
+        self.scripts: ScriptHooks | None = None
+        self.may_grow = True
+        """Whether all nodes of the group have memory left."""
+        self.waiting = WaitingList(machine, call_waiter, self.held_keys.holder_of)
+
+    @property
+    def has_leases(self) -> bool:
+        """Whether all routers renew leases and take detours: from feature level 2 on."""
+        return self.scripts is not None and self.scripts.feature_level() >= EFFECTS_LEVEL
+
+    def submit(self, request: Request) -> None:
+        """Do as `GroupService.submit`, with memory limits, key locks and scripts."""
+        scripts = self.scripts
+        if scripts is not None and request.batch.commands[0][0] in DIRECT_REQUESTS:
+            self._receive_direct(request, scripts)
+            return
+        if not self.replica.is_leader:
+            self.answer(request, ReplyStatus.NOT_LEADER)
+            return
+        if self._lingering:
+            self._end_lingering()
+        self._count(request.batch)
+        if not (self.may_grow or request.is_read):
+            request.batch = without_growth(request.batch)
+        if not request.is_read and needs_check(request.batch):
+            pending = [earlier.batch for earlier in self.pending_writes()]
+            request.replace(self.machine.admit(request.batch, pending))
+        may_be_known = request.attempt > 1 or self.held_keys.find(request) is not None
+        if may_be_known and self._join_earlier_attempt(request):
+            return
+        if not (request.is_read or self._accept_write(request)):
+            return
+        if scripts is not None and not request.is_read:
+            if request.batch.commands[-1][0] == PREPARED:
+                scripts.prepare(request)
+            else:
+                request.has_scripts = has_scripts(request.batch.writes())
+        if self._is_settled and self.held_keys.concerns(request):
+            admitted = self._admit(request)
+            if not self._queue and self.held_keys.may_linger(request):
+                self._lingering = admitted
+                self._cancel_linger = self._scheduler.call_later(
+                    LINGER_SECONDS, self._end_lingering
+                )
+                return
+            self.enqueue(admitted)
+            return
+        self._check_epoch(request)
+        self._push(request)
+
+    def _receive_direct(self, request: Request, scripts: ScriptHooks) -> None:
+        name = request.batch.commands[0][0]
+        if name == RECALL:
+            if self.is_settled:
+                self._reports().recall(request)
+        elif not self.is_settled:
+            self.answer(request, ReplyStatus.NOT_LEADER)
+        elif name == LEASE:
+            self._reports().renew(request)
+        else:
+            if self._lingering:
+                self._end_lingering()
+            self._count(request.batch)
+            scripts.receive(request)
+
+    def _admit(self, request: Request) -> list[Request]:
+        admitted = self.held_keys.admit(request, self.now_ms())
+        if not admitted and self.has_leases:
+            self._reports().wait_began(request)
+        return admitted
+
+    def _reports(self) -> LockReports:
+        if self._lock_reports is None:
+            self._lock_reports = LockReports(self, self.held_keys, self._scheduler, self.enqueue)
+        return self._lock_reports
+
+    def pending_writes(self) -> list[Request]:
+        """Return the batches with writes that have passed the locks and are not applied yet."""
+        pending = [request for entry in self.in_flight for request in entry.writes]
+        return pending + [request for request in self._queue if not request.is_read]
+
+    def keep_waiting_alive(self) -> None:
+        """Send a keepalive for each request that waits, as it may behind a long script."""
+        self.held_keys.long_script_ms = self.now_ms()
+        for request in [*self._queue, *self.held_keys.waiting()]:
+            self.keep_alive(request)
+
+    def _end_lingering(self) -> None:
+        self._cancel_linger()  # it would wake the process for nothing
+        self._cancel_linger = _do_nothing
+        lingering, self._lingering = self._lingering, []
+        self.enqueue(lingering)
+
+    def enqueue(self, requests: list[Request]) -> None:
+        """Put requests that need not wait for keys into the queue; answer an OPEN instead."""
+        for request in requests:
+            self._check_epoch(request)
+            if not request.opens:
+                self._queue.append(request)
+                self._queued_writes += not request.is_read
+        for request in requests:
+            if request.opens and self.scripts is not None:
+                self.scripts.lock_wait_ended(request)
+        if requests and self._queue:
+            self._scheduler.mark(self.replica)
+
+    def _check_epoch(self, request: Request) -> None:
+        """Refuse a request for keys that has passed the locks, if slots have moved since its table.
+
+        They cannot move before it is executed, since a handover locks all keys. Writes are refused
+        in the log, where the session knows whether an earlier attempt was executed.
+        """
+        is_outdated = request.epoch < self.machine.epoch
+        if is_outdated and step_of(request.batch.commands)[0] in (b"", HOLD, DECIDE):
+            refuse(request, MOVED)
+
+    def _join_earlier_attempt(self, request: Request) -> bool:
+        """Let one reply answer an attempt that waits here and this one; tell if the first stays.
+
+        It does if it is a step of a transaction. Otherwise this one takes its own place: its router
+        has sent again what comes before it, which may have been refused in between. An evaluated
+        attempt stays as well, since later ones depend on it; this one then becomes a duplicate.
+        """
+        queued = self._queued_attempt(request)
+        earlier = queued or self.held_keys.find(request)
+        if earlier is None:
+            return False
+        if request.attempt < earlier.attempt:  # delayed on a link that has broken since
+            return True
+        if step_of(request.batch.commands)[0]:
+            earlier.join(request)
+            return True
+        if queued is not None:
+            self._withdraw(queued)
+        else:
+            withdrawn, ready = self.held_keys.withdraw(earlier, self.now_ms())
+            if self.has_leases:  # so that the router need not reckon with these attempts
+                self._reports().hand_back(withdrawn)
+            self.enqueue(ready)
+        return False
+
+    def keep_time(self) -> None:
+        """Keep the group's time; several times a second."""
+        if self.replica.is_leader:
+            self.time.approach(self.machine.stamp_ms)
+            if not self.held_keys.is_idle:
+                self.enqueue(self.held_keys.end_waits(self.now_ms()))
+            if self._queue:
+                self._scheduler.mark(self.replica)  # one may wait for a change of members
+        else:
+            self.time.follow(self.machine.stamp_ms)
+
+    def expire_due_keys(self) -> None:
+        """Propose an entry without commands if keys are due and no other entry brings the time."""
+        replica = self.replica
+        if not self.is_settled or self._queued_writes or replica.proposals_count:
+            return
+        deadline_ms = self.machine.next_deadline_ms
+        if (
+            deadline_ms is not None
+            and deadline_ms <= self._expiry_ms(self.now_ms())
+            and not self._scheduler.is_disk_full
+        ):
+            self._propose([], [], [], set(), self.now_ms())
+
+    @property
+    def has_transactions(self) -> bool:
+        """Whether this node leads, and knows of transactions over several groups."""
+        return self._is_settled and bool(self.machine.holds or self.machine.outcomes)
+
+    @property
+    def holding_count(self) -> int:
+        """The number of transactions that hold keys."""
+        return len(self.machine.holds)
+
+    @property
+    def waiting_count(self) -> int:
+        """The number of batches that wait for held keys."""
+        return self.held_keys.waiting_count
+
+    def old_holds(self) -> list[tuple[int, int]]:
+        """Return number and home of the transactions whose leases have expired."""
+        return self.held_keys.expired(self.now_ms())
+
+    def old_outcomes(self, age_ms: int) -> list[tuple[int, Outcome]]:
+        """Return the transactions that were decided before that."""
+        before_ms = self.now_ms() - age_ms
+        outcomes = self.machine.outcomes.items()
+        return [(number, known) for number, known in outcomes if known.stamp_ms < before_ms]
+
+    def due_ms(self) -> int | None:
+        """Return the clock's elapsed time at which the next key is due; None for never."""
+        deadline_ms = self.machine.next_deadline_ms
+        return None if deadline_ms is None else self.time.elapsed_ms_at(deadline_ms)
+
+    def term_applied(self) -> None:
+        """Begin to serve: the entries of the leaders before are applied, which may hold keys."""
+        self._is_settled = True
+        self.held_keys.begin(self.now_ms())
+        waiting = [*self._queue]
+        self._queue.clear()
+        self._queued_writes = 0
+        for request in waiting:
+            if self.held_keys.concerns(request):
+                self.enqueue(self._admit(request))
+            else:
+                self.enqueue([request])
+
+    def advance(self) -> None:
+        """Expire further keys, and then do as `GroupService.advance`."""
+        if self._may_expire_more:
+            self._may_expire_more = False
+            self.expire_due_keys()
+        super().advance()
+
+    def leadership_lost(self) -> None:
+        """Refuse all waiting requests, and forget locks, overlays and blocked clients."""
+        self.waiting.clear()
+        self._lock_reports = None  # it refers to this object
+        if self.scripts is not None:
+            self.scripts.leadership_lost()
+        self._queue.extend([*self._lingering, *self.held_keys.clear()])
+        self._lingering = []
+        super().leadership_lost()
+
+    def entry_applied(self, writes: list[Request]) -> None:
+        """Wake blocked clients, and propose in the next round what waited for the entry."""
+        self.waiting.look()
+        self._may_expire_more = not writes  # an entry removes only so many keys
+        super().entry_applied(writes)
+
+    def close(self) -> None:
+        """Stop the scripts of the group."""
+        if self.scripts is not None:
+            self.scripts.leadership_lost()
+            self.scripts = None  # they refer to each other
+
+    def read(self, requests: list[Request]) -> None:
+        """Evaluate reads; long ones incrementally."""
+        long_answers.read(self, self.machine, requests)
+
+    def answer_writes(self, requests: list[Request], outcomes: list[Any]) -> None:
+        """Answer the requests of an entry that was just applied; long results page by page."""
+        if not long_answers.take_long_results(self.machine):
+            super().answer_writes(requests, outcomes)
+            return
+        for request, outcome in zip(requests, outcomes, strict=True):
+            status = STATUS_OF_OUTCOME[outcome.status]
+            self.replica.add_slow_read(
+                long_answers.answer_portions(
+                    self, self.machine, request, outcome.results, status=status
+                )
+            )
+
+    def _may_propose(self) -> bool:
+        return self._is_settled and (self.scripts is None or not self.scripts.is_evaluating)
+
+    def _begin_entry(self, first: Request) -> bool:
+        self._entry_keys = None
+        return not first.has_scripts or self._evaluate(first)
+
+    def _evaluate(self, first: Request) -> bool:
+        """Have the scripts at the head of the queue evaluated; tell whether that is done."""
+        scripts, now_ms = self.scripts, self.now_ms()
+        assert scripts is not None, "otherwise no request has scripts"
+        if self.in_flight or not self._may_enter(first, [], now_ms):
+            return False
+        if first.has_scripts:  # unless a watched key has changed
+            scripts.evaluate(self._queue, now_ms)
+        return not scripts.is_evaluating
+
+    def _writes_ended(self, requests: list[Request]) -> None:
+        if not self.held_keys.is_idle:
+            self.enqueue(self.held_keys.applied(requests, self.now_ms()))
+            if self.scripts is not None:
+                self.scripts.writes_ended()
+
+    def _may_enter(self, request: Request, writes: list[Request], now_ms: int) -> bool:
+        """Tell whether a batch may follow `writes` in the entry that is forming.
+
+        If the client of a transaction watches keys, all earlier entries have to be applied, and the
+        writes must not touch these keys: only then can be told whether they have changed. If they
+        have, it is refused in the log, since an earlier attempt may have been executed. `now_ms`
+        will be the stamp of the entry.
+        """
+        header = request.batch.commands[0]
+        if header[0] != TOGETHER or len(header) == 1 or request.stamp_ms:
+            return True
+        if not self.machine.are_unchanged(header[1:], now_ms):
+            refuse(request, CHANGED)
+            return True
+        node = self.replica.node
+        keys = self._entry_keys = self._entry_keys or EntryKeys()
+        return node.applied == node.last_index and not keys.touch(writes, header[2::3])
+
+    def _expiry_ms(self, now_ms: int) -> int:
+        return now_ms if self.scripts is None else self.scripts.expiry_ms(now_ms)
+
+    def count_keys(self) -> None:
+        """Add the hits and misses of reads, and expired keys, to the shard's counters."""
+        hits, misses, expired = self.machine.take_counts()
+        if hits:
+            self._counters[Counter.KEYSPACE_HITS_TOTAL] += hits
+        if misses:
+            self._counters[Counter.KEYSPACE_MISSES_TOTAL] += misses
+        if expired:
+            self._counters[Counter.EXPIRED_KEYS_TOTAL] += expired
+
+    def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:
+        entry.expiry_ms = self._expiry_ms(now_ms)
+        if entry.expiry_ms < now_ms:
+            payload = with_expiry(payload, entry.expiry_ms)
+        return super()._append(payload, entry, now_ms)
+
+    def _in_group_time(self, request: Request) -> Batch:
+        ahead_ms = 0 if request.stamp_ms else self.time.ahead_ms  # evaluation converts the times
+        return with_group_times(request.batch, ahead_ms) if ahead_ms else request.batch
+
+    def _in_wall_time(self, request: Request, results: list[Any], start: int) -> list[Any]:
+        if not self.time.ahead_ms:
+            return results
+        commands = request.batch.commands[start : start + len(results)]
+        return with_times_of_day(commands, results, self.time.ahead_ms)
+
+    def _newer_table(self, request: Request) -> bytes:
+        return self.machine.packed_table() if request.epoch < self.machine.epoch else b""

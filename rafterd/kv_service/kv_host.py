@@ -1,0 +1,124 @@
+"""The host of a server's shard: adds transactions, blocking commands and the slot table."""
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import cast
+
+from rafter_core.sessions.served_machine import ServedMachine
+from rafter_kv.machine.batch_rules import KV_RULES
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.slot_table import founding_table
+from rafter_transport.payload import Channel
+from rafterd.kv_service.in_doubt import UnfinishedTransactions
+from rafterd.kv_service.key_waits import ClientKeyWaits
+from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.kv_router import KvRouter
+from rafterd.kv_service.lanes import RouterLanes
+from rafterd.kv_service.rerouter import Rerouter
+from rafterd.kv_service.script_hooks import ScriptHooks
+from rafterd.kv_service.waiting_list import WaiterId
+from rafterd.library.counters import Counter
+from rafterd.library.engine.replica import Replica
+from rafterd.library.host.group_host import GroupHost
+from rafterd.library.host.interfaces import HostOwner, Surroundings
+from rafterd.library.routing.router import Router
+
+
+class KvHost(GroupHost):
+    """Runs the key-value groups of one shard; see `GroupHost`."""
+
+    router: KvRouter
+
+    def __init__(
+        self,
+        surroundings: Surroundings,
+        owner: HostOwner,
+        *,
+        members: Mapping[int, tuple[int, ...]],
+        neighbours: Mapping[int, Iterable[int]],
+    ) -> None:
+        super().__init__(
+            surroundings, owner, members=members, neighbours=neighbours, rules=KV_RULES
+        )
+        config = surroundings.config
+        self.services = cast("dict[int, KvService]", self._services)
+        self.make_scripts: Callable[[KvService, Replica], ScriptHooks] | None = None
+        """Set by the owner before it opens groups."""
+        self.rerouter = Rerouter(self.router, founding_table(config.cluster.groups))
+        self.lanes = RouterLanes(
+            self.router,
+            self.clock,
+            surroundings.environment.random_bits,
+            config.peer.frame_bytes_max // 2,
+        )
+        self._unfinished = UnfinishedTransactions(self.lanes, self.services)
+        self.key_waits = self._make_key_waits()
+        self.exchanger.serve_channel(Channel.WAITING, self.key_waits.receive)
+
+    def _make_router(
+        self, members: Mapping[int, tuple[int, ...]], router_type: type[Router] = KvRouter
+    ) -> Router:
+        return super()._make_router(members, router_type)
+
+    def _make_key_waits(self) -> ClientKeyWaits:
+        return ClientKeyWaits(
+            node=self._config.node.id,
+            shard=self._shard,
+            shared=self._shared,
+            services=self.services,
+            links=self.exchanger,
+            shard_counts=self.registry,
+            now_seconds=self._loop.time,
+            schedule=self.engine.schedule,
+        )
+
+    def _serve(self, replica: Replica, machine: ServedMachine) -> KvService:
+        assert isinstance(machine, KeyValueMachine)
+        group = replica.group
+
+        def call_waiter(waiter: WaiterId, is_called: bool) -> None:
+            self.key_waits.answer(waiter, group, is_called)
+
+        service = KvService(
+            replica,
+            machine,
+            self.clock,
+            self._counters,
+            self.engine,
+            self._reply_sender,
+            call_waiter,
+            self._config.client.request_timeout_seconds,
+            self._surroundings.environment.buggify,
+        )
+        if self.make_scripts is not None:
+            service.scripts = self.make_scripts(service, replica)
+        return service
+
+    def _tick_requests(self) -> None:
+        self.lanes.tick()
+        self._unfinished.tick()
+        self.router.tick()
+        self.key_waits.tick()
+
+    def housekeep(self) -> None:
+        """Also close idle lanes, and recover in-doubt transactions."""
+        super().housekeep()
+        self.lanes.housekeep()
+        self._unfinished.look()
+        self._counters[Counter.TRANSACTIONS_HOLDING] = self._unfinished.holding_count
+        self._counters[Counter.WAITING_FOR_KEYS] = self._unfinished.waiting_count
+
+    def publish(self) -> None:
+        """Also store the numbers of blocked clients and transactions."""
+        self._counters[Counter.BLOCKING_KEYS] = self.key_waits.key_count
+        self._counters[Counter.CLIENTS_BLOCKED] = len(self.key_waits)
+        self._counters[Counter.TRANSACTIONS] = self.lanes.under_way
+        super().publish()
+
+    def begin_round(self) -> None:
+        """Install a new slot table before the router forms its batches."""
+        self.rerouter.advance()
+        super().begin_round()
+
+    def _link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        super()._link_changed(node, shard, is_up)
+        self.key_waits.link_changed(node, shard, is_up)

@@ -1,0 +1,264 @@
+"""The router of a server's shard: adds transaction lanes, detours and slot table epochs."""
+
+from typing import Any
+
+from rafter_core.sessions.batch import Batch
+from rafter_core.sessions.completion import Completion, deliver
+from rafter_kv.machine.steps import FINISH, TOO_LATE, TRANSACTION, step_of
+from rafter_kv.script_requests import EFFECTS_LEVEL, RECALL, has_scripts
+from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
+from rafter_transport.payload import Channel, PayloadError
+from rafterd.kv_service.detours import (
+    ASIDE,
+    STAY_SECONDS,
+    Detours,
+    connections_on,
+    note_timeout,
+    return_idle,
+)
+from rafterd.kv_service.inquiry import take_over
+from rafterd.kv_service.long_answers import take_portion, whole_results
+from rafterd.library.routing.batch_forming import (
+    NO_WRITES,
+)
+from rafterd.library.routing.outbound import OutboundBatch, Route
+from rafterd.library.routing.requests import (
+    Reply,
+    ReplyStatus,
+    Request,
+    encode_request,
+)
+from rafterd.library.routing.router import UNKNOWN_OUTCOME, Router
+
+
+class KvRouter(Router):
+    """Routes the Redis commands of one shard. Takes the arguments of `Router`."""
+
+    def __init__(self, **arguments: Any) -> None:  # noqa: ANN401
+        super().__init__(**arguments)
+        self._boundary = between_transactions
+        self._detours = Detours(self._node, self._request_timeout_seconds, self._new_session)
+        # By group and lane.
+        self._lanes: dict[tuple[int, int], Route] = {}
+        self._lane_epochs: dict[int, int] = {}
+        # For the `Rerouter`: the epoch of its table, a table to install, and batches to reroute.
+        self.epoch = 0
+        self.newer_table: SlotTable | None = None
+        self.refused: list[OutboundBatch] = []
+        self.is_draining = False
+
+    def set_members(self, group: int, members: tuple[int, ...]) -> None:
+        """Give all routes of a group its new members."""
+        for route in [*self._routes[group].with_detours(), *self._lanes.values()]:
+            if route.group == group:
+                route.set_members(members, self._node)
+
+    def tick(self) -> None:
+        """Do as `Router.tick`, after returning idle connections from their detours."""
+        if self.is_draining:
+            self.scheduler.schedule()
+        for route in self._busy:
+            if route.detour:
+                return_idle(route, self._now_seconds())
+        super().tick()
+
+    def learn(self, table: SlotTable) -> None:
+        """Keep a slot table for the next round, if it is the newest."""
+        newer = self.newer_table
+        if table.epoch > (self.epoch if newer is None else newer.epoch):
+            self.newer_table = table
+            self.scheduler.schedule()
+
+    def end_drain(self, groups: set[int]) -> bool:
+        """Move the routes of groups to the current epoch, if all of them are idle; tell if so."""
+        routes = [route for group in groups for route in self._routes[group].with_detours()]
+        self.is_draining = any(route.outstanding or route.commands for route in routes)
+        if not self.is_draining:
+            for route in routes:
+                route.epoch = self.epoch
+        return not self.is_draining
+
+    def busy_connections(self) -> set[object]:
+        """Return the connections that have unanswered commands, except on lanes."""
+        return {each for route in self._busy if route.main for each in connections_on(route)}
+
+    def begin_lane(self, lane: int) -> None:
+        """Take note that the next transaction on a lane goes by the current slot table."""
+        self._lane_epochs[lane] = self.epoch
+
+    def submit_on_lane(
+        self, lane: int, group: int, commands: list[list[bytes]], slot: Completion
+    ) -> None:
+        """Take a step of a transaction, whose results go to `slot`.
+
+        It is a batch of writes, and no batch that is not on the same lane delays it.
+        """
+        self._take_unit(self._lane_route(lane, group), commands, True, slot, 0)
+
+    def call_on_lane(
+        self, lane: int, group: int, commands: list[list[bytes]], slot: Completion
+    ) -> None:
+        """Send a batch that the log does not see, without waiting for a round or a wave."""
+        route, count = self._lane_route(lane, group), len(commands)
+        self.newest_ticket += 1
+        batch = Batch(group, route.session, 0, 0, commands, [], NO_WRITES)
+        deadline_seconds = self._now_seconds() + self._request_timeout_seconds
+        outbound = OutboundBatch(
+            route, self.newest_ticket, batch, [slot] * count, [*range(count)], deadline_seconds
+        )
+        self._tickets[outbound.ticket] = outbound
+        route.outstanding.append(outbound)
+        self._watch(route)
+        self._send_waiting(route)
+        if slot.waiting:
+            self.scheduler.schedule_flush()
+
+    def _lane_route(self, lane: int, group: int) -> Route:
+        route = self._lanes.get((group, lane))
+        if route is None:
+            members = self._routes[group].members
+            route = Route(group, members, self._node, self._new_session())
+            self._lanes[group, lane] = route
+        route.epoch = self._lane_epochs.get(lane, 0)
+        return route
+
+    def is_unreachable(self, lane: int, group: int) -> bool:
+        """Tell whether a lane finds no leader of a group, or has to repeat its step."""
+        route = self._lanes[group, lane]
+        is_repeated = any(each.attempt > 1 or each.target is None for each in route.outstanding)
+        return is_repeated or not self._leaders.find(route)
+
+    def close_lanes(self, lanes: set[int]) -> None:
+        """Forget the sessions of lanes on which nothing is under way."""
+        for place in [place for place in self._lanes if place[1] in lanes]:
+            route = self._lanes[place]
+            if not (route.outstanding or route.commands):
+                del self._lanes[place]
+
+    def _revisit(self, route: Route) -> None:
+        """Recall the batches of a route that wait for locks, or divert them once all are back."""
+        self._follow_leader(route)
+        is_wanted, route.needs_recall = route.needs_recall, False
+        if is_wanted and route.outstanding:
+            self._recall(route.outstanding[-1])
+        if route.is_recalled():
+            self._take_back(route)
+            for outbound in route.outstanding:
+                outbound.recalled_attempt = -1
+            if route.main is not None:
+                self._detours.divert(route, self._tickets, self._now_seconds())
+            for each in (route.main or route).with_detours():
+                if (each.commands or each.outstanding) and not each.is_dirty:
+                    self._mark(each)
+
+    def _recall(self, last: OutboundBatch) -> None:
+        route, target = last.route, last.target
+        if target is None:
+            return
+        last.wanted_attempt = last.attempt
+        batch = Batch(route.group, 0, 0, 0, [[RECALL, b"%d" % last.attempt]], [], NO_WRITES)
+        request = Request(batch, last.ticket, 0, None)
+        request.detour = route.detour
+        if target != (self._node, self._shard):
+            self._links.post(*target, Channel.REQUEST, encode_request(request))
+        elif route.group in self._services:
+            self._services[route.group].submit(request)
+
+    def _note_moved(self, outbound: OutboundBatch, results: list[Any], table: bytes) -> None:
+        """Leave refused commands to the `Rerouter`. A transaction on a lane restarts by itself."""
+        if MOVED in results:
+            try:
+                self.learn(unpack_table(table))
+            except ValueError as error:
+                raise PayloadError(f"a reply's slot table is malformed: {error}") from error
+            if outbound.route.main is not None:
+                outbound.moved = [at for at, result in enumerate(results) if result == MOVED]
+                self.refused.append(outbound)
+                self.is_draining = True
+
+    def _is_awaited(self, outbound: OutboundBatch) -> bool:
+        return step_of(outbound.batch.commands)[0] != FINISH and not outbound.route.detour
+
+    def _detour_of(self, outbound: OutboundBatch) -> int:
+        route = outbound.route
+        if route.main is None and not (outbound.is_read or step_of(outbound.batch.commands)[0]):
+            return ASIDE if self.feature_level >= EFFECTS_LEVEL else 0
+        return route.detour
+
+    def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
+        if reply.status is ReplyStatus.RECALLED:
+            outbound.recalled_attempt, outbound.locks = reply.attempt, reply.results[0]
+            return
+        self.newest_answered = max(self.newest_answered, reply.ticket)
+        if self._detours.take_report(outbound, reply.results[0], self._now_seconds()):
+            outbound.route.needs_recall = True
+
+    def _take_page(self, outbound: OutboundBatch, reply: Reply) -> bool:
+        return take_portion(outbound, reply)
+
+    def _joined_results(self, outbound: OutboundBatch) -> list[Any]:
+        return whole_results(outbound)
+
+    def _deliver(self, outbound: OutboundBatch, results: list[Any]) -> None:
+        if outbound.route.detour:
+            return_idle(outbound.route, self._now_seconds())
+        if not outbound.moved:
+            deliver(outbound.slots, outbound.positions, results)
+        else:
+            for at in sorted({*range(len(results))} - {*outbound.moved}):
+                deliver((outbound.slots[at],), (outbound.positions[at],), (results[at],))
+        if self.is_draining:
+            self.scheduler.schedule()
+
+    def _fail(self, outbound: OutboundBatch, error: str) -> None:
+        if error == UNKNOWN_OUTCOME:
+            note_timeout(outbound.route, self._now_seconds())
+        super()._fail(outbound, error)
+
+    def _link_lost(self, route: Route, target: tuple[int, int]) -> None:
+        if _may_crash_leaders(route, target):
+            self._time_out(route)
+        else:
+            super()._link_lost(route, target)
+
+    def _time_out(self, route: Route) -> None:
+        inquiry = take_over(route, self._node, self.newest_ticket, self._now_seconds())
+        for repeated in inquiry.outstanding:  # the next tick sends them
+            self.newest_ticket = repeated.ticket
+            self._tickets[repeated.ticket] = repeated
+            self._watch(inquiry)
+        super()._time_out(route)
+
+    def _unanswered(self, route: Route) -> str:
+        if self._now_seconds() < route.locked_seconds + STAY_SECONDS:
+            return TOO_LATE
+        return super()._unanswered(route)
+
+
+def _may_crash_leaders(route: Route, target: tuple[int, int]) -> bool:
+    """Note that a shard was lost; tell whether it is the second to be lost with the same script.
+
+    The first may have been killed, which clients should not notice.
+    """
+    is_second = False
+    for outbound in route.outstanding:
+        if outbound.target == target and has_scripts(outbound.batch.commands):
+            is_second = is_second or outbound.lost_with not in (None, target)
+            outbound.lost_with = target
+    return is_second
+
+
+def between_transactions(commands: list[list[bytes]], count: int) -> int:
+    """Return how many commands a batch takes instead of `count`, so as to divide no transaction.
+
+    It takes fewer, or the whole transaction if that is the first of them.
+    """
+    end = 0
+    while end < count:
+        begin = end
+        end += 1
+        if commands[begin][0] == TRANSACTION:
+            end += int(commands[begin][1])
+            if begin and end > count:
+                return begin
+    return end

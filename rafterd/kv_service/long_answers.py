@@ -1,0 +1,145 @@
+"""Long reads and results: the leader sends them page by page, and the router joins the pages."""
+
+from typing import Any
+
+from rafter_core.slices import STEPS_PER_SLICE, Work, slice_end
+from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.resp.long_array import LongArray
+from rafter_kv.results import PORTION, LongCommand, Portions
+from rafterd.library.routing.group_service import GroupService
+from rafterd.library.routing.outbound import OutboundBatch
+from rafterd.library.routing.requests import Reply, ReplyStatus, Request
+
+READ_ARGUMENTS_MAX = 8192
+"""Batches of reads with more arguments in sum are evaluated in slices."""
+
+
+def read(service: GroupService, machine: KeyValueMachine, requests: list[Request]) -> None:
+    """Evaluate reads in the present state; the caller has proved that it is new enough.
+
+    The first read that takes long and all behind it are evaluated in slices; until then no
+    entry is applied.
+    """
+    replica = service.replica
+    if replica.slow_reads:
+        replica.add_slow_read(_read_in_slices(service, machine, requests))
+        return
+    now_ms = service.now_ms()
+    for position, request in enumerate(requests):
+        commands = request.batch.commands
+        is_long = len(commands) > 1 and sum(map(len, commands)) > READ_ARGUMENTS_MAX
+        if is_long or (position and machine.is_late()):
+            replica.add_slow_read(_read_in_slices(service, machine, requests[position:]))
+            return
+        results = machine.look_up_some(commands, now_ms)
+        count = len(results)
+        if take_long_results(machine) or count < len(commands):
+            is_last = count == len(commands)
+            replica.add_slow_read(answer_portions(service, machine, request, results, 0, is_last))
+            replica.add_slow_read(_read_rest(service, machine, request, count, now_ms))
+            replica.add_slow_read(_read_in_slices(service, machine, requests[position + 1 :]))
+            return
+        service.answer(request, ReplyStatus.DONE, results)
+    service.count_keys()
+
+
+def _read_in_slices(
+    service: GroupService, machine: KeyValueMachine, requests: list[Request]
+) -> Work:
+    for request in requests:
+        yield from _read_rest(service, machine, request, 0, service.now_ms())
+        machine.let_go(request.batch.commands)
+    service.count_keys()
+
+
+def _read_rest(
+    service: GroupService, machine: KeyValueMachine, request: Request, begin: int, now_ms: int
+) -> Work:
+    """Evaluate the reads of a batch from a position on, and send a piece for each slice."""
+    commands = request.batch.commands
+    while begin < len(commands):
+        end, steps = slice_end(commands, begin)
+        results = machine.look_up_some(commands[begin:end], now_ms)
+        is_last = begin + len(results) == len(commands)
+        if take_long_results(machine):
+            yield from answer_portions(service, machine, request, results, begin, is_last)
+        else:
+            service.answer(request, ReplyStatus.DONE, results, begin, is_last)
+        begin += len(results)
+        yield steps
+
+
+def answer_portions(
+    service: GroupService,
+    machine: KeyValueMachine,
+    request: Request,
+    results: list[Any],
+    start: int = 0,
+    is_last: bool = True,
+    status: ReplyStatus = ReplyStatus.DONE,
+) -> Work:
+    """Do as `answer` for results of which some are `Portions`: these go in pieces."""
+    done = 0
+    for at, found in enumerate(results):
+        if not isinstance(found, Portions):
+            continue
+        if done < at:
+            service.answer(request, status, results[done:at], start + done, is_last=False)
+        done = at + 1
+        result: Any = found
+        if isinstance(found, LongCommand):
+            result = yield from service.with_signs(found.executed(), [request], start + at)
+        if not isinstance(result, Portions):
+            service.answer(request, status, [result], start + at, is_last=False)
+            continue
+        portion = [PORTION, result.mark, 0, []]
+        service.answer(request, status, [portion], start + at, is_last=False)
+        for position, values in result.pieces_to_send():
+            if values:
+                portion = [PORTION, result.mark, position, values]
+                service.answer(request, status, [portion], start + at, is_last=False)
+            yield max(STEPS_PER_SLICE, len(values))
+        machine.let_go_of_source(result)
+    service.answer(request, status, results[done:], start + done, is_last)
+
+
+def take_long_results(machine: KeyValueMachine) -> bool:
+    """Return whether the machine has just produced long results, and reset that flag."""
+    has_long_results, machine.has_long_results = machine.has_long_results, False
+    return has_long_results
+
+
+def take_portion(outbound: OutboundBatch, reply: Reply) -> bool:
+    """Take a piece of a reply if it is a portion of one result; tell whether it is."""
+    portion = reply.results[0] if len(reply.results) == 1 else None
+    if type(portion) is not list or not portion or portion[0] != PORTION:
+        return False
+    _, mark, position, values = portion
+    results = outbound.results
+    if not position:
+        if not reply.start:
+            results.clear()
+        if reply.start == len(results):
+            _end_array(outbound, reply.start - 1)
+            results.append(LongArray(mark))
+    if reply.start == len(results) - 1:
+        array = results[-1]
+        if isinstance(array, LongArray):
+            array.take(position, values)
+    return True
+
+
+def whole_results(outbound: OutboundBatch) -> list[Any]:
+    """Return the results when all pieces have arrived."""
+    for position in range(len(outbound.results)):
+        _end_array(outbound, position)
+    return outbound.results[: len(outbound.slots)]
+
+
+def _end_array(outbound: OutboundBatch, position: int) -> None:
+    """Make the result of an array whose pieces have all arrived, if there is such an array."""
+    if 0 <= position < len(outbound.slots):
+        array, slot = outbound.results[position], outbound.slots[position]
+        if isinstance(array, LongArray) and isinstance(slot, Replies):
+            outbound.results[position] = array.result(slot.protocol, slot.reads_values())
