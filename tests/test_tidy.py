@@ -404,9 +404,9 @@ def test_functions_that_documents_name_are_there() -> None:
     assert missing == {}
 
 
-def test_the_way_of_a_set_is_described_from_socket_to_disk_and_back() -> None:
+def test_the_write_path_is_described_from_socket_to_disk_and_back() -> None:
     text = (ROOT / "docs" / "architecture.md").read_text(encoding="utf-8")
-    _, _, way = text.partition("## The way of a SET")
+    _, _, way = text.partition("## Write path")
     named = [match[2] for match in NAMED_CODE.finditer(way)]
     ends = ["RespConnection.data_received", "WriteJob.run", "ClientFront.flush_replies"]
     assert [name for name in named if name in ends] == ends
