@@ -26,7 +26,7 @@ marked list          meaning
 `[NUMBER, text]`     double in digits of its own (a bulk string in RESP2)
 ===================  ===========================================================
 
-Long arrays are `Portions`, so that they can be made and sent in pieces.
+A long array is a `PagedArray`, so that it can be built, sent and freed incrementally.
 
 The same values travel between shards and nodes by msgpack and lie in the sessions' cache, so a
 `str` never holds anything that UTF-8 cannot encode.
@@ -34,15 +34,15 @@ The same values travel between shards and nodes by msgpack and lie in the sessio
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeAlias, TypeVar
 
 from rafter_core.long_bytes import Assembly
-from rafter_core.sessions.session import ITEM_BYTES, StreamedResult, kept_bytes
+from rafter_core.sessions.session import ITEM_BYTES, StreamedResult, item_bytes, kept_bytes
 from rafter_core.slices import STEPS_PER_SLICE
 
 Result: TypeAlias = (
-    "bytes | int | float | bool | str | list[Result] | dict[Result, Result] | Portions | None"
+    "bytes | int | float | bool | str | list[Result] | dict[Result, Result] | LongResult | None"
 )
 
 Value = TypeVar("Value")
@@ -59,12 +59,14 @@ PAIRS: Final = "="
 BY_KEY: Final = ">"
 NO_ARRAY: Final = "*"
 NUMBER: Final = ","
-PORTION: Final = "&"
-"""Marks `[PORTION, mark, position, values]`, a piece of a long array on its way between nodes.
+PAGE: Final = "&"
+"""Marks `[PAGE, mark, position, values]`, a page of a `PagedArray` on its way between shards.
 
-If the only one of the values is such a piece itself, it belongs to a long array within this one."""
+A page of a nested array is wrapped as the only value of a page of the outer one."""
 
-_WHOLE_VALUES_MAX: Final = 8192
+PAGE_VALUES: Final = 512
+PAGE_BYTES: Final = 256 << 10
+"""A page ends with the pair of values that reaches either limit."""
 
 WRONG_TYPE: Final = "-WRONGTYPE Operation against a key holding the wrong kind of value"
 SYNTAX_ERROR: Final = "-ERR syntax error"
@@ -89,159 +91,177 @@ EXPIRE_NX_CONFLICT: Final = "-ERR NX and XX, GT or LT options at the same time a
 EXPIRE_GT_LT_CONFLICT: Final = "-ERR GT and LT options at the same time are not compatible"
 
 
-class Portions(StreamedResult):
-    """A long array that was not made yet: `lists` yields its values, some hundred at a time.
+class LongResult(StreamedResult):
+    """A result that is not a plain value. One type check on the hot path finds every kind."""
 
-    `mark` says what kind of list it is, "" for an array. Only a command that changes nothing
-    returns one, and what it was read from must not change until it is made. It is made once, by
-    `lists` or by `whole`.
-    """
+    __slots__ = ()
 
-    __slots__ = ("_source", "lists", "mark")
-
-    def __init__(self, mark: str, lists: Iterator[list[Any]], source: object) -> None:
-        self.mark = mark
-        self.lists = lists
-        self.kept_bytes = 0
-        self._source = source
-
-    def take_sources(self) -> list[object]:
-        """Forget what it was made from, and return that: it may be large, and in no key any more.
-
-        These are collections, which this module does not know. Call it when `lists` has ended.
-        """
-        source, self._source = self._source, None
-        self.lists = iter(())
-        return [source]
-
-    def pieces_to_send(self) -> Iterator[tuple[int, list[Any]]]:
-        """Yield what the list that stands for it has behind its mark: position and values.
-
-        Where there are no values it has only taken time.
-        """
-        position = 0
-        for values in self.lists:
-            yield position, values
-            position += len(values)
-
-    def kept(self) -> Generator[int, None, Result]:
-        """Make it in slices; return a result that stays as it is, whatever changes later."""
-        return (yield from keep_in_slices(self.mark, self.lists))
+    def in_slices(self) -> Generator[int, None, Result]:
+        """Build the plain value incrementally."""
+        raise NotImplementedError
 
     def whole(self) -> Result:
-        """Return it as the list that shorter arrays are."""
+        """Build the plain value at once."""
         return finish(self.in_slices())
 
+
+class PagedArray(LongResult):
+    """An array in pages. `mark` is its type tag, "" for a plain array.
+
+    A *stored* array holds its pages and can be read repeatedly. A *lazy* one takes them from an
+    iterator and can be read once; its `source` must not change until then, and an empty page only
+    stands for time spent. No page divides a pair. A nested array is a page of its own.
+    """
+
+    __slots__ = ("_bytes", "_free_bytes", "_lazy", "_nested", "_pages", "_source", "count", "mark")
+
+    def __init__(
+        self, mark: str = "", pages: Iterator[list[Any]] | None = None, source: object = None
+    ) -> None:
+        self.mark = mark
+        self.count = 0
+        """The number of stored values."""
+        self._lazy = pages
+        self._source = source
+        self._pages: list[list[Any]] = []
+        self._nested: list[PagedArray] = []
+        self._bytes = ITEM_BYTES if mark and pages is None else 0  # without the nested arrays
+        self._free_bytes: int | None = None  # of the last page, if `append` may extend it
+
+    @property
+    def is_stored(self) -> bool:
+        """Whether no part of it is lazy."""
+        return self._lazy is None and all(each.is_stored for each in self._nested)
+
+    def size_bytes(self) -> int:
+        """See `LongResult`."""
+        return self._bytes + sum([each.size_bytes() for each in self._nested])
+
+    def add_page(self, page: list[Any]) -> None:
+        """Append a page without copying it."""
+        if not page:
+            return
+        self._pages.append(page)
+        self._free_bytes = None
+        self.count += len(page)
+        if isinstance(page[0], PagedArray):
+            self._nested.append(page[0])
+            self._bytes += ITEM_BYTES
+        else:
+            self._bytes += kept_bytes(page)
+
+    def append(self, value: object) -> None:
+        """Append a value."""
+        # The wire format has each key and each value of BY_KEY in a page of its own.
+        if isinstance(value, PagedArray) or self.mark == BY_KEY:
+            self.add_page([value])
+            return
+        size_bytes, free_bytes = item_bytes(value), self._free_bytes
+        if free_bytes is None or _is_full(self._pages[-1], free_bytes):
+            self._pages.append([])
+            free_bytes = PAGE_BYTES
+        self._pages[-1].append(value)
+        self._free_bytes = free_bytes - size_bytes
+        self._bytes += size_bytes
+        self.count += 1
+
+    def extend(self, values: Iterable[object]) -> None:
+        """Append values."""
+        for value in values:
+            self.append(value)
+
+    def result(self) -> Result:
+        """Return a stored array as a plain list if it is short, otherwise as it is."""
+        if self._nested or needs_pages(self.count, self._bytes):
+            return self
+        plain: list[Result] = [self.mark] if self.mark else []
+        for page in self._pages:
+            plain += page
+        return plain
+
+    def pages(self) -> Iterator[list[Any]]:
+        """Iterate over the pages."""
+        return iter(self._pages) if self._lazy is None else self._lazy
+
+    def stored(self) -> Generator[int, None, PagedArray]:
+        """Read the lazy parts incrementally; return an array that later writes do not change."""
+        array = PagedArray(self.mark)
+        for page in self.pages():
+            if page and isinstance(page[0], PagedArray):
+                nested = yield from page[0].stored()
+                array.append(nested)
+            else:
+                array.add_page(page)
+                yield STEPS_PER_SLICE
+        return array
+
     def in_slices(self) -> Generator[int, None, Result]:
-        """Do as `whole`, and yield after each slice how many steps it took."""
-        result: list[Result] = [self.mark] if self.mark else []
-        for values in self.lists:
-            result += values
-            yield max(1, len(values))
-        return result
+        """See `LongResult`."""
+        plain: list[Result] = [self.mark] if self.mark else []
+        for page in self.pages():
+            if page and isinstance(page[0], PagedArray):
+                nested = yield from page[0].in_slices()
+                plain.append(nested)
+            else:
+                plain += page
+                yield max(1, len(page))
+        return plain
 
+    def wire_pages(self) -> Iterator[tuple[int, list[Any]]]:
+        """Yield the position and values of each `PAGE`. Empty ones need not be sent."""
+        position = 0
+        for page in self.pages():
+            if page and isinstance(page[0], PagedArray):
+                nested: PagedArray = page[0]
+                yield position, [[PAGE, nested.mark, 0, []]]
+                for begin, values in nested.wire_pages():
+                    yield position, [[PAGE, nested.mark, begin, values]] if values else []
+            else:
+                yield position, page
+            position += len(page)
 
-class LongList(Portions):
-    """A long array that a write has returned, in short lists: it is kept until the client has it.
+    def receive(self, position: int, values: list[Any]) -> None:
+        """Add one of `wire_pages`. A page out of order is from an incomplete reply: drop it."""
+        only = values[0] if len(values) == 1 else None
+        if type(only) is list and only and only[0] == PAGE:
+            if position == self.count:
+                self.append(PagedArray(only[1]))
+            if position == self.count - 1 and isinstance(self._pages[-1][0], PagedArray):
+                self._nested[-1].receive(only[2], only[3])
+        elif position == self.count:
+            self.add_page(values)
 
-    `kept_bytes` is what `kept_bytes` says of the list that it stands for.
-    """
-
-    __slots__ = ("_parts",)
-
-    def __init__(self, mark: str, parts: list[list[Any]], kept_bytes: int) -> None:
-        super().__init__(mark, iter(parts), None)
-        self._parts = parts
-        self.kept_bytes = kept_bytes
-
-    def again(self) -> LongList:
-        """Return the same array, to be read once more."""
-        return LongList(self.mark, self._parts, self.kept_bytes)
-
-    def pieces(self) -> list[Any]:
-        """Return the lists that it consists of, so that they can be freed one by one."""
-        return [*self._parts]
-
-    def parts(self) -> list[list[Any]]:
-        """Return lists that together are the list that it stands for, mark included."""
-        return [[self.mark], *self._parts] if self.mark else self._parts
-
-
-class NestedList(LongList):
-    """An array of a few values of which some are long arrays, as LMPOP returns it.
-
-    The first value is none of these. A write returns only such as are `LongList`s.
-    """
-
-    __slots__ = ("_values",)
-
-    def __init__(self, mark: str, values: list[Any]) -> None:
-        super().__init__(mark, [], 0)
-        self._values = values
-        self.kept_bytes = kept_bytes(values) + ITEM_BYTES * (mark != "")
-
-    def again(self) -> NestedList:
-        """See `LongList`."""
-        values = [value.again() if isinstance(value, LongList) else value for value in self._values]
-        return NestedList(self.mark, values)
+    def take_page(self, index: int) -> list[Any]:
+        """Remove and return a stored page; an empty one past the end."""
+        if index >= len(self._pages):
+            return []
+        page, self._pages[index] = self._pages[index], []
+        return page
 
     def pieces(self) -> list[Any]:
-        """Return the long arrays within it, which have pieces themselves."""
-        return [value for value in self._values if isinstance(value, LongList)]
-
-    def parts(self) -> list[list[Any]]:
-        """See `LongList`. Some of the values are long themselves."""
-        return [[self.mark], self._values] if self.mark else [self._values]
+        """Return what `freeing` frees one by one."""
+        return [*self._nested, *self._pages]
 
     def take_sources(self) -> list[object]:
-        """See `Portions`."""
-        inner = [value.take_sources() for value in self._values if isinstance(value, Portions)]
-        return [source for sources in inner for source in sources]
-
-    def pieces_to_send(self) -> Iterator[tuple[int, list[Any]]]:
-        """See `Portions`."""
-        for position, value in enumerate(self._values):
-            if not isinstance(value, Portions):
-                yield position, [value]
-                continue
-            yield position, [[PORTION, value.mark, 0, []]]
-            for begin, values in value.pieces_to_send():
-                yield position, [[PORTION, value.mark, begin, values]] if values else []
-
-    def kept(self) -> Generator[int, None, Result]:
-        """See `Portions`."""
-        values: list[Any] = []
-        for value in self._values:
-            kept = (yield from value.kept()) if isinstance(value, Portions) else value
-            values.append(kept)
-        return NestedList(self.mark, values)
-
-    def in_slices(self) -> Generator[int, None, Result]:
-        """See `Portions`."""
-        result: list[Result] = [self.mark] if self.mark else []
-        for value in self._values:
-            whole = (yield from value.in_slices()) if isinstance(value, Portions) else value
-            result.append(whole)
-        return result
+        """Give up the collections that it was read from: it may hold the last reference."""
+        sources, self._source, self._lazy = [self._source], None, None
+        return sources + [source for each in self._nested for source in each.take_sources()]
 
 
-class LongCommand(Portions):
-    """What an operation returns instead of a result if it would keep the event loop for too long.
+class LongCommand(LongResult):
+    """Pending work: what an operation returns instead of blocking the event loop.
 
-    The command is executed as `work` is run, which yields how many steps it has done, and returns
-    the result, which may be long itself. It has changed nothing before, and drawn no chance: who
-    cannot wait may drop it, and have the command executed anew. Nothing else may be executed until
-    it ends. It raises CommandError as an operation does.
+    `work` yields its cost and returns the result, or raises CommandError. The command may be half
+    executed, so it must be run to its end before any other.
     """
 
     __slots__ = ("_work",)
 
     def __init__(self, work: Generator[int, None, Result]) -> None:
-        super().__init__("", iter(()), None)
         self._work = work
 
     def executed(self) -> Generator[int, None, Result]:
-        """Execute it in slices; return the result, or the `Portions` of a long one."""
+        """Execute it in slices; return the result, or a `PagedArray`."""
         try:
             return (yield from self._work)
         except CommandError as error:
@@ -250,42 +270,63 @@ class LongCommand(Portions):
     def in_slices(self) -> Generator[int, None, Result]:
         """Execute it in slices, and return the whole result."""
         result = yield from self.executed()
-        return (yield from result.in_slices()) if isinstance(result, Portions) else result
+        return (yield from result.in_slices()) if isinstance(result, LongResult) else result
 
 
-def keep_in_slices(mark: str, parts: Iterator[list[Any]]) -> Generator[int, None, LongList]:
-    """Return all values of short lists, each of which takes a slice, as the result of a write."""
-    kept: list[list[Any]] = []
-    size_bytes = ITEM_BYTES if mark else 0
-    for values in parts:
-        if values:
-            kept.append(values)
-            size_bytes += kept_bytes(values)
-        yield STEPS_PER_SLICE
-    return LongList(mark, kept, size_bytes)
+def needs_pages(count: int, size_bytes: int) -> bool:
+    """Return whether an array is too long to be built and sent as a plain list."""
+    return count > 4 * PAGE_VALUES or size_bytes > 4 * PAGE_BYTES
+
+
+def _is_full(page: list[Any], free_bytes: int) -> bool:
+    return (len(page) >= PAGE_VALUES or free_bytes <= 0) and len(page) % 2 == 0
+
+
+def paginate(values: Iterable[Any]) -> Iterator[list[Any]]:
+    """Yield values in pages."""
+    page: list[Any] = []
+    free_bytes = PAGE_BYTES
+    for value in values:
+        page.append(value)
+        free_bytes -= item_bytes(value)
+        if _is_full(page, free_bytes):
+            yield page
+            page, free_bytes = [], PAGE_BYTES
+    if page:
+        yield page
+
+
+def array_of(mark: str, values: list[Any]) -> Result:
+    """Return an array of a few values: a plain list, unless one of them is a `PagedArray`.
+
+    The first value of a whole result must not be paged: on the wire, position 0 restarts a reply.
+    """
+    if not any(isinstance(value, PagedArray) for value in values):
+        return [mark, *values] if mark else values
+    array = PagedArray(mark)
+    array.extend(values)
+    return array
 
 
 def in_parts(result: Any) -> Generator[int, None, Any]:  # noqa: ANN401 - as msgpack has it
-    """Return a result that was decoded whole as a write returns it: long arrays as `LongList`s.
-
-    It takes the result apart.
-    """
+    """Return a plain result with its long lists as stored arrays. The result is consumed."""
     if type(result) is not list or not result or result[0] == NO_ARRAY:
         return result
     mark = result[0] if result[0] in (MAP, SET, PAIRS, BY_KEY) else ""
-    first = len(mark)
-    if len(result) > _WHOLE_VALUES_MAX and mark != BY_KEY:
-        parts: list[list[Any]] = []
-        for begin in reversed(range(first, len(result), STEPS_PER_SLICE)):
-            parts.append(result[begin:])
-            del result[begin:]
-            yield STEPS_PER_SLICE
-        return (yield from keep_in_slices(mark, reversed(parts)))
-    # Not the first value: see `NestedList`.
-    for at in range(first + 1, len(result)):
-        result[at] = yield from in_parts(result[at])
-    is_nested = any(isinstance(value, LongList) for value in result)
-    return NestedList(mark, result[first:]) if is_nested else result
+    if needs_pages(len(result), 0) and mark != BY_KEY:
+        del result[: len(mark)]
+        return (yield from PagedArray(mark, paginate(draining(result))).stored())
+    for at in range(len(mark) + 1, len(result)):  # not the first: see `array_of`
+        if type(result[at]) is list:
+            result[at] = yield from in_parts(result[at])
+    return array_of(mark, result[len(mark) :])
+
+
+def draining(items: list[Value]) -> Iterator[Value]:
+    """Yield items in order and remove them, so that they are not all freed at once."""
+    items.reverse()
+    while items:
+        yield items.pop()
 
 
 def joining(pieces: list[bytes]) -> Generator[int, None, bytes]:
@@ -317,13 +358,13 @@ def finish(work: Generator[int, None, Value], between: Callable[[], None] | None
             between()
 
 
-def discard_result(long_result: Portions) -> Generator[int, None, None]:
+def discard_result(long_result: LongResult) -> Generator[int, None, None]:
     """Finish a long command, and read a long array to its end so that it releases its source."""
     result: Result = long_result
     if isinstance(long_result, LongCommand):
         result = yield from long_result.executed()
-    if isinstance(result, Portions):
-        for _, values in result.pieces_to_send():
+    if isinstance(result, PagedArray):
+        for _, values in result.wire_pages():
             yield len(values)
 
 

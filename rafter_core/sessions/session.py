@@ -61,11 +61,13 @@ class BatchStatus(IntEnum):
 
 
 class StreamedResult:
-    """The base of results that are too long for a plain list. `kept_bytes` is their weight."""
+    """The base of results that are too long for a plain list."""
 
-    __slots__ = ("kept_bytes",)
+    __slots__ = ()
 
-    kept_bytes: int
+    def size_bytes(self) -> int:
+        """Return the size of the values that it holds, as `kept_bytes` counts it."""
+        return 0
 
 
 class Session:
@@ -276,13 +278,17 @@ def _free(_results: list[Any]) -> None:
 
 
 def kept_bytes(results: Sequence[Any]) -> int:
-    """Sum up what the values of a list weigh: their bytes and their number. The rest is small."""
-    size_bytes = ITEM_BYTES * len(results)
+    """Return the size of a list's values. Replicas must agree on it, streamed or not."""
+    size_bytes = 0
     for result in results:
-        if type(result) is bytes:
-            size_bytes += len(result)
-        elif type(result) is list:
-            size_bytes += kept_bytes(result)
-        elif isinstance(result, StreamedResult):
-            size_bytes += result.kept_bytes
+        size_bytes += item_bytes(result)
     return size_bytes
+
+
+def item_bytes(value: object) -> int:
+    """Return what one value adds to `kept_bytes`."""
+    if type(value) is bytes:
+        return ITEM_BYTES + len(value)
+    if type(value) is list:
+        return ITEM_BYTES + kept_bytes(value)
+    return ITEM_BYTES + value.size_bytes() if isinstance(value, StreamedResult) else ITEM_BYTES

@@ -45,13 +45,12 @@ from rafter_kv.connection.shown_commands import show_commands, show_waiting
 from rafter_kv.connection.slot_rules import is_barrier, is_half_sent, needs_own_slot, refuse_writes
 from rafter_kv.connection.tracked_commands import track
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
-from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
 from rafter_kv.dispatch.other_database import OtherDatabase
-from rafter_kv.dispatch.scatter import scatter, submit_by_keys, submit_run
+from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, scatter, submit_by_keys, submit_run
 from rafter_kv.front_end.front_end import silent_slot
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.machine.effects import MESSAGES
-from rafter_kv.resp.reply_encoding import ERRORS, encode_into
+from rafter_kv.resp.reply_encoding import CHUNK_BYTES, ERRORS, encode_into
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.results import CROSS_SLOT, wrong_arity
@@ -72,8 +71,6 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.user import User
     from rafter_kv.results import Result
 
-_FLUSH_BYTES_MAX: Final = 256 * 1024
-"""Bytes of large results in one write; further results go into the next write."""
 _PIECE_BYTES: Final = 8 * 1024
 """A longer read is parsed in pieces, and the event loop runs in between."""
 _LEVEL_POLL_SECONDS: Final = 0.02
@@ -327,7 +324,7 @@ class RespConnection(FlowControl):
             pushes.take(parts)
         statistics = self._statistics
         now_seconds = monotonic()
-        budget_bytes = _FLUSH_BYTES_MAX
+        budget_bytes = CHUNK_BYTES
         while slots and not slots[0].waiting and budget_bytes > 0:
             slot = slots[0]
             replies = slot.replies

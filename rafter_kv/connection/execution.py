@@ -26,12 +26,12 @@ from rafter_kv.data_commands.relocation import parse_database
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.other_database import OtherDatabase
-from rafter_kv.dispatch.scatter import scatter, submit_run
+from rafter_kv.dispatch.splitter import scatter, submit_run
 from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.front_end.reply_slot import PENDING, CommandSource, ReplySlot
 from rafter_kv.machine.effects import MESSAGES
-from rafter_kv.resp.nested_replies import nested_reply
+from rafter_kv.resp.reply_encoding import Encoder
 from rafter_kv.results import CHANGED, CROSS_SLOT, NO_ARRAY, OK, CommandError, Result, is_error
 from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.local_command import find_subcommand
@@ -394,7 +394,8 @@ class Execution(CommandSource):
                 results[position] = None
         slot.has_errors = any(map(is_error, results))
         self._count(slot)
-        self._deliver(nested_reply([*results], self.protocol, self._protocols))
+        protocols = self._protocols or [self.protocol] * len(results)
+        self._deliver(Encoder.of_array(len(results), results, protocols))
 
     def _count(self, slot: ReplySlot) -> None:
         """Count the commands as those of a connection are, and show them to who watches."""

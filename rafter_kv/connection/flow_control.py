@@ -13,7 +13,7 @@ from rafter_kv.connection.paced_transport import BACKLOG_BYTES_MAX, PacedTranspo
 from rafter_kv.connection.push_queue import PushQueue
 from rafter_kv.connection.unread_replies import UnreadReplies
 from rafter_kv.front_end.front_end import SLOW_SECONDS_MAX, ClientConnection
-from rafter_kv.resp.marked_values import LongReply
+from rafter_kv.results import LongResult
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -232,10 +232,13 @@ class FlowControl(ClientConnection):
             self._drop_replies(self._slots.pop())
 
     def _drop_replies(self, slot: ReplySlot) -> None:
-        """Have the long replies of a slot freed in slices: no client takes them."""
-        sources = [reply.source for reply in slot.replies if isinstance(reply, LongReply)]
-        if sources:
-            self.front_end.slices.let_go(sources)
+        """Free the long replies of a slot incrementally: no client reads them."""
+        long = [reply for reply in slot.replies if isinstance(reply, LongResult)]
+        if long:
+            slot.replies[:] = [
+                None if isinstance(each, LongResult) else each for each in slot.replies
+            ]
+            self.front_end.slices.let_go(long)
 
     def _check_slow(self) -> None:
         if self._pushes is not None:

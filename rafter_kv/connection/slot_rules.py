@@ -9,11 +9,11 @@ from rafter_kv.connection.command_order import AFTER_FAILURE
 from rafter_kv.connection.routes import ROUTES, find_route
 from rafter_kv.connection.small_transactions import is_small
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
-from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
-from rafter_kv.dispatch.scatter import BY_KEYS, is_across
+from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, BY_KEYS, is_across
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.effects import MESSAGES
-from rafter_kv.resp.marked_values import RefusedCommand, is_begun
+from rafter_kv.resp.marked_values import RefusedCommand
+from rafter_kv.resp.reply_encoding import Encoder
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection, Groups
@@ -73,4 +73,5 @@ def refuse_writes(connection: ClientConnection, commands: list[list[bytes]]) -> 
 def is_half_sent(slot: ReplySlot) -> bool:
     """Tell whether a long reply has been sent in part, so that nothing may come before the rest."""
     sent = slot.replies_sent
-    return not slot.waiting and sent < len(slot.replies) and is_begun(slot.replies[sent])
+    reply = slot.replies[sent] if sent < len(slot.replies) else None
+    return isinstance(reply, Encoder) and reply.is_suspended

@@ -14,10 +14,9 @@ from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.connection.command_order import CommandOrder
 from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
+from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.steps import TRANSACTION_COMMANDS_MAX
-from rafter_kv.resp.nested_replies import nested_reply
 from rafter_kv.results import OK, is_error
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import with_mark
@@ -118,5 +117,5 @@ class _Replies(ReplySlot):
             connection, now_seconds = self._source, monotonic()
             if connection.front_end.clients.statistics.count(self, now_seconds):
                 show_commands(connection, self, now_seconds)
-            reply = nested_reply(results, self.protocol, [])
+            reply = results
         deliver((self._slot,), (self._position,), (reply,))

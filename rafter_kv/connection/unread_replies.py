@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.resp.marked_values import value_bytes
+from rafter_kv.resp.reply_encoding import held_bytes
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.reply_slot import ReplySlot
@@ -37,4 +37,4 @@ class UnreadReplies:
 
     def add(self, slot: ReplySlot) -> None:
         """Count the replies of a complete slot that were not sent."""
-        self._waiting_bytes += value_bytes(slot.replies[slot.replies_sent :])
+        self._waiting_bytes += held_bytes(slot.replies[slot.replies_sent :])

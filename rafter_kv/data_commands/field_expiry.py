@@ -6,9 +6,15 @@ from typing import Final
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.field_arguments import EXPIRE_UNITS, FieldOptions, parse_fields
 from rafter_kv.data_commands.hash_access import read_hash, take_hash
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, Gathering
+from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
 from rafter_kv.data_commands.rows import GROW_FAST, READ_FAST, VARIES, WRITE_FAST, Row
-from rafter_kv.results import Arguments, LongCommand, Result, finish
+from rafter_kv.results import (
+    Arguments,
+    LongCommand,
+    PagedArray,
+    Result,
+    finish,
+)
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.expiring_hash import ExpiringHash, as_expiring
 from rafter_kv.values.hash_value import HashValue
@@ -38,24 +44,24 @@ class _Write:
 
     def each_field(self, arguments: Arguments) -> Generator[int, None, Result]:
         """Execute a command that has a result for each field."""
-        options, results, name = self._options, Gathering(), arguments[0]
+        options, results, name = self._options, PagedArray(), arguments[0]
         for at in range(options.first, options.end):
             field = arguments[at]
             yield STEPS_PER_SLICE if self._fields.unshare(field) else _FIELD_STEPS
             value = self._fields.get_at(field, self._now_ms)
             if name in EXPIRE_UNITS:
-                results.add(_NO_FIELD if value is None else self._expire_if_allowed(field))
+                results.append(_NO_FIELD if value is None else self._expire_if_allowed(field))
             elif name == b"HPERSIST":
-                results.add(_NO_FIELD if value is None else self._persist(field))
+                results.append(_NO_FIELD if value is None else self._persist(field))
             else:
-                results.add(value)
+                results.append(value)
                 if value is not None and (options.time_at or name == b"HGETDEL"):
                     self._expire(field)
                 elif value is not None and options.expiry:
                     self._persist(field)
         if self._event:
             self._keyspace.changed(self._key, self._fields, self._event)
-        return results.result(options.end - options.first > MEMBERS_AT_ONCE_MAX)
+        return results.result()
 
     def set_fields(self, arguments: Arguments) -> Generator[int, None, Result]:
         """Execute HSETEX."""

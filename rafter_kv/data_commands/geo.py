@@ -36,7 +36,7 @@ from rafter_kv.results import (
     SYNTAX_ERROR,
     Arguments,
     CommandError,
-    Portions,
+    PagedArray,
     Result,
 )
 from rafter_kv.state.keyspace import KeySpace
@@ -411,7 +411,7 @@ def _reply(wanted: _Search) -> Generator[int, None, Result]:
     found = yield from wanted.run()
     pages = map(partial(wanted.reply, found), found.pages())
     if sum(map(len, found.order)) > _PLACES_AT_ONCE_MAX:
-        return Portions("", pages, None)
+        return PagedArray("", pages)
     result: list[Result] = []
     for page in pages:
         result += page

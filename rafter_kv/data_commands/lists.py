@@ -4,12 +4,11 @@ from collections.abc import Generator, Iterator
 from itertools import chain, islice
 from typing import Final
 
-from rafter_core.sessions.session import ITEM_BYTES
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Division, Joining, Routing
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, behind
-from rafter_kv.data_commands.long_replies import PORTION_VALUES, is_long, long_reply
+from rafter_kv.data_commands.long_replies import is_long, long_reply
 from rafter_kv.data_commands.rows import (
     GROW,
     GROW_FAST,
@@ -35,9 +34,8 @@ from rafter_kv.results import (
     Arguments,
     CommandError,
     LongCommand,
-    LongList,
+    PagedArray,
     Result,
-    keep_in_slices,
     wrong_arity,
 )
 from rafter_kv.state.keyspace import KeySpace
@@ -135,7 +133,7 @@ def _pop_some(
 def _pop_in_slices(
     keyspace: KeySpace, key: bytes, elements: ListValue, count: int, at_left: bool
 ) -> Generator[int, None, Result]:
-    popped = yield from keep_in_slices("", _popped(elements, count, at_left))
+    popped = yield from PagedArray("", _popped(elements, count, at_left)).stored()
     keyspace.changed(key, elements, b"lpop" if at_left else b"rpop")
     return popped
 
@@ -479,23 +477,18 @@ def _find_in_slices(
     """Do what `lpos` does with a list."""
     length = len(elements)
     skipped, wanted = abs(options.rank) - 1, abs(options.count) or length
-    parts: list[list[int]] = []
-    count = 0
+    found = PagedArray()
     for places in _positions_in_parts(
         elements, value, options.rank > 0, options.length_max or length
     ):
-        found = places[skipped : skipped + wanted - count]
-        parts += [found[at : at + PORTION_VALUES] for at in range(0, len(found), PORTION_VALUES)]
-        count += len(found)
+        if options.count < 0 and skipped < len(places):
+            return places[skipped]
+        found.extend(places[skipped : skipped + wanted - found.count])
         skipped = max(skipped - len(places), 0)
-        if count == wanted:
+        if found.count == wanted:
             break
         yield STEPS_PER_SLICE
-    if options.count < 0:
-        return parts[0][0] if parts else None
-    if count > MEMBERS_AT_ONCE_MAX:
-        return LongList("", parts, ITEM_BYTES * count)
-    return [*chain.from_iterable(parts)]
+    return None if options.count < 0 else found.result()
 
 
 _PER_ELEMENT: Final = "O(N) where N is the number of elements given."

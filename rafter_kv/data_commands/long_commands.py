@@ -6,13 +6,17 @@ See `LongCommand`. Up to MEMBERS_AT_ONCE_MAX members a command is executed at on
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator
-from itertools import chain, islice
+from itertools import islice
 from typing import Any, Final, TypeVar
 
-from rafter_core.sessions.session import kept_bytes
 from rafter_core.slices import FREED_AT_ONCE, STEPS_PER_SLICE, STEPS_PER_TURN, freeing
 from rafter_kv.command_spec import Operation
-from rafter_kv.results import Arguments, LongCommand, LongList, NestedList, Result
+from rafter_kv.results import (
+    Arguments,
+    LongCommand,
+    Result,
+    array_of,
+)
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.table import BUCKET_MEMBERS_MAX, Picker, Table
@@ -89,33 +93,9 @@ def count_in_slices(parts: Iterator[list[Any]], limit: int) -> Generator[int, No
     return count
 
 
-class Gathering:
-    """The values of a result that may become long, one after the other."""
-
-    __slots__ = ("_kept_bytes", "_parts")
-
-    def __init__(self) -> None:
-        self._parts: list[list[Any]] = [[]]
-        self._kept_bytes = 0
-
-    def add(self, value: Result) -> None:
-        """Append a value."""
-        part = self._parts[-1]
-        part.append(value)
-        if len(part) == STEPS_PER_SLICE:
-            self._kept_bytes += kept_bytes(part)
-            self._parts.append([])
-
-    def result(self, is_long: bool) -> Result:
-        """Return the array. Nothing can be added then."""
-        if not is_long:
-            return [*chain.from_iterable(self._parts)]
-        return LongList("", self._parts, self._kept_bytes + kept_bytes(self._parts[-1]))
-
-
 def behind(key: bytes, popping: LongCommand) -> Generator[int, None, Result]:
     """Return a key and the long result of a command, as LMPOP does."""
-    return NestedList("", [key, (yield from popping.executed())])
+    return array_of("", [key, (yield from popping.executed())])
 
 
 def visits_long(table: Table, count: int, count_max: int = _COLD_AT_ONCE_MAX) -> bool:

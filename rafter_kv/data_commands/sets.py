@@ -43,8 +43,8 @@ from rafter_kv.results import (
     Arguments,
     CommandError,
     LongCommand,
+    PagedArray,
     Result,
-    keep_in_slices,
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Value
@@ -155,7 +155,7 @@ def _pop_in_slices(
     keyspace: KeySpace, key: bytes, members: SetValue, count: int
 ) -> Generator[int, None, Result]:
     chosen = sample_in_parts(members.table, count, keyspace.chance_of_write().below)
-    popped = yield from keep_in_slices(SET, chosen)
+    popped = yield from PagedArray(SET, chosen).stored()
     if count >= len(members):
         keyspace.notify(b"spop", key)
         keyspace.remove(key)

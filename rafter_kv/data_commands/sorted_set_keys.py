@@ -6,7 +6,13 @@ from operator import itemgetter
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.long_replies import long_reply
-from rafter_kv.results import PAIRS, WRONG_TYPE, CommandError, Portions, Result
+from rafter_kv.results import (
+    PAIRS,
+    WRONG_TYPE,
+    CommandError,
+    PagedArray,
+    Result,
+)
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
 from rafter_kv.values.sorted_set import Entry, SortedSet
@@ -93,7 +99,7 @@ def _keep(keyspace: KeySpace, key: bytes, result: SortedSet, now_ms: int, event:
 
 def long_range(
     members: SortedSet, start: int, stop: int, *, is_reverse: bool = False, has_scores: bool = False
-) -> Portions:
+) -> PagedArray:
     """Return the reply with the entries from position `start` to before `stop` as a long one."""
     entries = members.between(start, stop, is_reverse)
     if has_scores:

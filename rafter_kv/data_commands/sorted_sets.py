@@ -52,11 +52,10 @@ from rafter_kv.results import (
     Arguments,
     CommandError,
     LongCommand,
-    LongList,
-    NestedList,
+    PagedArray,
     Result,
+    array_of,
     finish,
-    keep_in_slices,
     wrong_arity,
 )
 from rafter_kv.state.keyspace import KeySpace
@@ -296,9 +295,9 @@ def zpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 def _pop_in_slices(
     keyspace: KeySpace, key: bytes, members: SortedSet, is_max: bool, count: int
-) -> Generator[int, None, LongList]:
+) -> Generator[int, None, PagedArray]:
     yield from members.table.copy_in_slices()
-    popped = yield from keep_in_slices(PAIRS, _popped(members, is_max, count, is_flat=True))
+    popped = yield from PagedArray(PAIRS, _popped(members, is_max, count, is_flat=True)).stored()
     keyspace.changed(key, members, b"zpopmax" if is_max else b"zpopmin")
     return popped
 
@@ -308,9 +307,9 @@ def _pop_nested(
 ) -> Generator[int, None, Result]:
     """Do as `pop_first` with the set that it has found."""
     yield from members.table.copy_in_slices()
-    popped = yield from keep_in_slices("", _popped(members, is_max, count, is_flat=False))
+    popped = yield from PagedArray("", _popped(members, is_max, count, is_flat=False)).stored()
     keyspace.changed(key, members, b"zpopmax" if is_max else b"zpopmin")
-    return NestedList("", [key, popped])
+    return array_of("", [key, popped])
 
 
 def _popped(members: SortedSet, is_max: bool, count: int, is_flat: bool) -> Iterator[list[Any]]:

@@ -22,7 +22,7 @@ from rafter_kv.results import (
     WRONG_TYPE,
     Arguments,
     CommandError,
-    Portions,
+    PagedArray,
     Result,
 )
 from rafter_kv.state.keyspace import KeySpace
@@ -195,7 +195,7 @@ def _sort(
     if options.destination is not None:
         return (yield from _store(keyspace, options.destination, found))
     if count > MEMBERS_AT_ONCE_MAX:
-        return Portions("", taken(found), None)
+        return PagedArray("", taken(found))
     return [*chain.from_iterable(found)]
 
 

@@ -6,7 +6,7 @@ from typing import Final
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Division
 from rafter_kv.data_commands.arguments import INTEGER_MAX
-from rafter_kv.data_commands.long_commands import Gathering, begin
+from rafter_kv.data_commands.long_commands import begin
 from rafter_kv.data_commands.rows import GROW, READ, VARIES, WRITE, WRITE_FAST, Row
 from rafter_kv.data_commands.stream_access import (
     ENTRIES_AT_ONCE_MAX,
@@ -33,8 +33,9 @@ from rafter_kv.results import (
     Arguments,
     CommandError,
     LongCommand,
-    NestedList,
+    PagedArray,
     Result,
+    array_of,
     finish,
     printable,
     unfit_subcommand,
@@ -228,7 +229,7 @@ def _pending_replies(
 ) -> Generator[int, None, Result]:
     """Return up to `count` pending entries within an interval that were idle for long enough."""
     first, last = interval
-    replies = Gathering()
+    replies = PagedArray()
     left = count
     while left and first <= last:
         # Those that are not idle for long enough do not count, so nobody knows how many to take.
@@ -240,10 +241,10 @@ def _pending_replies(
             pending: Pending = group.pending.get(entry_id)
             elapsed_ms = now_ms - pending[1]
             if not idle_ms or elapsed_ms >= idle_ms:
-                replies.add([id_text(entry_id), pending[0], max(0, elapsed_ms), pending[2]])
+                replies.append([id_text(entry_id), pending[0], max(0, elapsed_ms), pending[2]])
                 left -= 1
         yield STEPS_PER_SLICE
-    return replies.result(is_long=count - left > ENTRIES_AT_ONCE_MAX)
+    return replies.result()
 
 
 def _sum_up(group: ConsumerGroup) -> Result:
@@ -331,7 +332,7 @@ def _claim(
     stream, group = place
     group.last_id = max(group.last_id, options.last_id)
     consumer = meet_consumer(keyspace, key, group, name, now_ms)
-    replies = Gathering()
+    replies = PagedArray()
     # An ID may be repeated any number of times: its replies share one copy of the fields.
     made: dict[int, Result] = {}
     for at, entry_id in enumerate(ids):
@@ -356,10 +357,10 @@ def _claim(
         )
         if len(fields) > _SHARED_BYTES_MIN:
             made[entry_id] = reply
-        replies.add(reply)
+        replies.append(reply)
     stream.settle(group)
     keyspace.changed(key, stream)
-    return replies.result(is_long=len(ids) > ENTRIES_AT_ONCE_MAX)
+    return replies.result()
 
 
 def xautoclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -401,7 +402,7 @@ def _claim_next(
     stream, group = place
     position, count = span
     consumer = meet_consumer(keyspace, key, group, name, now_ms)
-    claimed, deleted = Gathering(), Gathering()
+    claimed, deleted = PagedArray(), PagedArray()
     wanted, left = count, _LOOKED_AT * count
     while left and wanted:
         ids = group.pending.between(position, ID_MAX, min(left, wanted, ENTRIES_PER_SLICE))[0]
@@ -412,7 +413,7 @@ def _claim_next(
             fields: bytes | None = stream.entries.get(entry_id)
             if fields is None:
                 group.release(entry_id)
-                deleted.add(id_text(entry_id))
+                deleted.append(id_text(entry_id))
                 wanted -= 1
                 continue
             pending: Pending = group.pending.get(entry_id)
@@ -420,16 +421,14 @@ def _claim_next(
                 continue
             group.deliver(entry_id, name, now_ms, pending[2] + (not is_id_only))
             consumer.active_ms = now_ms
-            claimed.add(id_text(entry_id) if is_id_only else entry_reply(entry_id, fields))
+            claimed.append(id_text(entry_id) if is_id_only else entry_reply(entry_id, fields))
             wanted -= 1
         yield STEPS_PER_SLICE
     following = group.pending.between(position, ID_MAX, 1)[0]
     stream.settle(group)
     keyspace.changed(key, stream)
     cursor = id_text(following[0] if following else 0)
-    if count - wanted > ENTRIES_AT_ONCE_MAX:
-        return NestedList("", [cursor, claimed.result(is_long=True), deleted.result(is_long=True)])
-    return [cursor, claimed.result(is_long=False), deleted.result(is_long=False)]
+    return array_of("", [cursor, claimed.result(), deleted.result()])
 
 
 _PER_ID: Final = "O(N) where N is the number of IDs given."

@@ -20,9 +20,8 @@ from rafter_kv.results import (
     NO_SUCH_KEY,
     Arguments,
     CommandError,
-    NestedList,
-    Portions,
     Result,
+    array_of,
     printable,
     unfit_subcommand,
 )
@@ -133,9 +132,7 @@ def _list(marked: list[Result]) -> Result:
     """Return a list with a mark, "" for an array, behind which some values may be long arrays."""
     mark, *values = marked
     assert isinstance(mark, str)
-    if any(isinstance(value, Portions) for value in values):
-        return NestedList(mark, values)
-    return marked if mark else values
+    return array_of(mark, values)
 
 
 def _group_in_full(stream: Stream, name: bytes, count: int) -> Result:

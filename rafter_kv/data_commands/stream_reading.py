@@ -9,7 +9,6 @@ from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import NO_WAIT, Blocking, Routing
-from rafter_kv.data_commands.long_commands import Gathering
 from rafter_kv.data_commands.rows import NONE, Row
 from rafter_kv.data_commands.stream_access import (
     ENTRIES_AT_ONCE_MAX,
@@ -31,9 +30,9 @@ from rafter_kv.results import (
     Arguments,
     CommandError,
     LongCommand,
-    NestedList,
-    Portions,
+    PagedArray,
     Result,
+    array_of,
     finish,
 )
 from rafter_kv.state.keyspace import KeySpace
@@ -152,9 +151,7 @@ def xread(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         entries = range_reply(stream, after + 1, ID_MAX, request.count)
         if entries != []:
             result += (key, entries)
-    if any(isinstance(value, Portions) for value in result):
-        return NestedList(BY_KEY, result)
-    return [BY_KEY, *result] if result else [NO_ARRAY, *seen]
+    return array_of(BY_KEY, result) if result else [NO_ARRAY, *seen]
 
 
 def xreadgroup(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
@@ -169,7 +166,7 @@ def xreadgroup(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
             return DOLLAR_IN_GROUP
         found.append((key, NEW_ENTRIES if text == b">" else parse_id(text)))
     is_long = any(_reads_many(keyspace, request, key, after, now_ms) for key, after in found)
-    reading = _read_as_group(keyspace, request, found, is_long, now_ms)
+    reading = _read_as_group(keyspace, request, found, now_ms)
     return LongCommand(reading) if is_long else finish(reading)
 
 
@@ -196,32 +193,29 @@ def _read_as_group(
     keyspace: KeySpace,
     request: ReadRequest,
     found: list[tuple[bytes, int]],
-    is_long: bool,
     now_ms: int,
 ) -> Generator[int, None, Result]:
     """Read streams, each behind an ID or what is new to the group."""
-    result: list[Result] = []
+    result = PagedArray(BY_KEY)
     seen: list[Result] = []
     for key, after in found:
         stream, group = take_group(keyspace, key, request.group, now_ms)
         meet_consumer(keyspace, key, group, request.consumer, now_ms)
-        replies = Gathering()
+        replies = PagedArray()
         if after != NEW_ENTRIES:
             yield from _read_again(stream, group, request, after, now_ms, replies)
-            result += (key, replies.result(is_long))
+            result.extend((key, replies.result()))
         elif stream.entries.last_id > group.last_id:
             yield from _read_new(stream, group, request, now_ms, replies)
-            result += (key, replies.result(is_long))
+            result.extend((key, replies.result()))
         stream.settle(group)
         keyspace.changed(key, stream)
         seen.append(id_text(group.last_id))
-    if not result:
-        return [NO_ARRAY, *seen]
-    return NestedList(BY_KEY, result) if is_long else [BY_KEY, *result]
+    return result.result() if result.count else [NO_ARRAY, *seen]
 
 
 def _read_new(
-    stream: Stream, group: ConsumerGroup, request: ReadRequest, now_ms: int, replies: Gathering
+    stream: Stream, group: ConsumerGroup, request: ReadRequest, now_ms: int, replies: PagedArray
 ) -> Generator[int, None, None]:
     """Deliver entries that no consumer of the group was given."""
     for page in pages(stream.entries, group.last_id + 1, request.count):
@@ -233,7 +227,7 @@ def _read_new(
             group.last_id = entry_id
             if not request.is_noack:
                 group.deliver(entry_id, request.consumer, now_ms, 1)
-            replies.add(entry_reply(entry_id, fields))
+            replies.append(entry_reply(entry_id, fields))
         yield STEPS_PER_SLICE
     if not request.is_noack:
         group.meet(request.consumer, now_ms).active_ms = now_ms
@@ -245,7 +239,7 @@ def _read_again(
     request: ReadRequest,
     after: int,
     now_ms: int,
-    replies: Gathering,
+    replies: PagedArray,
 ) -> Generator[int, None, None]:
     """Deliver pending entries of the consumer again; those that were deleted without fields."""
     consumer = group.consumer(request.consumer)
@@ -254,11 +248,11 @@ def _read_again(
         for entry_id in ids:
             fields: bytes | None = stream.entries.get(entry_id)
             if fields is None:
-                replies.add([id_text(entry_id), [NO_ARRAY]])
+                replies.append([id_text(entry_id), [NO_ARRAY]])
                 continue
             pending: Pending = group.pending.get(entry_id)
             group.pending.put(entry_id, (pending[0], now_ms, pending[2] + 1))
-            replies.add(entry_reply(entry_id, fields))
+            replies.append(entry_reply(entry_id, fields))
         yield STEPS_PER_SLICE
 
 

@@ -12,8 +12,6 @@ from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import (
-    MEMBERS_AT_ONCE_MAX,
-    Gathering,
     begin,
     slices_of,
 )
@@ -24,8 +22,9 @@ from rafter_kv.results import (
     SYNTAX_ERROR,
     Arguments,
     CommandError,
-    NestedList,
+    PagedArray,
     Result,
+    array_of,
 )
 from rafter_kv.state.keyspace import KeySpace, joined
 
@@ -103,8 +102,7 @@ def _compare(first: bytes, second: bytes, options: _Options) -> Generator[int, N
             pieces.append(b"".join([first[at : at + size] for at, _, size in part]))
             yield len(part)
         return b"".join(pieces)
-    found = Gathering()
-    count = 0
+    found = PagedArray()
     for at, match in enumerate(matches):
         if at % STEPS_PER_SLICE == STEPS_PER_SLICE - 1:
             yield STEPS_PER_SLICE
@@ -115,11 +113,8 @@ def _compare(first: bytes, second: bytes, options: _Options) -> Generator[int, N
             ]
             if options.has_lengths:
                 places.append(match.length)
-            found.add(places)
-            count += 1
-    if count > MEMBERS_AT_ONCE_MAX:
-        return NestedList(MAP, [b"matches", found.result(is_long=True), b"len", length])
-    return [MAP, b"matches", found.result(is_long=False), b"len", length]
+            found.append(places)
+    return array_of(MAP, [b"matches", found.result(), b"len", length])
 
 
 def _table(

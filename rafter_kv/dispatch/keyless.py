@@ -16,8 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import CommandSpec, Routing
-from rafter_kv.dispatch.large_commands import list_keys
-from rafter_kv.dispatch.scanning import scan
+from rafter_kv.dispatch.scanning import KeysWalk, scan
 from rafter_kv.front_end.reply_slot import (
     Combine,
     RepeatedGather,
@@ -154,7 +153,7 @@ def _ask(
         return 1
     is_list_of_keys = spec.routing is Routing.ALL_CONCAT and not spec.is_write
     if is_list_of_keys and not slot.connection.is_transaction:
-        list_keys(front_end, groups, command[1], slot, position)
+        KeysWalk(front_end, groups, command[1], slot, position).begin()
         return 0
     if _is_transaction(spec, slot):
         slot.connection.execute_alone(slot, position, command)

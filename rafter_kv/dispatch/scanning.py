@@ -1,4 +1,4 @@
-"""SCAN for a client. See `rafter_kv.front_end.scan_walks` for what its cursors mean."""
+"""SCAN and KEYS for a client. See `rafter_kv.front_end.scan_walks` for what cursors mean."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.data_commands.long_replies import PORTION_VALUES, VALUES_MAX
 from rafter_kv.data_commands.slot_scan import Round, ScanCall, parse_scan
-from rafter_kv.resp.long_array import LongArray
-from rafter_kv.results import PORTION, Result
-from rafter_kv.server_commands.slot_walk import Rounds
+from rafter_kv.front_end.scan_walks import slots_of_groups
+from rafter_kv.resp.marked_values import Encoded
+from rafter_kv.resp.reply_encoding import Encoder, encode
+from rafter_kv.results import Result
+from rafter_kv.server_commands.slot_walk import Rounds, SlotWalk
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 
 GROUPS_A_CALL_MAX: Final = 64
 """Passes that one SCAN completes, one after the other; all of them may be empty."""
+GROUPS_AT_ONCE: Final = 8
+"""Groups that one KEYS asks at a time; one shard may lead them all."""
 
 
 class _ClientScan(Rounds):
@@ -41,18 +44,8 @@ class _ClientScan(Rounds):
         return not (is_last or call.is_complete())
 
     def _end(self, error: str | None) -> None:
-        deliver((self._slot,), (self._position,), (error or self._reply(),))
-
-    def _reply(self) -> Result:
-        """Return the page. Many keys are encoded as the client takes them."""
-        cursor, keys = self._call.cursor(), self._call.keys
-        if len(keys) <= VALUES_MAX:
-            return [cursor, keys]
-        page = LongArray()
-        page.add([cursor])
-        for begin in range(0, len(keys), PORTION_VALUES):
-            page.take(1, [[PORTION, "", begin, keys[begin : begin + PORTION_VALUES]]])
-        return page.result(self._slot.protocol, self._slot.reads_values())
+        page = error or [self._call.cursor(), self._call.keys]
+        deliver((self._slot,), (self._position,), (page,))
 
 
 def scan(
@@ -78,3 +71,52 @@ def scan(
         return 1
     _ClientScan(front_end, call, slot, position).ask()
     return 0
+
+
+class KeysWalk:
+    """One KEYS command. It scans the slots that the groups own now, wherever they move.
+
+    So it has the guarantees of SCAN. Pages are kept encoded, which takes less memory.
+    """
+
+    def __init__(
+        self, front_end: Groups, groups: Sequence[int], pattern: bytes, slot: ReplySlot, at: int
+    ) -> None:
+        self._front_end = front_end
+        self._table = front_end.table
+        self._groups = iter(groups)
+        self._pattern = pattern
+        self._slot = slot
+        self._position = at
+        self._pages: list[Encoded] = []
+        self._count = self._in_flight = 0
+        self._error: str | None = None
+
+    def begin(self) -> None:
+        """Hold the connection, and ask the first groups."""
+        self._slot.connection.hold()
+        for _ in range(GROUPS_AT_ONCE):
+            self._next_group()
+
+    def _next_group(self) -> None:
+        group = next(self._groups, None)
+        if group is not None and self._error is None:
+            self._in_flight += 1
+            slots, source = slots_of_groups(self._table, [group]), self._slot.connection
+            SlotWalk(self._front_end, source, slots, self._pattern, self._take, self._walked).ask()
+
+    def _take(self, keys: list[bytes]) -> bool:
+        self._count += len(keys)
+        if keys:
+            self._pages.append(Encoded(encode(keys, 2).partition(b"\n")[2]))  # without the header
+        return self._error is None
+
+    def _walked(self, error: str | None) -> None:
+        self._error = self._error or error
+        self._in_flight -= 1
+        self._next_group()
+        if not self._in_flight:
+            pages, self._pages = self._pages, []
+            reply = self._error or Encoder.of_array(self._count, pages, [2] * len(pages))
+            deliver((self._slot,), (self._position,), (reply,))
+            self._slot.connection.release()

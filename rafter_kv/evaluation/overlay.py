@@ -33,7 +33,14 @@ from rafter_kv.machine.effects import (
     change_store,
     unseeded,
 )
-from rafter_kv.results import OK, Arguments, LongCommand, Portions, Result, finish
+from rafter_kv.results import (
+    OK,
+    Arguments,
+    LongCommand,
+    LongResult,
+    Result,
+    finish,
+)
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.databases import DATABASES, MARKS, Databases, without_mark
 from rafter_kv.state.event_sink import EventSink
@@ -174,7 +181,7 @@ class Overlay:
         self._omittable_bytes = _OMITTED_BYTES_MAX
 
     def execute(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
-        """Run a data command whose arity is right. Read `Portions` before the next command."""
+        """Run a data command whose arity is right. Read `LongResult` before the next command."""
         if spec.is_write:
             if spec.name == b"SPOP":
                 seed = b"%d" % self.random.below(1 << 62)
@@ -284,8 +291,8 @@ class Overlay:
             self.savepoint()
 
     def whole(self, result: Result) -> Result:
-        """Return a result without `Portions`."""
-        return self.fiber.finish(result.in_slices()) if isinstance(result, Portions) else result
+        """Return a result without `LongResult`."""
+        return self.fiber.finish(result.in_slices()) if isinstance(result, LongResult) else result
 
     def changes(self) -> Iterator[tuple[int, KeySpace]]:
         """Iterate over the databases of the overlay; their `changes` name the changed keys."""

@@ -19,7 +19,7 @@ from rafter_core.sessions.completion import Completion
 from rafter_kv.front_end.key_waiter import KeyWaiter
 from rafter_kv.front_end.scan_walks import Slots
 from rafter_kv.front_end.slow_log import shortened
-from rafter_kv.resp.marked_values import encoded
+from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.results import OK, Result, is_error
 from rafter_kv.slot_table import MOVED
 
@@ -28,6 +28,7 @@ Combine: TypeAlias = Callable[[list[Result]], Result]
 PENDING: Final[str] = b"+PENDING".decode()
 """Stands for a reply that is put into the slot later. Compared by identity: a decoded string is
 another object than any literal."""
+REPLY_LOST: Final = "-TIMEOUT The transaction was executed, but this reply is lost"
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -91,7 +92,7 @@ class Replies(Completion):
         self.protocol = connection.protocol
 
     def reads_values(self) -> bool:
-        """Tell whether a long array has to be a list here, and not a `LongReply`."""
+        """Tell whether a long array has to be a list here, and not a `PagedArray`."""
         return False
 
     def needs_outcome(self) -> bool:
@@ -193,7 +194,7 @@ class SilentSlot(ReplySlot):
     def complete(self) -> None:
         """Tell the connection that every reply is there, without those that nobody wants."""
         for position in range(min(self.silent_count, len(self.replies))):
-            self.replies[position] = encoded(b"")
+            self.replies[position] = Encoded(b"")
         super().complete()
 
 
@@ -261,12 +262,8 @@ def joined_error(results: list[Result], is_write: bool) -> str | None:
     if not errors:
         return None
     unknown = sum(error.startswith("-TIMEOUT") for error in errors)
-    is_executed = errors[0].startswith("-TIMEOUT The transaction was executed")
-    if (
-        not is_write
-        or is_executed
-        or (len(errors) == len(results) and unknown in (0, len(results)))
-    ):
+    are_alike = len(errors) == len(results) and unknown in (0, len(results))
+    if not is_write or are_alike or errors[0] == REPLY_LOST:
         return errors[0]
     return (
         "-TIMEOUT The command may have been executed in part only: "

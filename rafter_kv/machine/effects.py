@@ -23,7 +23,7 @@ from rafter_kv.data_commands.table import OPERATIONS
 from rafter_kv.results import (
     Arguments,
     CommandError,
-    Portions,
+    LongResult,
     Result,
     discard_result,
     in_parts,
@@ -55,7 +55,7 @@ _OPERATIONS: Final = OPERATIONS
 def pack_effects(
     now_ms: int, keys: Iterable[bytes] | None, reply: Result, chunks: Sequence[bytes]
 ) -> list[bytes]:
-    """Return the command for the log. `reply` must be whole, without `Portions`."""
+    """Return the command for the log. `reply` must be whole, without `LongResult`."""
     packed_keys = _encode(None if keys is None else [*keys])
     return [EFFECTS, b"%d" % now_ms, packed_keys, _encode(reply), *chunks]
 
@@ -94,7 +94,7 @@ def replay(
                 command = unseeded(keyspace, command)
                 keyspace.note_command(command, now_ms)
                 result = begin_command(keyspace, command, now_ms)
-                if isinstance(result, Portions):
+                if isinstance(result, LongResult):
                     yield from discard_result(result)
                 keyspace.seed = None
                 on_command(command)

@@ -13,7 +13,7 @@ class KeyedMachine(ServedMachine):
     """A state machine with keys, which clients may lock or wait for."""
 
     has_long_results: bool = False
-    """Whether `Portions` are among the results since this was last set to False.
+    """Whether a `LongResult` is among the results since this was last set to False.
 
     Until they are made, no further entry may be applied.
     """

@@ -51,8 +51,8 @@ from rafter_kv.results import (
     Arguments,
     CommandError,
     LongCommand,
-    LongList,
-    Portions,
+    LongResult,
+    PagedArray,
     Result,
     finish,
 )
@@ -86,7 +86,7 @@ class KeyValueMachine(MachineState):
         self._replies = ReplyBudget()
         self._stores = StoreBudget()
         # A command that takes long, with the commands from it on that `_run` has left.
-        self._long_command: Portions | None = None
+        self._long_command: LongResult | None = None
         self._left: Sequence[Arguments] = ()
         # What is left of the batch and of the entry with that command.
         self._batch_rest: Generator[int, None, None] | None = None
@@ -274,10 +274,8 @@ class KeyValueMachine(MachineState):
 
     def _written(self, results: list[Result]) -> list[Result]:
         """Return the results that a session has kept, to be sent once more."""
-        if not any(isinstance(result, LongList) for result in results):
-            return results
-        self.has_long_results = True
-        return [result.again() if isinstance(result, LongList) else result for result in results]
+        self.has_long_results |= any(isinstance(result, PagedArray) for result in results)
+        return results
 
     def _run_rest(
         self,
@@ -353,11 +351,11 @@ class KeyValueMachine(MachineState):
             result: Result = long_command
             if isinstance(long_command, LongCommand):
                 result = yield from long_command.executed()
-            if isinstance(result, Portions) and not self._replies.drops(command[0], result):
+            if isinstance(result, PagedArray) and not self._replies.drops(command[0], result):
                 self.has_long_results = True
                 if self._is_to_keep(command, result):
                     made = result
-                    result = yield from made.kept()
+                    result = yield from made.stored()
                     self.let_go_of_source(made)
             results.append(self._replies.take(command[0], result, 0))
             self._replies.position += 1
@@ -392,8 +390,8 @@ class KeyValueMachine(MachineState):
                     result = self._execute_internal(marked, command)
             except CommandError as error:
                 result = error.line
-            if isinstance(result, Portions):
-                if isinstance(result, LongCommand) or self._is_to_keep(command, result):
+            if isinstance(result, LongResult):
+                if not isinstance(result, PagedArray) or self._is_to_keep(command, result):
                     self._long_command = result
                     self._left = commands[len(results) :]
                     return results
@@ -435,13 +433,13 @@ class KeyValueMachine(MachineState):
         elif self._watch is not None:
             self._watch.collect(self._databases)
 
-    def _is_to_keep(self, command: Arguments, result: Portions) -> bool:
+    def _is_to_keep(self, command: Arguments, result: PagedArray) -> bool:
         """Tell whether a long array has to be made now, since the session keeps it.
 
         That is so in a transaction, and for a write that has only read, such as SORT without STORE.
         """
         is_read = command[0] in READ_OPERATIONS
-        return self._databases.first.repeats_reads or not (is_read or isinstance(result, LongList))
+        return self._databases.first.repeats_reads or not (is_read or result.is_stored)
 
     def _run_slice(
         self, commands: Sequence[Arguments], results: list[Result]

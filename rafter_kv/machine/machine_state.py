@@ -22,8 +22,8 @@ from rafter_kv.results import (
     OK,
     Arguments,
     CommandError,
-    LongList,
-    Portions,
+    LongResult,
+    PagedArray,
     Result,
 )
 from rafter_kv.script_requests import RUN
@@ -231,9 +231,10 @@ class MachineState(KeyedMachine):
         """Tell whether all replicas can apply a batch that comes in pieces."""
         return self.has_new_formats()
 
-    def let_go_of_source(self, result: Portions) -> None:
+    def let_go_of_source(self, result: LongResult) -> None:
         """Free a long result that was sent, and what it was made from, unless others hold them."""
-        if isinstance(result, LongList):
+        assert isinstance(result, PagedArray)
+        if result.count:
             self._databases.let_go(result.pieces())
         for source in result.take_sources():
             if isinstance(source, Collection) and source.is_dropped:
@@ -281,7 +282,7 @@ class MachineState(KeyedMachine):
                         result = operation(keyspace, command, now_ms)
             except CommandError as error:
                 result = error.line
-            if isinstance(result, Portions):
+            if isinstance(result, LongResult):
                 self.has_long_results = True
             results.append(result)
             if may_stop and self.is_late():

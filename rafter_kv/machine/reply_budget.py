@@ -9,7 +9,10 @@ from typing import Final
 
 from rafter_core.sessions.session import kept_bytes
 from rafter_kv.data_commands.table import DATA_COMMANDS, READ_OPERATIONS
-from rafter_kv.results import Portions, Result
+from rafter_kv.results import (
+    LongResult,
+    Result,
+)
 
 REPLY_BYTES_MAX: Final = 256 << 20
 """Part of the state machine. The reply that crosses it is still returned."""
@@ -57,7 +60,7 @@ class ReplyBudget:
 
     def _counts(self, name: bytes, result: Result, position: int) -> bool:
         is_long_string = isinstance(result, bytes) and len(result) > _SHORT_BYTES
-        if not (is_long_string or isinstance(result, (list, Portions))) or name not in _BOUNDED:
+        if not (is_long_string or isinstance(result, (list, LongResult))) or name not in _BOUNDED:
             return False
         logged = self._logged
         if logged is None:

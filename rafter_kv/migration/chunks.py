@@ -22,7 +22,11 @@ import msgpack
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.table import OPERATIONS
-from rafter_kv.results import CommandError, Portions, discard_result
+from rafter_kv.results import (
+    CommandError,
+    LongResult,
+    discard_result,
+)
 from rafter_kv.state.scripts import script_name
 from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.packed_collection import PackedCollection
@@ -99,7 +103,7 @@ def _replay(keyspace: KeySpace, key: bytes, now_ms: int, seed: int, command: Arg
         result = OPERATIONS[command[0]](keyspace, command, now_ms)
     except CommandError:  # as at the source
         result = None
-    if isinstance(result, Portions):
+    if isinstance(result, LongResult):
         yield from discard_result(result)
     keyspace.seed = None
     keyspace.clear_deadline(key)

@@ -12,10 +12,9 @@ from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.front_end.message_hub import CHANNEL, ClientSubscriptions, MessageHub
 from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.pubsub.subscriptions import Subscriptions
-from rafter_kv.resp.marked_values import LongReply
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
     from rafter_core.slices import Slices, Work
     from rafter_kv.front_end.message_hub import Subscriber
@@ -96,7 +95,7 @@ class LocalHub(MessageHub):
                 kind,
                 pattern,
                 lambda names: found.update(dict.fromkeys(names)),
-                lambda: deliver((slot,), (position,), (array_of_names(list(found)),)),
+                lambda: deliver((slot,), (position,), ([*found],)),
             )
         )
         return PENDING
@@ -144,20 +143,6 @@ class LocalHub(MessageHub):
     def _remove(self, connection: Subscriber, kind: int, name: bytes) -> None:
         if self.subscriptions.remove(kind, name, connection):
             self.name_removed(kind, name)
-
-
-def array_of_names(names: list[bytes]) -> Result:
-    """Return the reply that lists names; a long one is encoded as the client takes it."""
-    if len(names) <= NAMES_PER_PAGE:
-        return [*names]
-    return LongReply(_encoded_names(names), sum(map(len, names)))
-
-
-def _encoded_names(names: list[bytes]) -> Iterator[bytes]:
-    yield b"*%d\r\n" % len(names)
-    for first in range(0, len(names), NAMES_PER_PAGE):
-        page = names[first : first + NAMES_PER_PAGE]
-        yield b"".join([b"$%d\r\n%b\r\n" % (len(name), name) for name in page])
 
 
 def counted_names(names: list[bytes], counts: list[int]) -> Result:

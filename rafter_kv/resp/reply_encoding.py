@@ -4,21 +4,22 @@ Results are plain values, of which `rafter_kv.results` has the list. `Verbatim` 
 for replies of a connection's own commands.
 """
 
-from collections.abc import Iterator, Sequence
+from __future__ import annotations
+
 from typing import Any, Final
 
 from rafter_kv.resp.double_text import double_text
-from rafter_kv.resp.marked_values import LongReply, SetReply, Verbatim
-from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, OK, PAIRS, SET, Portions
+from rafter_kv.resp.marked_values import Encoded, SetReply, Verbatim
+from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, OK, PAIRS, SET, LongResult, PagedArray
 
-RESULT_BYTES_LARGE: Final = 16 * 1024
-"""Results from this size on count towards the budget of one `encode_into`."""
-
-VALUE_BYTES: Final = 256
-"""What an array and each of its values count towards that budget: such a copy takes as long."""
-
-STRING_BYTES_MAX: Final = 512 * 1024
-"""Longer strings are encoded in parts of this length: a copy of 16 MiB would take too long."""
+CHUNK_BYTES: Final = 512 << 10
+"""The budget of one write to a client. A longer reply is encoded as the client reads it."""
+VALUE_BYTES: Final = 64
+"""What a value in an array costs besides its bytes."""
+_SAMPLE: Final = 256
+"""Values of a plain list that `held_bytes` measures."""
+_NOT_BEGUN: Final = -1
+_NO_PAIRS: Final = -1
 
 
 class ErrorTally:
@@ -37,97 +38,210 @@ _LINES: Final = {"+OK": b"+OK\r\n", "+PONG": b"+PONG\r\n", "+QUEUED": b"+QUEUED\
 
 
 def encode(value: object, protocol: int) -> bytes:
-    """Return the reply for one result in protocol version 2 or 3."""
+    """Return the reply for one result in protocol version 2 or 3. A `PagedArray` is consumed."""
     parts: list[bytes] = []
-    encode_into(parts, (value,), 0, protocol, 0)
+    results, done = [value], 0
+    while not done:
+        done, _ = encode_into(parts, results, 0, protocol, CHUNK_BYTES)
     return b"".join(parts)
 
 
 def encode_into(
-    parts: list[bytes], results: Sequence[Any], first: int, protocol: int, budget_bytes: int
+    parts: list[bytes], results: list[Any], first: int, protocol: int, budget_bytes: int
 ) -> tuple[int, int]:
-    """Append the replies of `results[first:]`.
+    """Append the replies of `results[first:]` until the budget, which is positive, is spent.
 
-    Returns how many results are done by then, and the budget left. Stops early when the large
-    results have used up `budget_bytes`, so that a pipeline of reads of large values is not copied
-    into one buffer at once; at least one result is encoded, or a part of a `LongReply`. Where
-    `results` is a list, such a reply takes the place of a very long string in it.
+    Returns how many results are done by then, and the budget left. A result that is only begun is
+    replaced by its `Encoder`, and the next call resumes there.
     """
-    container = results
     if results and type(results[-1]) is str and results.count(OK) == len(results):
         # Nothing but writes: a common pipeline.
         parts.append(_LINES[OK] * (len(results) - first))
         return len(results), budget_bytes
     null = b"$-1\r\n" if protocol == 2 else b"_\r\n"
-    if first:
-        results = results[first:]
-    done = first
-    for value in results:
-        kind = type(value)
-        done += 1
-        if kind is str:
+    for at in range(first, len(results)):
+        value: object = results[at]
+        if type(value) is str:
             parts.append(_LINES.get(value) or _line(value))
-        elif kind is bytes:
-            size = len(value)
-            if size > STRING_BYTES_MAX and type(container) is list:
-                reply = LongReply(_string_chunks(value), size)
-                container[done - 1] = reply
-                parts.append(reply.take())
-                return done - 1, 0
+        elif type(value) is bytes and len(value) <= CHUNK_BYTES:
             parts.append(_bulk(value))
-            if size > RESULT_BYTES_LARGE:
-                budget_bytes -= size
-        elif kind is int:
+            budget_bytes -= len(value)
+        elif type(value) is int:
             parts.append(b":%d\r\n" % value)
         elif value is None:
             parts.append(null)
-        elif kind is LongReply:
-            parts.append(value.take())
-            if not value.is_encoded:
-                return done - 1, 0
         else:
-            budget_bytes -= _encode_other(parts, value, protocol)
+            encoder = value if isinstance(value, Encoder) else Encoder(value, protocol)
+            budget_bytes = encoder.write(parts, budget_bytes)
+            if encoder.is_suspended:
+                results[at] = encoder
+                return at, 0
         if budget_bytes <= 0:
-            break
-    return done, budget_bytes
+            return at + 1, budget_bytes
+    return len(results), budget_bytes
+
+
+class Encoder(LongResult):
+    """Encodes any result incrementally, and frees the pages of its arrays as it goes.
+
+    When the budget is spent, every unfinished string and array leaves a frame on the stack: the
+    value, the position to resume at, the parity of the positions that begin a pair, the protocol.
+    """
+
+    __slots__ = ("_budget_bytes", "_protocol", "_stack", "is_suspended")
+
+    def __init__(self, result: object, protocol: int) -> None:
+        self._stack: list[tuple[Any, int, int, int]] = [(result, _NOT_BEGUN, _NO_PAIRS, protocol)]
+        self._protocol = protocol
+        self._budget_bytes = 0
+        self.is_suspended = False
+        """Whether a part of the reply is written, and another is left."""
+
+    @staticmethod
+    def of_array(count: int, results: list[Any], protocols: list[int]) -> Encoder:
+        """Encode results, each in its own protocol version, as an array of `count` replies."""
+        encoder = Encoder(Encoded(b"*%d\r\n" % count), 2)
+        for at, result in enumerate(results):
+            encoder._stack.append((result, _NOT_BEGUN, _NO_PAIRS, protocols[at]))
+        encoder._stack.reverse()
+        return encoder
+
+    def pieces(self) -> list[Any]:
+        """Return the values that it still holds; see `freeing`."""
+        return [frame[0] for frame in self._stack]
+
+    def size_bytes(self) -> int:
+        """See `held_bytes`."""
+        return held_bytes(self.pieces())
+
+    def write(self, parts: list[bytes], budget_bytes: int) -> int:
+        """Append the next bytes of the reply; return the budget left."""
+        stack, self._budget_bytes = self._stack, budget_bytes
+        while stack and self._budget_bytes > 0:
+            value, at, pairs, self._protocol = stack.pop()
+            depth = len(stack)
+            if at == _NOT_BEGUN:
+                self._value(parts, value)
+            elif isinstance(value, bytes):
+                self._raw(parts, value, at)
+            elif isinstance(value, PagedArray):
+                self._pages(parts, value, at, pairs)
+            else:
+                self._items(parts, value, at, pairs)
+            if len(stack) > depth:
+                stack[depth:] = stack[depth:][::-1]  # the innermost frame was pushed first
+        self.is_suspended = len(stack) > 0
+        return self._budget_bytes
+
+    def _suspend(self, value: object, at: int, pairs: int = _NO_PAIRS) -> None:
+        self._stack.append((value, at, pairs, self._protocol))
+        self._budget_bytes = 0
+
+    def _value(self, parts: list[bytes], value: object) -> None:
+        self._budget_bytes -= VALUE_BYTES
+        if type(value) is bytes and len(value) <= CHUNK_BYTES:
+            parts.append(_bulk(value))
+            self._budget_bytes -= len(value)
+        elif type(value) is str:
+            parts.append(_LINES.get(value) or _line(value))
+        elif type(value) is int:
+            parts.append(b":%d\r\n" % value)
+        elif isinstance(value, list):
+            self._list(parts, value)
+        elif isinstance(value, bytes):
+            self._string(parts, value)
+        elif isinstance(value, PagedArray) and value.is_stored:
+            self._pages(parts, value, 0, self._header(parts, value.mark, value.count, 0))
+        elif isinstance(value, LongResult):
+            self._value(parts, value.whole())
+        elif isinstance(value, dict):
+            self._list(parts, [MAP, *[each for pair in value.items() for each in pair]])
+        elif isinstance(value, tuple):
+            self._list(parts, [*value])
+        else:
+            parts.append(_scalar(value, self._protocol > 2))
+
+    def _string(self, parts: list[bytes], value: bytes) -> None:
+        if type(value) is Encoded:
+            self._raw(parts, value, 0)
+            return
+        is_text = type(value) is Verbatim and self._protocol > 2
+        parts.append(b"=%d\r\ntxt:" % (len(value) + 4) if is_text else b"$%d\r\n" % len(value))
+        self._raw(parts, value, 0)
+        if len(value) > CHUNK_BYTES:
+            self._suspend(b"\r\n", 0)
+        else:
+            parts.append(b"\r\n")
+
+    def _raw(self, parts: list[bytes], data: bytes, at: int) -> None:
+        parts.append(data[at : at + CHUNK_BYTES])
+        self._budget_bytes -= len(data) - at
+        if len(data) - at > CHUNK_BYTES:
+            self._suspend(data, at + CHUNK_BYTES)
+
+    def _list(self, parts: list[bytes], values: list[Any]) -> None:
+        mark: object = values[0] if values else None
+        if type(mark) is not str or mark not in _MARKS:
+            is_set = self._protocol > 2 and type(values) is SetReply
+            parts.append(b"~%d\r\n" % len(values) if is_set else b"*%d\r\n" % len(values))
+            self._items(parts, values, 0, _NO_PAIRS)
+        elif mark == NO_ARRAY:
+            parts.append(b"_\r\n" if self._protocol > 2 else b"*-1\r\n")
+        elif mark == NUMBER:
+            parts.append(b",%b\r\n" % values[1] if self._protocol > 2 else _bulk(values[1]))
+        else:
+            self._items(parts, values, 1, self._header(parts, mark, len(values) - 1, 1))
+
+    def _header(self, parts: list[bytes], mark: str, count: int, first: int) -> int:
+        """Append the header of an array. Return `first` if its pairs are arrays themselves."""
+        is_new = self._protocol > 2
+        if mark == (PAIRS if is_new else BY_KEY):
+            parts.append(b"*%d\r\n" % (count // 2))
+            return first
+        if is_new and mark in (MAP, BY_KEY):
+            parts.append(b"%%%d\r\n" % (count // 2))
+        else:
+            parts.append(b"~%d\r\n" % count if is_new and mark == SET else b"*%d\r\n" % count)
+        return _NO_PAIRS
+
+    def _items(self, parts: list[bytes], values: list[Any], first: int, pairs: int) -> None:
+        for at in range(first, len(values)):
+            if self._budget_bytes <= 0:
+                self._suspend(values, at, pairs)
+                return
+            if at & 1 == pairs:
+                parts.append(b"*2\r\n")
+            self._value(parts, values[at])
+
+    def _pages(self, parts: list[bytes], array: PagedArray, index: int, pairs: int) -> None:
+        while self._budget_bytes > 0:
+            page = array.take_page(index)
+            if not page:
+                return
+            self._items(parts, page, 0, pairs)
+            index += 1
+            if pairs != _NO_PAIRS:
+                pairs = (pairs + len(page)) & 1
+        self._suspend(array, index, pairs)
+
+
+def held_bytes(replies: list[Any]) -> int:
+    """Estimate what replies hold in memory."""
+    total = 0
+    for reply in replies:
+        if isinstance(reply, bytes):
+            total += len(reply)
+        elif isinstance(reply, list) and reply:
+            sample = reply[:: len(reply) // _SAMPLE | 1]  # odd, to see both halves of pairs
+            total += held_bytes(sample) * len(reply) // len(sample)
+        elif isinstance(reply, LongResult):
+            total += reply.size_bytes()
+    return total
 
 
 def _bulk(value: bytes) -> bytes:
     """Return a bulk string. Compiled code formats it much faster if it knows the type."""
     return b"$%d\r\n%b\r\n" % (len(value), value)
-
-
-def _string_chunks(value: bytes) -> Iterator[bytes]:
-    """Yield the parts of a bulk string that is longer than one."""
-    yield b"$%d\r\n%b" % (len(value), value[:STRING_BYTES_MAX])
-    for begin in range(STRING_BYTES_MAX, len(value), STRING_BYTES_MAX):
-        yield value[begin : begin + STRING_BYTES_MAX]
-    yield b"\r\n"
-
-
-def _append_marked(parts: list[bytes], value: Sequence[Any], protocol: int) -> None:
-    """Encode what follows the mark of a list; see `rafter_kv.results`."""
-    mark, size = value[0], len(value) - 1
-    if mark == NO_ARRAY:
-        parts.append(b"_\r\n" if protocol > 2 else b"*-1\r\n")
-        return
-    if mark == NUMBER:
-        text = value[1]
-        parts.append(b",%b\r\n" % text if protocol > 2 else _bulk(text))
-        return
-    if protocol == 2:
-        parts.append(b"*%d\r\n" % (size // 2 if mark == BY_KEY else size))
-    elif mark in (MAP, BY_KEY):
-        parts.append(b"%%%d\r\n" % (size // 2))
-    elif mark == SET:
-        parts.append(b"~%d\r\n" % size)
-    else:
-        parts.append(b"*%d\r\n" % (size // 2))
-    has_pairs = mark == PAIRS if protocol > 2 else mark == BY_KEY
-    for at in range(1, size + 1):
-        if has_pairs and at % 2:
-            parts.append(b"*2\r\n")
-        _append_item(parts, value[at], protocol)
 
 
 def error_text(data: bytes) -> str:
@@ -144,65 +258,16 @@ def _line(value: str) -> bytes:
     return value.encode("utf-8", "surrogateescape") + b"\r\n"
 
 
-def _encode_other(parts: list[bytes], value: object, protocol: int) -> int:
-    """Append the reply of any result; return what it counts towards the budget."""
-    values: list[bytes] = []
-    if isinstance(value, Portions):
-        value = value.whole()
-    _append(values, value, protocol)
-    encoded = b"".join(values)
-    parts.append(encoded)
-    size = len(encoded) if len(encoded) > RESULT_BYTES_LARGE else 0
-    return size + VALUE_BYTES * len(values) if isinstance(value, list) else size
-
-
-def _append_item(parts: list[bytes], item: object, protocol: int) -> None:
-    """Do as `_append`, and quickly for what most arrays are made of."""
-    if type(item) is bytes:
-        parts.append(_bulk(item))
-    elif type(item) is str:
-        parts.append(_LINES.get(item) or _line(item))
-    elif type(item) is int:
-        parts.append(b":%d\r\n" % item)
-    elif type(item) is list and item and type(item[0]) is bytes:  # most nested arrays
-        items: list[object] = item
-        parts.append(b"*%d\r\n" % len(items))
-        for each in items:
-            _append_item(parts, each, protocol)
-    else:
-        _append(parts, item, protocol)
-
-
-def _append(parts: list[bytes], value: object, protocol: int) -> None:
-    is_new = protocol > 2
-    match value:
-        case list() | tuple():
-            if value and type(value[0]) is str and value[0] in _MARKS:
-                _append_marked(parts, value, protocol)
-                return
-            sign = b"~" if is_new and type(value) is SetReply else b"*"
-            parts.append(b"%b%d\r\n" % (sign, len(value)))
-            for item in value:
-                _append_item(parts, item, protocol)
-        case float():
-            text = double_text(value)
-            parts.append(b",%b\r\n" % text if is_new else _bulk(text))
-        case Verbatim():
-            parts.append(b"=%d\r\ntxt:%b\r\n" % (len(value) + 4, value) if is_new else _bulk(value))
-        case bytes():
-            parts.append(_bulk(value))
-        case str():
-            parts.append(_line(value))
-        case bool():
-            parts.append((b"#t\r\n" if value else b"#f\r\n") if is_new else b":%d\r\n" % value)
-        case int():
-            parts.append(b":%d\r\n" % value)
-        case None:
-            parts.append(b"_\r\n" if is_new else b"$-1\r\n")
-        case dict():
-            parts.append(b"%%%d\r\n" % len(value) if is_new else b"*%d\r\n" % (2 * len(value)))
-            for key, item in value.items():
-                _append(parts, key, protocol)
-                _append(parts, item, protocol)
-        case _:
-            raise TypeError(f"{type(value).__name__} is no result of a command")
+def _scalar(value: object, is_new: bool) -> bytes:
+    if value is None:
+        return b"_\r\n" if is_new else b"$-1\r\n"
+    if isinstance(value, float):
+        text = double_text(value)
+        return b",%b\r\n" % text if is_new else _bulk(text)
+    if isinstance(value, bool) and is_new:
+        return b"#t\r\n" if value else b"#f\r\n"
+    if isinstance(value, int):
+        return b":%d\r\n" % value
+    if isinstance(value, str):
+        return _line(value)
+    raise TypeError(f"{type(value).__name__} is no result of a command")

@@ -12,7 +12,7 @@ from rafter_kv.results import (
     NUMBER,
     PAIRS,
     SET,
-    Portions,
+    LongResult,
     Result,
     printable,
 )
@@ -64,7 +64,7 @@ class TableBuilder:
             return result if protocol == 3 else int(result)
         if type(result) is float:
             return self._double(double_text(result), protocol)
-        if isinstance(result, Portions):
+        if isinstance(result, LongResult):
             result = result.whole()
         if isinstance(result, dict):
             result = [MAP, *(part for pair in result.items() for part in pair)]

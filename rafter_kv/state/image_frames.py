@@ -26,7 +26,7 @@ from rafter_core.long_bytes import (
 )
 from rafter_core.long_unpacking import unpacking
 from rafter_core.sessions.served_machine import SnapshotError
-from rafter_kv.results import LongList, finish
+from rafter_kv.results import PagedArray, finish
 from rafter_kv.state.giving_way import give_way
 from rafter_kv.state.removed import free
 
@@ -43,7 +43,7 @@ Body = Sequence[Piece]
 
 
 def body_of(frame: list[Any]) -> Body:
-    """Pack a frame of any size. A `LongList` in it becomes the list that it stands for."""
+    """Pack a frame of any size. A `PagedArray` in it becomes the list that it stands for."""
     pieces: list[Piece] = []
     short = bytearray()
     _pack(frame, pieces, short)
@@ -52,8 +52,8 @@ def body_of(frame: list[Any]) -> Body:
 
 def _pack(item: object, pieces: list[Piece], short: bytearray) -> None:
     """Add an item to `short`, which follows `pieces`."""
-    if isinstance(item, (list, LongList)):
-        parts = item.parts() if isinstance(item, LongList) else [item]
+    if isinstance(item, (list, PagedArray)):
+        parts = [[*item.mark], *item.pages()] if isinstance(item, PagedArray) else [item]
         short += array_header(sum(map(len, parts)))
         for part in parts:
             give_way()
@@ -75,7 +75,7 @@ def free_frame(frame: list[Any]) -> None:
     batches = frame.pop()
     if isinstance(batches, list):
         lists = [results for results in batches if isinstance(results, list)]
-        found = [each for batch in lists for each in batch if isinstance(each, (list, LongList))]
+        found = [each for batch in lists for each in batch if isinstance(each, (list, PagedArray))]
         del batches, lists
         free(found)
 

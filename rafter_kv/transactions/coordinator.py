@@ -14,7 +14,7 @@ from typing import Final
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
+from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.front_end import Groups
 from rafter_kv.front_end.jobs import Job

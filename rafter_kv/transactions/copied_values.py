@@ -14,7 +14,11 @@ from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import Base, Overlay
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.machine.effects import begin_command
-from rafter_kv.results import Portions, Result, is_error
+from rafter_kv.results import (
+    LongResult,
+    Result,
+    is_error,
+)
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.state.key_changes import FLUSHED
 from rafter_kv.state.keyspace import KeySpace
@@ -80,7 +84,7 @@ class CopiedValues(Base):
         if not isinstance(payload, bytes):
             return None, None
         restored = begin_command(self._scratch, restoring(key, payload, deadline_ms), now_ms)
-        if isinstance(restored, Portions):
+        if isinstance(restored, LongResult):
             restored = self._fiber.finish(restored.in_slices())
         if is_error(restored):
             raise ScriptStopped(TOO_LARGE)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from rafter_kv.command_spec import CommandSpec, Joining, Routing
+from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.event_scope import EVENTS_LEVEL, as_one_command
 from rafter_kv.data_commands.slot_scan import Round, scan_now
 from rafter_kv.data_commands.sorted_set_encoding import converting
@@ -14,8 +14,12 @@ from rafter_kv.data_commands.sorting import has_valid_options
 from rafter_kv.data_commands.stream_reading import DOLLAR_IN_GROUP, ReadRequest
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.data_commands.waiting import POPS
-from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
-from rafter_kv.dispatch.many_members import COMBINES, parts_of
+from rafter_kv.dispatch.splitter import (
+    ARGUMENTS_PER_PART_MAX,
+    SPLIT_BY_KEYS,
+    is_malformed,
+    splitting,
+)
 from rafter_kv.evaluation.evaluator import slots_of
 from rafter_kv.evaluation.overlay import Overlay, size_of
 from rafter_kv.front_end.reply_slot import Combine, combine_arrays, combine_sum
@@ -43,7 +47,6 @@ _TOO_MANY_KEYS: Final = "-ERR The command needs too many keys of other groups; n
 _SHORT_BYTES: Final = 8 << 10
 _ROUND_BYTES: Final = 256 << 10
 """Queued commands are sent when they add up to this."""
-_SPLIT: Final = (Routing.SPLIT_SUM, Routing.SPLIT_ARRAY, Routing.SAME_GROUP)
 
 Take = Callable[[Result], None]
 
@@ -82,19 +85,12 @@ class Dispatcher:
     def submit(self, database: int, spec: CommandSpec, command: list[bytes], take: Take) -> None:
         """Do as `execute`, but `take` may get the result as late as the next `flush`."""
         is_large = len(command) > ARGUMENTS_PER_PART_MAX
-        if is_large and spec.division is not None:
-            group, joining = self.group_of(command[spec.first_key]), spec.division.joining
-            parts = self._fiber.finish(parts_of(spec.division, command))
-            combine = combine_arrays if joining is Joining.ARRAY else COMBINES[joining]
-            sent = self._as_one(parts, ()) if spec.is_write else parts
-            results = self.ask(database, [(group, part) for part in sent])
-            take(_combined(results if sent is parts else results[1:-1], combine))
+        if is_large and (spec.division is not None or spec.routing in SPLIT_BY_KEYS):
+            take(self._split(database, spec, command))
         elif spec.routing is Routing.KEY:
             self.queue(self.group_of(command[spec.first_key]), database, command, take)
         elif spec.is_keyless:
             take(self._on_all_keys(database, spec, command))
-        elif is_large and spec.routing in _SPLIT:
-            take(self._split(database, spec, command))
         else:
             groups = groups_of(self._group_by_slot, spec, command)
             if groups is not None and len(groups) <= 1:
@@ -149,7 +145,7 @@ class Dispatcher:
     # Keys of several groups -------------------------------------------------------------------
 
     def _across(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
-        if spec.routing in _SPLIT:
+        if spec.routing in SPLIT_BY_KEYS:
             return self._split(database, spec, command)
         if spec.name in POPS:
             return self._pop(database, spec, command)
@@ -165,30 +161,19 @@ class Dispatcher:
             copied.close()
 
     def _split(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
-        """Give each group its keys of DEL, EXISTS, MGET, MSET or their like."""
-        name, step = spec.name, spec.key_step
-        if (len(command) - 1) % step:
-            return wrong_arity(name)
-        if name == b"MSETNX":
+        """Execute a command as subcommands; see `rafter_kv.dispatch.splitter`."""
+        if is_malformed(spec, command):
+            return wrong_arity(spec.name)
+        if spec.name == b"MSETNX":
             if self._split(database, DATA_COMMANDS[b"EXISTS"], [b"EXISTS", *command[1::2]]):
                 return 0
             self._split(database, DATA_COMMANDS[b"MSET"], command)
             return 1
-        parts: list[tuple[int, list[bytes]]] = []
-        last_part: dict[int, int] = {}
-        part_of_key: list[int] = []
-        for at in range(1, len(command), step):
-            group = self.group_of(command[at])
-            if group not in last_part or len(parts[last_part[group]][1]) > ARGUMENTS_PER_PART_MAX:
-                last_part[group] = len(parts)
-                parts.append((group, [name]))
-            parts[last_part[group]][1].extend(command[at : at + step])
-            part_of_key.append(last_part[group])
-            self._fiber.spend(2)
-        combine: Combine = combine_sum if spec.routing is Routing.SPLIT_SUM else _first
-        if spec.routing is Routing.SPLIT_ARRAY:
-            combine = partial(_in_key_order, part_of_key)
-        return _combined(self.ask(database, parts), combine)
+        level = self._participants.front_end.feature_level
+        split = self._fiber.finish(splitting(spec, command, self._group_by_slot, level))
+        parts = [(group, part) for group, parts in split.by_group.items() for part in parts]
+        results = self.ask(database, parts)
+        return _combined(results[1:-1] if split.is_enclosed else results, split.combine)
 
     def _pop(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
         keys, narrowed = spec.keys(command), [*command]
@@ -323,11 +308,6 @@ def _combined(results: list[Result], combine: Combine) -> Result:
 
 def _first(results: list[Result]) -> Result:
     return results[0]
-
-
-def _in_key_order(part_of_key: list[int], results: list[Any]) -> Result:
-    values = [iter(result) for result in results]
-    return [next(values[part]) for part in part_of_key]
 
 
 def _joined_streams(results: list[Any]) -> Result:

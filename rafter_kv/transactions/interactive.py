@@ -13,8 +13,13 @@ from rafter_kv.evaluation.script_run import ELAPSED_FACTOR, ScriptEnvironment, S
 from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.steps import ABORTED, BEHIND_SCRIPT, HELD, TOO_LATE
-from rafter_kv.resp.long_array import LongArray
-from rafter_kv.results import OK, OUT_OF_MEMORY, Portions, Result, in_parts
+from rafter_kv.results import (
+    OK,
+    OUT_OF_MEMORY,
+    PagedArray,
+    Result,
+    in_parts,
+)
 from rafter_kv.script_requests import CROSS_GROUP, EFFECTS_LEVEL, LOCKED_KEYS_MAX, RUN
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.slot_table import MOVED
@@ -238,14 +243,12 @@ class InteractiveTransaction:
 
     def _reply(self, job: Job, result: Result) -> Result:
         """Return a result for the client: a long array is encoded as the client reads it."""
-        parted: Result = self.fiber.finish(in_parts(result)) if isinstance(result, list) else result
-        if not isinstance(parted, Portions):
-            return parted
-        array = LongArray(parted.mark)
-        for position, values in parted.pieces_to_send():
-            array.take(position, values)
-            self.fiber.spend(8)
-        return array.result(job.slot.protocol, job.slot.reads_values())
+        if isinstance(result, list) and not job.slot.reads_values():
+            result = self.fiber.finish(in_parts(result))
+        elif isinstance(result, PagedArray):
+            is_read = job.slot.reads_values()
+            result = self.fiber.finish(result.in_slices() if is_read else result.stored())
+        return result
 
 
 def _lacks_memory(data: ClusterData, step: Step) -> bool:

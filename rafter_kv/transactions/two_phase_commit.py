@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.reply_slot import REPLY_LOST, CommandSource, Replies
 from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults
 from rafter_kv.machine.steps import (
     ABORTED,
@@ -47,7 +47,6 @@ _SOUGHT_MILLISECONDS: Final = 1000
 TOO_MANY: Final = "-BUSY Too many transactions over several groups; nothing was executed"
 _TOO_SLOW: Final = "-BUSY The transaction took too long to begin; nothing was executed"
 NO_ANSWER: Final = "-CLUSTERDOWN No answer from the leader of a key's group; nothing was executed"
-_REPLY_LOST: Final = "-TIMEOUT The transaction was executed, but this reply is lost"
 
 
 class GroupPart:
@@ -302,7 +301,7 @@ class _Across:
         if self._end is not None:
             is_told = outcome == OK
             count = len(part.commands)
-            part.deliver(results[len(results) - count :] if is_told else [_REPLY_LOST] * count)
+            part.deliver(results[len(results) - count :] if is_told else [REPLY_LOST] * count)
         if not self._waiting:
             if self._failure is None:
                 self._lanes.forget(self._home, self._number)

@@ -16,12 +16,10 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices, Work
 from rafter_kv.balancing.quorum_risks import Redundancy
 from rafter_kv.front_end.reply_slot import ReplySlot
-from rafter_kv.resp.marked_values import encoded
 from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import Registry
 from rafterd.clients.status_report import (
     MapView,
-    encode_in_slices,
     is_valid_report,
     local_report,
     redundancy_of,
@@ -187,6 +185,5 @@ class StatusGatherer:
             reports,
             self._shared,
         )
-        text = yield from encode_in_slices(reply, slot.protocol)
-        deliver((slot,), (position,), (encoded(text),))
+        deliver((slot,), (position,), (dict(reply.items()),))
         self._schedule()

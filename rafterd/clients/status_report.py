@@ -13,7 +13,6 @@ import msgspec
 
 from rafter_core import NO_NODE
 from rafter_kv.balancing.quorum_risks import Redundancy, Replicas
-from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.registry import NodeInfo, Registry
@@ -248,22 +247,6 @@ def _group_rows(
         rows.append(found)
         yield STEPS_OF_ROW * len(found)
     return rows
-
-
-def encode_in_slices(reply: dict[bytes, Any], protocol: int) -> Generator[int, None, bytes]:
-    """Return the bytes of a reply whose values may be long lists of rows."""
-    # What RESP3 has as a map is an array in RESP2.
-    parts = [b"%%%d\r\n" % len(reply) if protocol > 2 else b"*%d\r\n" % (2 * len(reply))]
-    for key, value in reply.items():
-        parts.append(encode(key, protocol))
-        if not isinstance(value, list):
-            parts.append(encode(value, protocol))
-            continue
-        parts.append(b"*%d\r\n" % len(value))
-        for row in value:
-            parts.append(encode(row, protocol))
-            yield STEPS_OF_ROW * len(row)
-    return b"".join(parts)
 
 
 def _known_level(report: list[Any]) -> int:

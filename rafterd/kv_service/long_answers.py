@@ -5,8 +5,7 @@ from typing import Any
 from rafter_core.slices import STEPS_PER_SLICE, Work, slice_end
 from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.resp.long_array import LongArray
-from rafter_kv.results import PORTION, LongCommand, Portions
+from rafter_kv.results import PAGE, LongCommand, LongResult, PagedArray
 from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.outbound import OutboundBatch
 from rafterd.library.routing.requests import Reply, ReplyStatus, Request
@@ -79,10 +78,10 @@ def answer_portions(
     is_last: bool = True,
     status: ReplyStatus = ReplyStatus.DONE,
 ) -> Work:
-    """Do as `answer` for results of which some are `Portions`: these go in pieces."""
+    """Do as `answer` for results of which some are long: arrays go page by page."""
     done = 0
     for at, found in enumerate(results):
-        if not isinstance(found, Portions):
+        if not isinstance(found, LongResult):
             continue
         if done < at:
             service.answer(request, status, results[done:at], start + done, is_last=False)
@@ -90,15 +89,15 @@ def answer_portions(
         result: Any = found
         if isinstance(found, LongCommand):
             result = yield from service.with_signs(found.executed(), [request], start + at)
-        if not isinstance(result, Portions):
+        if not isinstance(result, PagedArray):
             service.answer(request, status, [result], start + at, is_last=False)
             continue
-        portion = [PORTION, result.mark, 0, []]
-        service.answer(request, status, [portion], start + at, is_last=False)
-        for position, values in result.pieces_to_send():
+        page = [PAGE, result.mark, 0, []]
+        service.answer(request, status, [page], start + at, is_last=False)
+        for position, values in result.wire_pages():
             if values:
-                portion = [PORTION, result.mark, position, values]
-                service.answer(request, status, [portion], start + at, is_last=False)
+                page = [PAGE, result.mark, position, values]
+                service.answer(request, status, [page], start + at, is_last=False)
             yield max(STEPS_PER_SLICE, len(values))
         machine.let_go_of_source(result)
     service.answer(request, status, results[done:], start + done, is_last)
@@ -111,22 +110,22 @@ def take_long_results(machine: KeyValueMachine) -> bool:
 
 
 def take_portion(outbound: OutboundBatch, reply: Reply) -> bool:
-    """Take a piece of a reply if it is a portion of one result; tell whether it is."""
-    portion = reply.results[0] if len(reply.results) == 1 else None
-    if type(portion) is not list or not portion or portion[0] != PORTION:
+    """Take a piece of a reply if it is a page of one result; return whether it is."""
+    page = reply.results[0] if len(reply.results) == 1 else None
+    if type(page) is not list or not page or page[0] != PAGE:
         return False
-    _, mark, position, values = portion
+    _, mark, position, values = page
     results = outbound.results
     if not position:
         if not reply.start:
             results.clear()
         if reply.start == len(results):
             _end_array(outbound, reply.start - 1)
-            results.append(LongArray(mark))
+            results.append(PagedArray(mark))
     if reply.start == len(results) - 1:
         array = results[-1]
-        if isinstance(array, LongArray):
-            array.take(position, values)
+        if isinstance(array, PagedArray):
+            array.receive(position, values)
     return True
 
 
@@ -141,5 +140,5 @@ def _end_array(outbound: OutboundBatch, position: int) -> None:
     """Make the result of an array whose pieces have all arrived, if there is such an array."""
     if 0 <= position < len(outbound.slots):
         array, slot = outbound.results[position], outbound.slots[position]
-        if isinstance(array, LongArray) and isinstance(slot, Replies):
-            outbound.results[position] = array.result(slot.protocol, slot.reads_values())
+        if isinstance(array, PagedArray) and isinstance(slot, Replies):
+            outbound.results[position] = array.whole() if slot.reads_values() else array.result()

@@ -19,7 +19,7 @@ from rafter_kv.machine.effects import EFFECTS, pack_effects, time_of
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import HELD, TOGETHER, keys_of, step_of
 from rafter_kv.machine.wall_times import in_group_time
-from rafter_kv.results import CHANGED, OK, Arguments, CommandError, Portions, Result, in_parts
+from rafter_kv.results import CHANGED, OK, Arguments, CommandError, PagedArray, Result, in_parts
 from rafter_kv.script_requests import (
     CALL,
     CLOSE,
@@ -210,7 +210,7 @@ class Workspaces(LocalWorkspaces):
             results[0] = [workspace.token, int(evaluator.overlay.written_bytes > 0)]
         except (CommandError, ScriptStopped) as error:
             results = [error.line] * len(commands)
-        if any(isinstance(result, Portions) for result in results):
+        if any(isinstance(result, PagedArray) for result in results):
             fiber.finish(answer_portions(service, service.machine, request, results))
         else:
             service.answer(request, ReplyStatus.DONE, results)
@@ -258,8 +258,8 @@ class Workspaces(LocalWorkspaces):
             command = in_group_time(command, evaluator.ahead_ms)
         result, fiber = evaluator.execute(database, command), evaluator.overlay.fiber
         evaluator.check_size()
-        if isinstance(result, Portions):
-            return fiber.finish(result.kept())
+        if isinstance(result, PagedArray):
+            return fiber.finish(result.stored())
         if isinstance(result, list) and command[0] in (RUN, b"KEYS"):
             parted: Result = fiber.finish(in_parts(result))
             return parted

@@ -14,7 +14,7 @@ from rafter_core.slices import Slices
 from rafter_kv.front_end.message_hub import CHANNEL, KINDS
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.front_end.tracked_keys import TrackedKeys
-from rafter_kv.pubsub.local_hub import LocalHub, array_of_names, counted_names
+from rafter_kv.pubsub.local_hub import LocalHub, counted_names
 from rafter_kv.results import Result
 from rafter_transport.payload import PayloadError
 from rafterd.library.counters import Counter
@@ -99,7 +99,7 @@ class MessageExchange(LocalHub):
         """Answer the names of a kind with at least one subscriber that match a pattern."""
         return self._surveys.find_names(
             self._others.subscribed(),
-            kind, pattern, lambda found: array_of_names([*found]), slot, position,
+            kind, pattern, lambda found: [*found], slot, position,
         )  # fmt: skip
 
     def count_names(self, kind: int, slot: ReplySlot, position: int) -> Result:

@@ -22,7 +22,7 @@ from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER, keys_of
 from rafter_kv.resp.reply_encoding import encode
-from rafter_kv.results import Portions, Result
+from rafter_kv.results import LongResult, Result
 from tests.differential.everything import CONTAINERS, Commands
 from tests.fuzz.command_examples import EXAMPLES, EXTREMES
 from tests.fuzz.redis_formats import body_seeds
@@ -61,7 +61,7 @@ class Follower:
         )
         assert isinstance(outcomes, list)
         result: Result = outcomes[0].results[1] if outcomes[0].results else None
-        result = result.whole() if isinstance(result, Portions) else result
+        result = result.whole() if isinstance(result, LongResult) else result
         for protocol in (2, 3):
             encode(msgpack.unpackb(msgpack.packb(result)), protocol)
         return result

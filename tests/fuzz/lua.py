@@ -16,7 +16,11 @@ import sys
 import msgpack
 
 from rafter_kv.resp.reply_encoding import encode
-from rafter_kv.results import CommandError, Portions, Result
+from rafter_kv.results import (
+    CommandError,
+    LongResult,
+    Result,
+)
 from rafter_kv.scripting.runtime import ScriptStopped, load_script
 from tests.fuzz.lua_scripts import COSTLY_STATEMENTS, UNCOUNTED_STATEMENTS, generate
 from tests.kv.scripting.kit import NOW_MS, Group
@@ -43,7 +47,7 @@ def apply_level1(script: bytes) -> tuple[bytes, int]:
     group = Group()
     group.machines[0].scripts.steps_max = 1_000_000
     result = group.run("EVAL", script, 1, "key", "1", "x")
-    whole = result.whole() if isinstance(result, Portions) else result
+    whole = result.whole() if isinstance(result, LongResult) else result
     return _sent(whole), group.machines[0].hash()
 
 

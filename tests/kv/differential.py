@@ -12,7 +12,7 @@ from rafter_core.state_machine import Update
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.resp.reply_encoding import encode
-from rafter_kv.results import Portions, Result
+from rafter_kv.results import LongResult, Result
 from rafter_kv.state.databases import MARKS
 from tests.differential.replies import are_alike
 from tests.differential.trees import parse
@@ -57,7 +57,7 @@ class Pair:
             result: Result = outcomes[0].results[0]
         else:
             (result,) = self.machine.lookup(([command], self.now_ms))
-        return result.whole() if isinstance(result, Portions) else result
+        return result.whole() if isinstance(result, LongResult) else result
 
     def theirs(self, command: Sequence[bytes]) -> bytes:
         """Execute one command in the real server alone; return the text of its reply."""

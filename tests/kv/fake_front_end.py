@@ -40,7 +40,13 @@ from rafter_kv.machine.effects import EFFECTS, MESSAGES, begin_command, replay
 from rafter_kv.machine.steps import TOGETHER, TRANSACTION, VERSION, WATCH
 from rafter_kv.password import Password
 from rafter_kv.pubsub.local_hub import LocalHub
-from rafter_kv.results import CHANGED, OK, Arguments, Portions, finish
+from rafter_kv.results import (
+    CHANGED,
+    OK,
+    Arguments,
+    LongResult,
+    finish,
+)
 from rafter_kv.script_requests import EFFECTS_LEVEL, has_scripts
 from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.server_commands.client_questions import client_answers
@@ -356,7 +362,7 @@ class FakeFrontEnd:
             result = finish(replay(self.databases[group], plain, self._publish))
         else:
             result = begin_command(keyspace, plain, now_ms)
-        if isinstance(result, Portions):
+        if isinstance(result, LongResult):
             result = result.whole()
         if (FLUSHED, b"") in changes:
             self.tracked_keys.flushed()

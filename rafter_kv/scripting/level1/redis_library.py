@@ -25,7 +25,7 @@ from rafter_kv.results import (
     Arguments,
     CommandError,
     LongCommand,
-    Portions,
+    LongResult,
     Result,
 )
 from rafter_kv.scripting.conversion import LuaValue
@@ -465,7 +465,7 @@ class RedisLibrary:
 
         Such a result ends a short script, which is then run again, with pauses.
         """
-        if not isinstance(result, Portions):
+        if not isinstance(result, LongResult):
             return result
         if self.pause is None:
             if not isinstance(result, LongCommand):

@@ -14,7 +14,6 @@ from rafter_kv.front_end.key_waiter import KeyWaits
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.front_end.tracked_keys import TrackedKeys
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
-from rafter_kv.resp.marked_values import LongReply
 from rafter_kv.slot_table import founding_table
 from rafter_kv.slots import SLOT_COUNT, slot_of
 from rafter_transport import Registry
@@ -292,7 +291,7 @@ def test_commands_and_status_go_to_router_and_gatherer(bench: Bench) -> None:
     front.request_status(slot, 1)
     while bench.turns:
         bench.turns.pop()()
-    assert isinstance(slot.replies[1], LongReply)
+    assert isinstance(slot.replies[1], dict)
     assert slot.waiting == 1
 
 

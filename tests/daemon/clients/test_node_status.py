@@ -12,7 +12,7 @@ import pytest
 from rafter_core.slices import Slices
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.front_end.reply_slot import ReplySlot
-from rafter_kv.resp.marked_values import LongReply
+from rafter_kv.resp.reply_encoding import encode
 from rafter_transport import Channel, PayloadError, Registry
 from rafter_transport.payload import pack_item, unpack
 from rafterd.clients.node_status import GATHERING_MAX, WAIT_SECONDS, StatusGatherer
@@ -91,9 +91,9 @@ def bench(tmp_path: Path) -> Bench:
 def reply_of(slot: ReplySlot) -> Any:
     assert slot.waiting == 0
     reply = slot.replies[0]
-    if isinstance(reply, LongReply):
+    if isinstance(reply, dict):
         reader = hiredis.Reader()
-        reader.feed(reply.take())
+        reader.feed(encode(reply, slot.protocol))
         reply = slot.replies[0] = reader.gets()
     return reply
 

@@ -8,12 +8,10 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import finish
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport import NodeInfo, Registry
 from rafterd.clients.status_report import (
-    encode_in_slices,
     is_valid_report,
     local_report,
     status_reply,
@@ -158,16 +156,12 @@ def test_unknown_groups_and_states_of_a_later_version_do_no_harm(config: Config)
     assert reply[b"shards"][0][b"state"] == b"unknown"
 
 
-def test_a_long_reply_is_made_in_slices_and_is_the_same_in_both_protocols(config: Config) -> None:
+def test_a_long_reply_is_made_in_slices(config: Config) -> None:
     reports = {1: led_by(1, 4)}
     work = status_reply(
         config, registry_of(config), MapView(), Places(config), reports, SharedState(1, 2)
     )
     assert sum(1 for _ in work) > 2
-    reply = reply_of(config, reports)
-    for protocol in (2, 3):
-        text = finish(encode_in_slices(reply, protocol))
-        assert text == encode(reply, protocol)
 
 
 def test_the_reply_has_the_table_all_groups_and_the_cross_group_rate(

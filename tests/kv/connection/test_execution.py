@@ -51,6 +51,12 @@ def test_large_commands_are_divided_and_executed_with_the_others(server: FakeSer
     assert len(unit) > 5
 
 
+def test_a_large_command_of_one_key_is_not_split_as_if_it_named_many(server: FakeServer) -> None:
+    fields = b" ".join(b"f%d v" % number for number in range(200))
+    with RawClient(server.port) as client:
+        assert execute(client, b"XADD a 1-1 " + fields, b"XLEN a") == b"*2\r\n$3\r\n1-1\r\n:1\r\n"
+
+
 def test_what_only_one_replica_can_tell_is_asked_behind_the_transaction(
     server: FakeServer,
 ) -> None:

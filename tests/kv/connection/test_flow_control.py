@@ -5,6 +5,7 @@ import os
 import socket
 import ssl
 import struct
+import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -17,7 +18,7 @@ import uvloop
 from rafter_kv.connection import client_watch
 from rafter_kv.connection.paced_transport import BACKLOG_BYTES_MAX
 from rafter_kv.front_end.front_end import ClientLimits
-from rafter_kv.resp.long_array import LongArray
+from rafter_kv.results import PagedArray
 from tests.kv.connection.test_connection import client_count, until
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.raw_client import RawClient, request
@@ -74,11 +75,11 @@ def test_large_requests_behind_large_replies_do_not_wait_for_the_client_to_read(
 def test_the_long_reply_of_a_client_that_has_gone_is_freed_in_slices(
     server: FakeServer, is_begun: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    front, array = server.front_end, LongArray()
+    front, arrays, value = server.front_end, [PagedArray()], bytes(100)
     for _ in range(1000):
-        array.add([bytes(100)] * 512)
+        arrays[0].add_page([value] * 512)
     with connected(server) as client:
-        monkeypatch.setattr(front, "execute", lambda *_: array.reply(2))
+        monkeypatch.setattr(front, "execute", lambda *_: arrays.pop())
         server.call(front.hold)
         client.send(GET)
         until(lambda: front.pending_count == 1)
@@ -90,7 +91,7 @@ def test_the_long_reply_of_a_client_that_has_gone_is_freed_in_slices(
     until(lambda: client_count(server) == 0)
     server.call(front.release)
     until(lambda: front.slice_turns > turns + 400)
-    assert array.whole() == []
+    until(lambda: sys.getrefcount(value) < 10)
 
 
 def test_the_same_goes_for_tls(tmp_path: Path) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from rafter_kv.machine.effects import begin_command
-from rafter_kv.results import Portions, Result
+from rafter_kv.results import LongResult, Result
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import KeySpace
 
@@ -17,7 +17,7 @@ SORT names BY nosort GET *->f9,SETNX h v,RENAME h g"""
 
 def run(keyspace: KeySpace, line: str, now_ms: int) -> Result:
     result = begin_command(keyspace, line.encode().split(), now_ms)
-    return result.whole() if isinstance(result, Portions) else result
+    return result.whole() if isinstance(result, LongResult) else result
 
 
 @pytest.mark.parametrize("count", [10, 200])

@@ -1,6 +1,11 @@
 from rafter_kv.data_commands.keys import SCAN_COUNT_MAX
 from rafter_kv.data_commands.table import OPERATIONS
-from rafter_kv.results import INVALID_CURSOR, LongCommand, Portions, Result
+from rafter_kv.results import (
+    INVALID_CURSOR,
+    LongCommand,
+    LongResult,
+    Result,
+)
 from rafter_kv.slots import POSITION_BITS
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import KeySpace
@@ -17,7 +22,7 @@ def scan_all(keyspace: KeySpace, options: bytes) -> tuple[list[Result], int]:
     position, steps = b"0", 0
     while steps == 0 or position != b"0":
         result = run(keyspace, b"SCAN %b%b" % (position, options))
-        result = result.whole() if isinstance(result, Portions) else result
+        result = result.whole() if isinstance(result, LongResult) else result
         assert isinstance(result, list)
         next_position, page = result
         assert isinstance(next_position, bytes)

@@ -27,7 +27,13 @@ from rafter_kv.data_commands.plain_values import keep_parts
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.rdb.payload import load_in_slices
-from rafter_kv.results import LongCommand, LongList, Portions, Result, finish
+from rafter_kv.results import (
+    LongCommand,
+    LongResult,
+    PagedArray,
+    Result,
+    finish,
+)
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.table import Table
@@ -154,7 +160,7 @@ class Replica:
                 except StopIteration as end:
                     outcomes = [end.value]
         (outcome,) = cast("list[list[BatchOutcome]]", outcomes)[0]
-        return [each.whole() if isinstance(each, Portions) else each for each in outcome.results]
+        return [each.whole() if isinstance(each, LongResult) else each for each in outcome.results]
 
 
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -245,11 +251,11 @@ def test_a_read_returns_the_same_as_at_once(line: str, monkeypatch: pytest.Monke
     command = tuple(line.encode().replace(b"XINFO", b"XINFO|STREAM").split())
     monkeypatch.setattr(KeySpace, "chance_of_read", lambda _: Chance(7))
     (result,) = replica.machine.lookup(([command], 0))
-    assert isinstance(result, Portions)
+    assert isinstance(result, LongResult)
     found = result.whole()
     at_once(monkeypatch)
     (expected,) = replica.machine.lookup(([command], 0))
-    assert (expected.whole() if isinstance(expected, Portions) else expected) == found
+    assert (expected.whole() if isinstance(expected, LongResult) else expected) == found
 
 
 @pytest.mark.interpreted
@@ -329,7 +335,7 @@ def test_the_long_result_of_a_write_that_only_reads_is_kept_in_images_too(line: 
     for machine in (leader.machine, other):
         ((status, (result,)),) = finish(machine.update_in_slices(update))
         assert status is BatchStatus.DUPLICATE
-        assert (result.whole() if isinstance(result, Portions) else result) == found
+        assert (result.whole() if isinstance(result, LongResult) else result) == found
 
 
 @pytest.mark.parametrize("is_sliced", [False, True])
@@ -348,7 +354,7 @@ def test_a_long_read_in_a_repeated_batch_does_not_see_the_batch_behind_it(
             finish(machine.update_in_slices(update)) if is_sliced else machine.update([update])[0]
         )
         result = cast("list[BatchOutcome]", outcomes)[0].results[1]
-        seen.append(result.whole() if isinstance(result, Portions) else result)
+        seen.append(result.whole() if isinstance(result, LongResult) else result)
     assert seen[0] == seen[1]
 
 
@@ -367,11 +373,11 @@ def test_what_a_long_pop_has_returned_is_kept_for_a_repetition() -> None:
         ((outcome,),) = cast("list[list[BatchOutcome]]", machine.update([update]))
         assert outcome.status is BatchStatus.DUPLICATE
         (result,) = outcome.results
-        assert (result.whole() if isinstance(result, Portions) else result) == popped
+        assert (result.whole() if isinstance(result, LongResult) else result) == popped
     assert not freed
     replica.run((b"SCARD", b"s1"))
     (kept,) = freed
-    assert isinstance(kept, LongList)
+    assert isinstance(kept, PagedArray)
     assert sum(map(len, kept.pieces())) == 9000
 
 
@@ -430,7 +436,7 @@ def test_a_long_array_of_a_transaction_stays_in_pieces_and_as_it_was_read(line: 
     (expected,) = replica.run(command)
     update = replica.entry((TOGETHER,), command, (b"FLUSHALL",))
     (outcome,) = finish(replica.machine.update_in_slices(update))
-    assert isinstance(outcome.results[1], LongList)
+    assert isinstance(outcome.results[1], PagedArray)
     assert outcome.results[1].whole() == expected
     assert kept_bytes(outcome.results[1:2]) == kept_bytes([expected])
 
@@ -441,8 +447,8 @@ def test_many_places_of_an_element_are_sent_in_short_pieces() -> None:
     (search,) = replica.machine.lookup(([b"LPOS same x COUNT 0".split()], 0))
     assert isinstance(search, LongCommand)
     places = finish(search.executed())
-    assert isinstance(places, LongList)
-    assert max(map(len, places.parts())) <= MEMBERS_AT_ONCE_MAX
+    assert isinstance(places, PagedArray)
+    assert max(map(len, places.pages())) <= MEMBERS_AT_ONCE_MAX
     assert places.whole() == [*range(3000)]
 
 
@@ -451,7 +457,7 @@ def test_the_long_result_of_a_read_is_freed_in_parts() -> None:
     (search,) = replica.machine.lookup(([b"XPENDING x2 g - + 100000".split()], 0))
     assert isinstance(search, LongCommand)
     pending = finish(search.executed())
-    assert isinstance(pending, LongList)
+    assert isinstance(pending, PagedArray)
     parts: list[Sized] = []
     replica.machine.free_with(parts.extend)
     replica.machine.let_go_of_source(pending)
@@ -463,7 +469,7 @@ def test_no_slice_of_a_search_for_the_nearest_makes_or_frees_much() -> None:
     replica = Replica("g1")
     command = b"GEOSEARCH g1 FROMLONLAT 0 0 BYRADIUS 30000 km ASC COUNT 10".split()
     (result,) = replica.machine.lookup(([command], 0))
-    assert isinstance(result, Portions)
+    assert isinstance(result, LongResult)
     with uncollected():  # a collection would free the garbage of other tests
         blocks = [sys.getallocatedblocks() for _ in result.in_slices()] + [sys.getallocatedblocks()]
     assert max(abs(after - before) for before, after in pairwise(blocks)) < MEMBERS

@@ -6,9 +6,18 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.data_commands.long_replies import BYTES_MAX, PORTION_BYTES, PORTION_VALUES
 from rafter_kv.data_commands.table import OPERATIONS
-from rafter_kv.results import MAP, PAIRS, SET, LongCommand, Portions, Result, finish
+from rafter_kv.results import (
+    MAP,
+    PAGE_BYTES,
+    PAGE_VALUES,
+    PAIRS,
+    SET,
+    LongCommand,
+    PagedArray,
+    Result,
+    finish,
+)
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection
@@ -83,14 +92,14 @@ def test_a_long_reply_is_of_one_moment_whatever_changes_meanwhile(
     key = command[1]
     keyspace = _filled(key)
     reply = _run(keyspace, command)
-    assert isinstance(reply, Portions)
+    assert isinstance(reply, PagedArray)
     assert reply.mark == mark
-    values = next(reply.lists)
+    values = next(reply.pages())
     before = _value(keyspace, key)
     for change in CHANGES[key]:
         _run(keyspace, change)
     assert _value(keyspace, key) is not before
-    for portion in reply.lists:
+    for portion in reply.pages():
         values += portion
     if key in (b"hash", b"set"):  # these have an order of their own
         values, expected = sorted(values), sorted(expected)
@@ -104,7 +113,7 @@ def test_a_collection_changes_in_place_when_its_long_replies_are_made() -> None:
     replies = [_run(keyspace, [b"SMEMBERS", b"set"]) for _ in range(2)]
     for reply in replies:
         assert value.readers
-        assert isinstance(reply, Portions)
+        assert isinstance(reply, PagedArray)
         values = reply.whole()
         assert isinstance(values, list)
         assert len(values) == COUNT + 1
@@ -115,7 +124,7 @@ def test_a_collection_changes_in_place_when_its_long_replies_are_made() -> None:
 def test_sorted_sets_keep_their_order_when_they_change_beside_a_long_reply() -> None:
     keyspace = _filled(b"zset")
     reply = _run(keyspace, [b"ZRANGE", b"zset", b"0", b"-1"])
-    assert isinstance(reply, Portions)
+    assert isinstance(reply, PagedArray)
     _run(keyspace, [b"ZADD", b"zset", b"-5", b"first", b"500", b"last"])
     assert _run(keyspace, [b"ZRANGE", b"zset", b"0", b"0"]) == [b"first"]
     assert _run(keyspace, [b"ZRANGE", b"zset", b"-1", b"-1"]) == [b"last"]
@@ -128,18 +137,18 @@ def test_sorted_sets_keep_their_order_when_they_change_beside_a_long_reply() -> 
 def test_portions_are_small_and_divide_no_pair() -> None:
     keyspace = _filled(b"hash")
     for field in range(30):
-        _run(keyspace, [b"HSET", b"hash", b"large:%d" % field, bytes(PORTION_BYTES // 3)])
+        _run(keyspace, [b"HSET", b"hash", b"large:%d" % field, bytes(PAGE_BYTES // 3)])
     reply = _run(keyspace, [b"HGETALL", b"hash"])
-    assert isinstance(reply, Portions)
-    portions = list(reply.lists)
+    assert isinstance(reply, PagedArray)
+    portions = list(reply.pages())
     assert all(len(portion) % 2 == 0 for portion in portions)
-    assert max(map(len, portions)) <= PORTION_VALUES
-    assert max(sum(map(len, portion)) for portion in portions) < 2 * PORTION_BYTES
+    assert max(map(len, portions)) <= PAGE_VALUES
+    assert max(sum(map(len, portion)) for portion in portions) < 2 * PAGE_BYTES
 
 
 def test_few_large_values_make_a_long_reply_too() -> None:
     keyspace = Databases().first
     for _ in range(5):
-        _run(keyspace, [b"RPUSH", b"list", bytes(BYTES_MAX // 4)])
-    assert isinstance(_run(keyspace, [b"LRANGE", b"list", b"0", b"-1"]), Portions)
+        _run(keyspace, [b"RPUSH", b"list", bytes(PAGE_BYTES)])
+    assert isinstance(_run(keyspace, [b"LRANGE", b"list", b"0", b"-1"]), PagedArray)
     assert isinstance(_run(keyspace, [b"LRANGE", b"list", b"0", b"1"]), list)

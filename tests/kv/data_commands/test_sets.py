@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.results import LongList, Result
+from rafter_kv.results import PagedArray, Result
 from tests.differential.sets import COMMAND
 from tests.kv.differential import Pair
 
@@ -49,7 +49,7 @@ def apply(machine: KeyValueMachine, index: int, *commands: Sequence[bytes]) -> l
 
 def members(popped: Result) -> list[Result]:
     """Return the list that a result is or, if it is long, stands for."""
-    whole = popped.again().whole() if isinstance(popped, LongList) else popped
+    whole = popped.whole() if isinstance(popped, PagedArray) else popped
     assert isinstance(whole, list)
     return whole
 

@@ -9,7 +9,7 @@ import pytest
 import redis
 
 from rafter_core.slices import STEPS_PER_TURN
-from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX
+from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.slots import group_by_slot, slot_of
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.kv.raw_client import RawClient

@@ -9,10 +9,9 @@ from itertools import pairwise
 import pytest
 
 from rafter_core.slices import STEPS_PER_TURN, Slices
-from rafter_kv.command_spec import Routing
+from rafter_kv.command_spec import Joining, Routing
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.dispatch.large_commands import ARGUMENTS_PER_PART_MAX, PartsOfCommand
-from rafter_kv.front_end.reply_slot import combine_sum
+from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, Split, _LargeGather
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import CommandError, Result
 from rafter_kv.state.databases import Databases
@@ -174,7 +173,9 @@ def test_the_parts_of_a_command_that_is_answered_are_freed_over_many_turns() -> 
     member = bytes(40)
     slot = FakeConnection().slot()
     parts = [[b"SADD", b"k", *[member] * 254] for _ in range(100)]
-    gather = PartsOfCommand(slot, 0, [parts], combine_sum, True, front_end.slices)
+    split = Split(Joining.SUM)
+    split.by_group[1] = parts
+    gather = _LargeGather(slot, 0, split, True, front_end.slices)
     del parts
     gather.replies = [1] * 100
     gather.complete()

@@ -8,7 +8,12 @@ from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import AppliedState, Overlay
 from rafter_kv.machine.effects import begin_command, pack_effects, replay
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.results import OK, Arguments, Portions, finish
+from rafter_kv.results import (
+    OK,
+    Arguments,
+    LongResult,
+    finish,
+)
 from rafter_kv.state.snapshots import collection_digest
 from tests.kv.fibers import run_in
 
@@ -39,7 +44,7 @@ class State:
 
     def run(self, command: Arguments, database: int = 0) -> Any:
         result = begin_command(self.machine.databases.open(database), command, NOW_MS)
-        return result.whole() if isinstance(result, Portions) else result
+        return result.whole() if isinstance(result, LongResult) else result
 
     def digests(self) -> dict[tuple[int, bytes], object]:
         """Return what the state hash covers of each key. That hash takes long for few keys."""

@@ -3,7 +3,13 @@
 from rafter_core.sessions.batch import Batch, pack_commands, pack_payload, with_expiry
 from rafter_core.state_machine import Update
 from rafter_kv.machine.effects import locked_keys, pack_effects, replay, time_of
-from rafter_kv.results import OK, Arguments, Portions, Result, finish
+from rafter_kv.results import (
+    OK,
+    Arguments,
+    LongResult,
+    Result,
+    finish,
+)
 from tests.kv.evaluation.kit import NOW_MS, State
 
 
@@ -44,5 +50,5 @@ def test_many_effects_are_applied_in_slices() -> None:
 def test_a_long_reply_is_returned_in_portions() -> None:
     reply: Result = [b"%020d" % number for number in range(30_000)]
     result = State().replay(effects_of(reply=reply))
-    assert isinstance(result, Portions)
+    assert isinstance(result, LongResult)
     assert result.whole() == reply

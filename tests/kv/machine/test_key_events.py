@@ -10,7 +10,7 @@ from rafter_kv.machine.effects import begin_command
 from rafter_kv.machine.key_events import KeyEvents, canonical_classes
 from rafter_kv.machine.key_watch import CacheOwners, KeyWatch
 from rafter_kv.machine.machine import DUE_KEYS_PER_UPDATE_MAX, KeyValueMachine
-from rafter_kv.results import Portions
+from rafter_kv.results import LongResult
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.event_sink import EventSink
 from tests.differential.writes import WRITES
@@ -60,7 +60,7 @@ def test_events_and_their_classes_are_those_of_redis(tmp_path: Path, classes: st
         for command in WRITES:
             theirs.run([command])
             result = begin_command(keyspace, [canonical_name(command), *command[1:]], 1000)
-            if isinstance(result, Portions):
+            if isinstance(result, LongResult):
                 result.whole()
             assert found == _heard(subscriber), command[:8]
             found.clear()

@@ -6,7 +6,7 @@ from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.results import LongList, Result
+from rafter_kv.results import PagedArray, Result
 
 READS = (
     b"RANDOMKEY", b"KEYS *", b"SCAN 0 COUNT 700", b"SRANDMEMBER s 5", b"SRANDMEMBER s",
@@ -32,7 +32,7 @@ def results(machine: KeyValueMachine, update: Update, *, in_slices: bool = False
     else:
         ((outcome,),) = machine.update([update])  # type: ignore[misc]
     assert isinstance(outcome, BatchOutcome)
-    return [each.whole() if isinstance(each, LongList) else each for each in outcome.results]
+    return [each.whole() if isinstance(each, PagedArray) else each for each in outcome.results]
 
 
 @pytest.mark.parametrize("in_slices", [False, True])

@@ -8,7 +8,7 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import MIGRATE, TOGETHER
 from rafter_kv.migration.commands import COPY, EXPORT, HANDOVER, IMPORT, LAST_ATTEMPT, SWEEP
 from rafter_kv.migration.export import Export
-from rafter_kv.results import Portions
+from rafter_kv.results import LongResult
 from rafter_kv.slot_table import founding_table
 from rafter_kv.state.snapshots import collection_digest
 
@@ -30,7 +30,7 @@ class Group:
         self.follower.update([Update(self._index, payload, None)])
         outcomes: Any = self.machine.update([Update(self._index, payload, [batch])])
         result = outcomes[0][0].results[-1]
-        return result.whole() if isinstance(result, Portions) else result
+        return result.whole() if isinstance(result, LongResult) else result
 
     def migrate(self, name: bytes, *words: int | bytes, attempt: int = 1) -> Any:
         texts = [b"%d" % each if isinstance(each, int) else each for each in (1, attempt, *words)]

@@ -1,18 +1,31 @@
 import math
+from typing import Any
 
 import hiredis
 import pytest
 
-from rafter_kv.resp.marked_values import LongReply, SetReply, Verbatim
+from rafter_core.sessions.session import kept_bytes
+from rafter_kv.resp.marked_values import Encoded, SetReply, Verbatim
 from rafter_kv.resp.reply_encoding import (
-    RESULT_BYTES_LARGE,
-    STRING_BYTES_MAX,
+    CHUNK_BYTES,
     VALUE_BYTES,
+    Encoder,
     encode,
     encode_into,
     error_text,
+    held_bytes,
 )
-from rafter_kv.results import NUMBER
+from rafter_kv.results import (
+    BY_KEY,
+    MAP,
+    NO_ARRAY,
+    NUMBER,
+    PAIRS,
+    SET,
+    PagedArray,
+    array_of,
+    finish,
+)
 
 
 @pytest.mark.parametrize(
@@ -60,15 +73,15 @@ def test_any_bytes_quoted_in_an_error_come_back_as_they_were() -> None:
 
 
 def test_large_results_stop_at_the_budget_and_go_on_from_there() -> None:
-    large = b"x" * (RESULT_BYTES_LARGE + 1)
+    large = b"x" * 20_000
     results = [large, 1, [large], large, b"end"]
     parts: list[bytes] = []
-    done, budget = encode_into(parts, results, 0, 2, len(large) + 10)
+    done, budget = encode_into(parts, results, 0, 2, len(large) + 1000)
     assert done == 3
     assert budget <= 0
     done, budget = encode_into(parts, results, done, 2, 1)
     assert done == 4
-    done, budget = encode_into(parts, results, done, 2, 1)
+    done, budget = encode_into(parts, results, done, 2, 4)
     assert (done, budget) == (5, 1)
     reader = hiredis.Reader()
     reader.feed(b"".join(parts))
@@ -80,35 +93,96 @@ def test_a_value_that_is_no_result_is_an_error_and_not_a_guess() -> None:
         encode(object(), 2)
 
 
-def test_a_long_reply_is_encoded_chunk_by_chunk() -> None:
-    results = [1, LongReply(iter([b"*2\r\n", b":1\r\n", b":2\r\n"])), "+OK"]
-    parts: list[bytes] = []
-    assert encode_into(parts, results, 0, 2, 1 << 20) == (1, 0)
-    assert encode_into(parts, results, 1, 2, 1 << 20) == (1, 0)
-    assert b"".join(parts) == b":1\r\n*2\r\n:1\r\n"
-    assert encode_into(parts, results, 1, 2, 1 << 20) == (3, 1 << 20)
-    assert b"".join(parts) == b":1\r\n*2\r\n:1\r\n:2\r\n+OK\r\n"
-
-
-def test_a_very_long_string_is_encoded_in_parts() -> None:
-    text = bytes(range(256)) * (5 * STRING_BYTES_MAX // 512)
-    results: list[object] = [1, text, b"end"]
-    whole = b""
-    done = 0
+def chunks_of(results: list[Any], protocol: int = 2, budget: int = CHUNK_BYTES) -> list[bytes]:
+    """Return the writes of a connection."""
+    chunks, done = [], 0
     while done < len(results):
         parts: list[bytes] = []
-        done, _ = encode_into(parts, results, done, 2, 1 << 20)
-        assert len(b"".join(parts)) < STRING_BYTES_MAX + 100
-        whole += b"".join(parts)
-    assert whole == encode(1, 2) + encode(text, 2) + encode(b"end", 2)
+        done, _ = encode_into(parts, results, done, protocol, budget)
+        chunks.append(b"".join(parts))
+    return chunks
 
 
-def test_a_pipeline_of_arrays_of_short_values_is_not_encoded_at_once() -> None:
-    results, parts = [[b"member"] * 500] * 100, list[bytes]()
-    done, _ = encode_into(parts, results, 0, 2, 2000 * VALUE_BYTES)
-    assert done == len(parts) == 4
+def paged(mark: str, *pages: list[Any]) -> PagedArray:
+    return finish(PagedArray(mark, iter(pages)).stored())
 
 
-def test_the_values_of_inner_arrays_use_up_the_budget_too() -> None:
-    done, _ = encode_into([], [[b"0", [b"m"] * 100]] * 50, 0, 2, 1000 * VALUE_BYTES)
-    assert done == 10
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("mark", ["", MAP, SET, PAIRS, BY_KEY])
+def test_a_reply_is_the_same_wherever_it_is_suspended_and_paged(mark: str, protocol: int) -> None:
+    inner = [PAIRS, b"m", 1.5, b"n", 2.5]
+    plain = [*mark, b"a", inner, b"b", [[NO_ARRAY], {b"k": None}], b"c", []]
+    for budget in range(1, 20 * VALUE_BYTES, VALUE_BYTES):
+        nested = paged(PAIRS, inner[1:3], inner[3:])
+        sent = array_of(mark, [b"a", nested, *plain[-4:-1], paged("")])
+        assert isinstance(sent, PagedArray)
+        arrived = PagedArray(mark)
+        for position, values in sent.wire_pages():
+            arrived.receive(position, values)
+            arrived.receive(position + 9, values)  # a page of an incomplete reply
+        assert arrived.whole() == plain
+        assert kept_bytes([arrived]) == kept_bytes([sent]) == kept_bytes([plain])
+        chunks = chunks_of([plain, arrived, 1], protocol, budget)
+        assert b"".join(chunks) == encode(plain, protocol) * 2 + b":1\r\n"
+
+
+def test_pages_have_the_released_wire_format() -> None:
+    array = array_of(BY_KEY, [b"a", [1], b"b", paged(SET, [1, 2], [3])])
+    assert isinstance(array, PagedArray)
+    assert [*array.wire_pages()] == [
+        (0, [b"a"]),
+        (1, [[1]]),
+        (2, [b"b"]),
+        (3, [["&", "~", 0, []]]),
+        (3, [["&", "~", 0, [1, 2]]]),
+        (3, [["&", "~", 2, [3]]]),
+    ]
+
+
+def test_an_array_that_proves_short_is_a_list_and_its_pages_are_not_changed() -> None:
+    page = [b"a", b"b"]
+    short = paged(SET, page, page)
+    short.append(b"c")
+    assert short.result() == [SET, b"a", b"b", b"a", b"b", b"c"]
+    assert page == [b"a", b"b"]
+    assert isinstance(paged("", [bytes(2 << 20)]).result(), PagedArray)
+
+
+TEXT = bytes(range(256)) * (5 * CHUNK_BYTES // 512)
+MANY = [b"m"] * 500
+
+
+@pytest.mark.parametrize(
+    "results",
+    [
+        [1, TEXT, b"end"],
+        [[1, [TEXT, TEXT[:CHUNK_BYTES]], b"end"]],
+        [[TEXT[: CHUNK_BYTES // 2]] * 9],
+        [MANY] * 50,
+        [[[b"0", MANY]] * 50],
+    ],
+)
+def test_every_write_is_bounded_whatever_the_shape_of_the_replies(results: list[Any]) -> None:
+    reader = hiredis.Reader()
+    for chunk in chunks_of([*results]):
+        assert len(chunk) < 2 * CHUNK_BYTES
+        assert chunk.count(b"\n$") <= CHUNK_BYTES // VALUE_BYTES
+        reader.feed(chunk)
+    assert [reader.gets() for _ in results] == results
+
+
+def test_pages_are_freed_as_they_are_sent() -> None:
+    array = paged("", *[MANY] * 10)
+    encode_into([], [array], 0, 2, 3 * len(MANY) * VALUE_BYTES)
+    assert sum(map(len, array.pages())) == 7 * len(MANY)
+
+
+def test_each_reply_of_a_transaction_has_its_own_protocol_version() -> None:
+    reply = Encoder.of_array(3, [[None], Encoded(b":1\r\n"), paged("", [None])], [2, 2, 3])
+    assert b"".join(chunks_of([reply], budget=1)) == b"*3\r\n*1\r\n$-1\r\n:1\r\n*1\r\n_\r\n"
+
+
+def test_unsent_replies_of_every_kind_count_as_memory() -> None:
+    for reply in (TEXT, Encoded(TEXT), [b"", [TEXT]], paged("", [TEXT])):
+        assert held_bytes([reply]) >= len(TEXT)
+        assert held_bytes([Encoder.of_array(1, [reply], [2])]) >= len(TEXT)

@@ -8,7 +8,11 @@ from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import AppliedState, Overlay
 from rafter_kv.evaluation.script_run import ScriptRun
 from rafter_kv.machine.effects import replay
-from rafter_kv.results import Portions, Result, finish
+from rafter_kv.results import (
+    LongResult,
+    Result,
+    finish,
+)
 from rafter_kv.script_requests import RUN
 from rafter_kv.scripting.runtime import Program, ScriptCalls, ScriptStopped, load_script, run_script
 from rafter_kv.state.databases import MARKS, Databases
@@ -78,4 +82,4 @@ class RuntimePair(Pair):
         (effects,) = run_in(evaluator.overlay.fiber, lambda: evaluator.rewrite(batch, None))
         evaluator.overlay.close()
         result = finish(replay(self.machine.databases, effects, lambda _: None))
-        return result.whole() if isinstance(result, Portions) else result
+        return result.whole() if isinstance(result, LongResult) else result

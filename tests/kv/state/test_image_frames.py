@@ -7,8 +7,16 @@ import msgpack
 import pytest
 
 from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX, Sessions, kept_bytes
-from rafter_core.slices import STEPS_PER_SLICE, freeing
-from rafter_kv.results import BY_KEY, MAP, SET, LongList, finish, in_parts
+from rafter_core.slices import freeing
+from rafter_kv.results import (
+    BY_KEY,
+    MAP,
+    PAGE_VALUES,
+    SET,
+    PagedArray,
+    finish,
+    in_parts,
+)
 from rafter_kv.state.image_frames import CHUNK_BYTES, bodies_in, body_of, chunks_of, unpacked
 
 MEMBERS = [b"member %d" % number for number in range(50_000)]
@@ -37,8 +45,8 @@ def test_a_body_is_that_of_msgpack_in_short_pieces(result: Any) -> None:
 @pytest.mark.parametrize("result", LONG_RESULTS, ids=len)
 def test_a_long_result_from_an_image_is_in_parts_and_weighs_the_same(result: Any) -> None:
     found = kept(result)
-    assert isinstance(found, LongList)
-    assert 1 < max(freeing([found])) <= STEPS_PER_SLICE
+    assert isinstance(found, PagedArray)
+    assert 1 < max(freeing([found])) <= PAGE_VALUES
     assert kept_bytes([found]) == kept_bytes([result])
     assert found.whole() == result
 

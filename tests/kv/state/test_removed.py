@@ -12,7 +12,7 @@ from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.slices import STEPS_PER_SLICE, freeing
 from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.results import Portions
+from rafter_kv.results import PagedArray
 from rafter_kv.state import giving_way
 from rafter_kv.state.removed import RemovedBuckets, RemovedKeys, dropped, free
 from rafter_kv.values.collection import Collection
@@ -148,7 +148,7 @@ def test_many_keys_are_freed_in_small_steps() -> None:
 def test_what_a_long_reply_was_read_from_is_freed_in_small_steps(removal: bytes) -> None:
     state = Machine(*FILLING["set"])
     [reply] = state.machine.lookup(([[b"SMEMBERS", b"k"]], 1))
-    assert isinstance(reply, Portions)
+    assert isinstance(reply, PagedArray)
     state.apply(1, removal.split())
     state.steps()
     values = reply.whole()
@@ -163,7 +163,7 @@ def test_what_a_long_reply_was_read_from_is_freed_in_small_steps(removal: bytes)
 def test_a_value_that_stays_is_not_let_go_of() -> None:
     state = Machine(*FILLING["set"])
     [reply] = state.machine.lookup(([[b"SMEMBERS", b"k"]], 1))
-    assert isinstance(reply, Portions)
+    assert isinstance(reply, PagedArray)
     state.apply(1, [b"SADD", b"another", b"m"])
     state.parts.clear()
     reply.whole()

@@ -9,8 +9,8 @@ import pytest
 
 from rafter_core.sessions.batch import Batch
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
-from rafter_kv.resp.marked_values import LongReply
 from rafter_kv.resp.reply_encoding import encode
+from rafter_kv.results import PagedArray
 from rafterd.kv_service.long_answers import take_portion, whole_results
 from rafterd.library.routing.outbound import OutboundBatch, Route
 from rafterd.library.routing.requests import (
@@ -110,16 +110,9 @@ def _gathered(replies: list[tuple[str, Reply]], name: str, count: int) -> list[A
             assert piece.start == len(outbound.results)
             outbound.results += piece.results
     return [
-        _taken(result) if isinstance(result, LongReply) else result
+        encode(result, 2) if isinstance(result, PagedArray) else result
         for result in whole_results(outbound)
     ]
-
-
-def _taken(reply: LongReply) -> bytes:
-    chunks: list[bytes] = []
-    while not reply.is_encoded:
-        chunks.append(reply.take())
-    return b"".join(chunks)
 
 
 def test_a_long_result_is_sent_in_pieces_between_which_the_loop_has_its_turns() -> None:

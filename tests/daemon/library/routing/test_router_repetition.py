@@ -7,7 +7,7 @@ import gc
 import pytest
 
 from rafter_kv.front_end.reply_slot import ReplySlot
-from rafter_kv.results import PORTION, SET
+from rafter_kv.results import PAGE, SET
 from rafterd.library.counters import Counter, GroupState, GroupWord
 from rafterd.library.routing.requests import ReplyStatus
 from rafterd.library.routing.router import (
@@ -339,7 +339,7 @@ def test_a_piece_out_of_its_place_is_ignored() -> None:
 
 
 def _portion(position: int, *values: bytes) -> list[object]:
-    return [[PORTION, SET, position, [*values]]]
+    return [[PAGE, SET, position, [*values]]]
 
 
 def test_a_result_in_portions_is_one_reply_and_has_as_long_as_it_takes() -> None:
@@ -362,7 +362,7 @@ def test_the_collector_never_has_all_portions_of_a_reply_to_look_through() -> No
     request = only(bench.taken()).request
     for position in range(0, 2000, 100):
         entries = [[b"1-1", [b"field", b"value"]] for _ in range(100)]
-        bench.piece(request, 0, [[PORTION, "", position, entries]], is_last=False)
+        bench.piece(request, 0, [[PAGE, "", position, entries]], is_last=False)
     assert len(gc.get_objects(generation=0)) + len(gc.get_objects(generation=1)) < 100
 
 

@@ -2,7 +2,16 @@
 
 import pytest
 
-from rafter_kv.results import BY_KEY, MAP, NO_ARRAY, NUMBER, PAIRS, SET, Portions, Result
+from rafter_kv.results import (
+    BY_KEY,
+    MAP,
+    NO_ARRAY,
+    NUMBER,
+    PAIRS,
+    SET,
+    PagedArray,
+    Result,
+)
 from rafter_kv.scripting.level1.lua_values import Tables, composed
 from rafter_kv.scripting.level1.sandbox import Interpreter
 
@@ -35,7 +44,7 @@ def plain(value: object) -> object:
         ([PAIRS, b"a", 1], {1: b"a", 2: 1}, {1: {1: b"a", 2: 1}}),
         ([SET, b"a"], {1: b"a"}, {b"set": {b"a": True}}),
         ({b"a": 1}, {1: b"a", 2: 1}, {b"map": {b"a": 1}}),
-        (Portions("", iter([[b"a"], [b"b"]]), None), {1: b"a", 2: b"b"}, None),
+        (PagedArray("", iter([[b"a"], [b"b"]])), {1: b"a", 2: b"b"}, None),
     ],
 )
 def test_results_have_the_form_of_the_protocol(
