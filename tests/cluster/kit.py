@@ -334,8 +334,9 @@ def _config(
 
 
 def _is_alive(pid: int) -> bool:
-    """Whether a process runs; a zombie waiting for its parent does not."""
+    """Whether a process runs. A zombie keeps its sockets and locks until its last thread ends."""
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
+        fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+        return fields[0] != "Z" or int(fields[17]) > 1
     except OSError:
         return False
