@@ -8,7 +8,7 @@ unreachable.
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
@@ -29,19 +29,12 @@ from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
 from rafterd.library.engine.raft_sender import PeerLinks
 from rafterd.library.shared import SharedState
+from rafterd.rpc import REQUESTS_MAX, Answers, RpcTracker
 
-GATHERING_MAX = 64
-"""The number of status requests that one shard may wait for; it refuses further ones."""
 WAIT_SECONDS = 1.0
 
 _REQUEST = "status"
 _REPORT = "status-of"
-
-
-class _Gathering(NamedTuple):
-    finish: Callable[[dict[int, list[Any]]], Work]
-    reports: dict[int, list[Any]]
-    waiting: set[int]
 
 
 class StatusGatherer:
@@ -63,21 +56,21 @@ class StatusGatherer:
         self._shared = shared
         self._registry = registry
         self._links = links
-        self._call_later = call_later
         self._schedule = schedule
         self._cluster_map = cluster_map
         self._places = places
         self._slices = slices
-        self._gatherings: dict[int, _Gathering] = {}
-        self._number = 0
+        self._requests = RpcTracker(self._finish, WAIT_SECONDS, call_later)
         self._is_publishing = False
         # By shard: requests that wait for a link to it. The first try to answer starts to dial it.
         self._unanswered: dict[tuple[int, int], set[int]] = {}
 
     def request(self, slot: ReplySlot, position: int) -> None:
         """Fill `slot.replies[position]` when all nodes have answered, or after WAIT_SECONDS."""
-        if len(self._gatherings) >= GATHERING_MAX:
-            deliver((slot,), (position,), ("-BUSY Too many status requests are under way",))
+        if self._requests.is_full:
+            deliver(
+                (slot,), (position,), ("-BUSY Too many status requests in flight; retry later",)
+            )
             return
         self._gather(partial(self._reply, slot, position))
 
@@ -116,20 +109,15 @@ class StatusGatherer:
 
     def _gather(self, finish: Callable[[dict[int, list[Any]]], Work]) -> None:
         own = self._config.node.id
-        self._number += 1
-        number = self._number
+        number = self._requests.next_number()
         waiting = {
             node
             for node in self._registry.nodes()
             if node != own and self._links.post(node, 0, Channel.ADMIN, [_REQUEST, number])
         }
-        gathering = _Gathering(finish, {own: local_report(self._shared)}, waiting)
-        self._gatherings[number] = gathering
+        self._requests.begin(number, waiting, finish)
         if waiting:
-            self._call_later(WAIT_SECONDS, self._finish, number)
             self._schedule()
-        else:
-            self._finish(number)
 
     def receive(self, node: int, shard: int, items: list[Any]) -> None:
         """Check the form of ADMIN items, and handle status requests and reports of other nodes.
@@ -143,7 +131,9 @@ class StatusGatherer:
             if name == _REQUEST:
                 self._answer(node, shard, number)
             elif name == _REPORT:
-                self._store(node, number, item[2:])
+                if not is_valid_report(item[2:]):
+                    raise PayloadError("a status answer is a version, shard rows and group rows")
+                self._requests.answer(number, node, item[2:])
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Answer the requests that waited for a link; drop them if the link is lost."""
@@ -157,24 +147,11 @@ class StatusGatherer:
             self._schedule()
             return
         unanswered = self._unanswered.setdefault((node, shard), set())
-        if len(unanswered) < GATHERING_MAX:
+        if len(unanswered) < REQUESTS_MAX:
             unanswered.add(number)
 
-    def _store(self, node: int, number: int, report: list[Any]) -> None:
-        if not is_valid_report(report):
-            raise PayloadError("a status answer is a version, shard rows and group rows")
-        gathering = self._gatherings.get(number)
-        if gathering is None or node not in gathering.waiting:
-            return
-        gathering.waiting.discard(node)
-        gathering.reports[node] = report
-        if not gathering.waiting:
-            self._finish(number)
-
-    def _finish(self, number: int) -> None:
-        gathering = self._gatherings.pop(number, None)
-        if gathering is not None:
-            self._slices.begin(gathering.finish(gathering.reports))
+    def _finish(self, finish: Callable[[Answers], Work], reports: Answers) -> None:
+        self._slices.begin(finish({self._config.node.id: local_report(self._shared), **reports}))
 
     def _reply(self, slot: ReplySlot, position: int, reports: dict[int, list[Any]]) -> Work:
         reply = yield from status_reply(

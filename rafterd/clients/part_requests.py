@@ -6,16 +6,17 @@ read again is safe.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NamedTuple, Protocol, TypeAlias
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.results import Result
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.clients.node_questions import ShardLinks
+from rafterd.library.engine.raft_sender import ShardCounts
+from rafterd.rpc import LOCAL, Answers, RpcTracker
 
-REQUESTS_MAX: Final = 64
-"""The number of requests that one shard may wait for; it refuses further ones."""
 WAIT_SECONDS: Final = 3.0
 
 _REQUEST: Final = "part-asks"
@@ -28,16 +29,10 @@ Reader: TypeAlias = Callable[[int, list[Any], Answer], None]
 """Answers a question about a group, whose kind is taken off. Raises PayloadError."""
 
 
-class ShardCounts(Protocol):
-    """Knows how many shards each node has; a `Registry` does."""
-
-    def shard_count(self, node: int) -> int | None:
-        """Return how many shards a node has; None if that, or the node, is not known."""
-
-
 class _Request(NamedTuple):
     slot: ReplySlot
     position: int
+    node: int
 
 
 class PartRequests:
@@ -58,34 +53,29 @@ class PartRequests:
         self._readers = readers
         self._links = links
         self._shard_counts = shard_counts
-        self._call_later = call_later
         self._schedule = schedule
-        self._waiting: dict[int, _Request] = {}
-        self._number = 0
+        self._requests = RpcTracker(self._finish, WAIT_SECONDS, call_later)
 
     def request(
         self, group: int, node: int, question: list[Any], slot: ReplySlot, position: int
     ) -> None:
         """Fill `slot.replies[position]` with what a node answers, or with an error."""
         shards = self._shard_counts.shard_count(node)
-        self._number += 1
-        number = self._number
-        self._waiting[number] = _Request(slot, position)
+        request, number = _Request(slot, position, node), self._requests.next_number()
         if not shards:
-            self._finish(number, f"-TRYAGAIN node {node} has not been heard of")
-        elif len(self._waiting) > REQUESTS_MAX:
-            self._finish(number, "-TRYAGAIN too many parts of images are being read")
+            self._reply(request, f"-TRYAGAIN node {node} has not been heard of")
+        elif self._requests.is_full:
+            self._reply(request, "-TRYAGAIN too many snapshot and log chunks are being read")
         elif (node, group % shards) == self._place:
-            self._read(group, question, lambda answer: self._finish(number, answer))
+            self._requests.begin(number, [LOCAL], request)
+            self._read(group, question, partial(self._requests.answer, number, LOCAL))
         elif self._links.post(
             node, group % shards, Channel.ADMIN, [_REQUEST, number, group, question]
         ):
             self._schedule()
-            self._call_later(
-                WAIT_SECONDS, self._finish, number, f"-TRYAGAIN node {node} did not answer in time"
-            )
+            self._requests.begin(number, [node], request)
         else:
-            self._finish(number, f"-TRYAGAIN there is no link to node {node} yet")
+            self._reply(request, f"-TRYAGAIN there is no link to node {node} yet")
 
     def receive(self, node: int, shard: int, items: list[Any]) -> None:
         """Handle the ADMIN items that are about parts. Raises PayloadError."""
@@ -94,7 +84,7 @@ class PartRequests:
                 case ["part-asks", int(number), int(group), list(question)]:
                     self._read(group, question, self._answering(node, shard, number))
                 case ["part-says", int(number), (str() | list()) as answer]:
-                    self._finish(number, answer)
+                    self._requests.answer(number, node, answer)
                 case ["part-asks" | "part-says", *_]:
                     raise PayloadError("an item about a part is malformed")
 
@@ -114,8 +104,10 @@ class PartRequests:
 
         return answer
 
-    def _finish(self, number: int, answer: Part | str) -> None:
-        request = self._waiting.pop(number, None)
-        if request is not None:
-            deliver((request.slot,), (request.position,), (answer,))
-            self._schedule()
+    def _finish(self, request: _Request, answers: Answers) -> None:
+        timeout = f"-TRYAGAIN node {request.node} did not answer in time"
+        self._reply(request, next(iter(answers.values()), timeout))
+
+    def _reply(self, request: _Request, answer: Part | str) -> None:
+        deliver((request.slot,), (request.position,), (answer,))
+        self._schedule()

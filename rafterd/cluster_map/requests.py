@@ -8,7 +8,7 @@ node.
 import logging
 import secrets
 from collections.abc import Callable
-from typing import Any, NamedTuple, Protocol, cast
+from typing import Any, NamedTuple, Protocol
 
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.completion import deliver
@@ -36,6 +36,7 @@ from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.library.placement import SYSTEM_GROUP
 from rafterd.library.routing.router import REMOVED
 from rafterd.library.shared import SharedState
+from rafterd.rpc import Answers, RpcTracker
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -93,9 +94,14 @@ class MapRequests:
         self._call_later = call_later
         self._schedule = schedule
         self._publication = publication
-        self._pending: dict[int, _PendingRequest] = {}
         # A random start: replies to an earlier process of this shard may still arrive.
-        self._number = random_bits(48)
+        self._requests = RpcTracker(
+            self._finish,
+            ATTEMPTS * ATTEMPT_SECONDS,
+            call_later,
+            requests_max=REQUESTS_MAX,
+            last_number=random_bits(48),
+        )
 
     # Requests of this shard's clients ---------------------------------------------------------
 
@@ -141,29 +147,25 @@ class MapRequests:
         if self._shared.is_removed:
             self._deliver(slot, position, REMOVED)
             return
-        if len(self._pending) >= REQUESTS_MAX:
+        if self._requests.is_full:
             self._deliver(slot, position, TOO_MANY)
             return
-        self._number += 1
-        request = make_request(self._number)
-        self._pending[self._number] = _PendingRequest(request, slot, position, reply)
-        self._attempt(self._number, ATTEMPTS)
+        number = self._requests.next_number()
+        pending = _PendingRequest(make_request(number), slot, position, reply)
+        self._requests.begin(number, [SYSTEM_GROUP], pending)
+        self._attempt(number)
 
-    def _attempt(self, number: int, attempts_left: int) -> None:
-        pending = self._pending.get(number)
-        if pending is None:
-            return
-        # An older leader cannot read the request. A new cluster reaches the level in a moment.
-        is_early = (
-            isinstance(pending.request, ReshardRequest)
-            and self._publication().feature_level < MIGRATIONS_LEVEL
-        )
-        if not attempts_left:
-            self._finish(number, f"-ERR {NOT_UPGRADED}" if is_early else UNKNOWN_OUTCOME)
-            return
-        if not is_early:
-            self.send_to_leader(pending.request)
-        self._call_later(ATTEMPT_SECONDS, self._attempt, number, attempts_left - 1)
+    def _attempt(self, number: int) -> None:
+        pending = self._requests.awaiting(number, SYSTEM_GROUP)
+        if pending is not None:
+            if not self._is_early(pending.request):
+                self.send_to_leader(pending.request)
+            self._call_later(ATTEMPT_SECONDS, self._attempt, number)
+
+    def _is_early(self, request: Request) -> bool:
+        """Return whether the leader may be unable to read it, as briefly in a new cluster."""
+        level = self._publication().feature_level
+        return isinstance(request, ReshardRequest) and level < MIGRATIONS_LEVEL
 
     def report_migration(self, report: MigrationReport) -> None:
         """Send the progress of a migration to the leader of the system group. It may be lost."""
@@ -176,10 +178,10 @@ class MapRequests:
         if leader:
             self._send(leader, 0, message)
 
-    def _finish(self, number: int, reply: Result) -> None:
-        pending = self._pending.pop(number, None)
-        if pending is not None:
-            self._deliver(pending.slot, pending.position, pending.reply if reply is None else reply)
+    def _finish(self, pending: _PendingRequest, answers: Answers) -> None:
+        timeout = f"-ERR {NOT_UPGRADED}" if self._is_early(pending.request) else UNKNOWN_OUTCOME
+        reply = answers.get(SYSTEM_GROUP, timeout)
+        self._deliver(pending.slot, pending.position, pending.reply if reply is None else reply)
 
     def _deliver(self, slot: ReplySlot, position: int, reply: Result) -> None:
         deliver((slot,), (position,), (reply,))
@@ -190,12 +192,13 @@ class MapRequests:
     def receive(self, node: int, shard: int, message: Message) -> None:
         """Handle a message from a shard, which may be this shard itself."""
         if isinstance(message, ReplaceReply):
-            self._finish(message.number, f"-ERR {message.refusal}" if message.refusal else None)
+            self._requests.answer(
+                message.number, SYSTEM_GROUP, f"-ERR {message.refusal}" if message.refusal else None
+            )
         elif isinstance(message, QueryReply):
             rows = [*map(dict, message.rows)]
-            self._finish(
-                message.number, cast("Result", rows[0] if message.is_one_row and rows else rows)
-            )
+            reply = rows[0] if message.is_one_row and rows else rows
+            self._requests.answer(message.number, SYSTEM_GROUP, reply)
         elif self.system is None:
             logger.debug(LogEvent("system group is not here", message=message))
         elif isinstance(message, Request):

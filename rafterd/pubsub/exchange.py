@@ -25,6 +25,7 @@ from rafterd.pubsub.interest import ALL_CHANNELS, OthersInterest, OwnInterest, P
 from rafterd.pubsub.peers import UNCOUNTED, Item, MessageLinks, Peers, ShardCounts
 from rafterd.pubsub.publications import Publications
 from rafterd.pubsub.surveys import Surveys
+from rafterd.rpc import TickTimers
 
 
 class MessageExchange(LocalHub):
@@ -49,12 +50,13 @@ class MessageExchange(LocalHub):
         self._interest = OwnInterest()
         self._others = OthersInterest()
         self._announcements = Announcements(self._interest, self._peers, call_soon, now_seconds)
-        self._publications = Publications(self._peers, now_seconds)
+        self._timers = TickTimers(now_seconds)
+        self._publications = Publications(self._peers, self._timers, now_seconds)
         self.tracked_keys = TrackedKeys(
             lambda count: shared.set_counter(shard, Counter.TRACKING_CLIENTS, count)
         )
         self.caches = NodeCaches(node, shard, shared, self._peers, self.tracked_keys)
-        self._surveys = Surveys(self, self._peers, slices, now_seconds)
+        self._surveys = Surveys(self, self._peers, slices, self._timers)
 
     @property
     def dropped_total(self) -> int:
@@ -150,15 +152,14 @@ class MessageExchange(LocalHub):
         if is_up and not is_connected:
             self._others.forget(peer)  # an older version, which knows no messages
         if not is_up:
-            self._publications.link_lost(peer)
-            self._surveys.link_lost(peer)
+            self._publications.requests.link_lost(peer)
+            self._surveys.requests.link_lost(peer)
             self.caches.link_lost(peer)
 
     def tick(self) -> None:
         """Answer the commands that have waited too long for other shards. Some times a second."""
         self._announcements.tick()
-        self._publications.tick()
-        self._surveys.tick()
+        self._timers.tick()
         self.caches.tick()
 
     def housekeep(self) -> None:
@@ -173,7 +174,7 @@ class MessageExchange(LocalHub):
         for number, count in zip(pairs, pairs, strict=True):
             if type(number) is not int or type(count) is not int or count < 0:
                 raise PayloadError("receivers are numbers")
-            self._publications.received(peer, number, count)
+            self._publications.requests.answer(number, peer, count)
 
     def _receive_other(self, peer: Peer, item: object) -> None:
         match item:

@@ -13,6 +13,7 @@ from rafter_kv.results import Result
 from rafter_transport.peer_log import PeerLog
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers
+from rafterd.rpc import Answers, RpcTracker, TickTimers
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
@@ -20,32 +21,18 @@ PENDING_BYTES_MAX: Final = 32 << 20
 """Bytes that may wait for a shard when a message is sent there. Raft uses the same link, and its
 heartbeats must not come late."""
 LATE_SECONDS: Final = 60.0
-"""How long a message that was not confirmed in time counts as under way."""
-
-
-class _Tally:
-    """A PUBLISH that waits for the counts of other shards."""
-
-    __slots__ = ("count", "deadline_seconds", "position", "slot", "waiting")
-
-    def __init__(
-        self, slot: ReplySlot, position: int, count: int, waiting: set[Peer], deadline: float
-    ) -> None:
-        self.slot = slot
-        self.position = position
-        self.count = count
-        self.waiting = waiting
-        self.deadline_seconds = deadline
+"""How long a message that was not confirmed in time counts as in flight."""
 
 
 class Publications:
     """Runs on the event loop of its shard. `dropped_total` counts messages that links refused."""
 
-    def __init__(self, peers: Peers, now_seconds: Callable[[], float]) -> None:
+    def __init__(self, peers: Peers, timers: TickTimers, now_seconds: Callable[[], float]) -> None:
         self._peers = peers
         self._now_seconds = now_seconds
-        self._tallies: dict[int, _Tally] = {}
-        self._number = 0
+        # The flow control of connections bounds these.
+        self.requests = RpcTracker(_reply, WAIT_SECONDS, timers.call_later)
+        self.requests.on_timeout = self._note_late
         self._log = PeerLog(logger)
         self.dropped_total = 0
         self._late_until_seconds = 0.0
@@ -66,39 +53,13 @@ class Publications:
 
         Returns the number of all receivers, or PENDING until the others have answered.
         """
-        self._number += 1
-        item: list[object] = [Item.MESSAGE, self._number, *message]
+        number = self.requests.next_number()
+        item: list[object] = [Item.MESSAGE, number, *message]
         waiting = {peer for peer in peers if self.send(peer, item)}
         if not waiting:
             return count
-        deadline_seconds = self._now_seconds() + WAIT_SECONDS
-        self._tallies[self._number] = _Tally(slot, position, count, waiting, deadline_seconds)
+        self.requests.begin(number, waiting, (slot, position, count))
         return PENDING
-
-    def received(self, peer: Peer, number: int, count: int) -> None:
-        """Take the number of connections that got a message from another shard."""
-        tally = self._tallies.get(number)
-        if tally is not None and peer in tally.waiting:
-            tally.count += count
-            self._discard(number, tally, peer)
-
-    def link_lost(self, peer: Peer) -> None:
-        """Do not wait for a shard whose link broke."""
-        for number, tally in [*self._tallies.items()]:
-            if peer in tally.waiting:
-                self._discard(number, tally, peer)
-
-    def tick(self) -> None:
-        """Answer with what is known when the others take too long."""
-        now_seconds = self._now_seconds()
-        overdue = []
-        for number, tally in self._tallies.items():
-            if tally.deadline_seconds > now_seconds:
-                break
-            overdue.append(number)
-        for number in overdue:
-            self._late_until_seconds = now_seconds + LATE_SECONDS
-            self._answer(self._tallies.pop(number))
 
     def send(self, peer: Peer, item: list[object]) -> bool:
         """Send an item to a shard. If its link is down or full, drop it and return False."""
@@ -112,11 +73,10 @@ class Publications:
         self._log.report(f"node {node} shard {shard}", "full", event)
         return False
 
-    def _discard(self, number: int, tally: _Tally, peer: Peer) -> None:
-        tally.waiting.discard(peer)
-        if not tally.waiting:
-            del self._tallies[number]
-            self._answer(tally)
+    def _note_late(self) -> None:
+        self._late_until_seconds = self._now_seconds() + LATE_SECONDS
 
-    def _answer(self, tally: _Tally) -> None:
-        deliver((tally.slot,), (tally.position,), (tally.count,))
+
+def _reply(publish: tuple[ReplySlot, int, int], counts: Answers) -> None:
+    slot, position, local_count = publish
+    deliver((slot,), (position,), (local_count + sum(counts.values()),))

@@ -17,12 +17,9 @@ from rafter_kv.results import Result
 from rafter_transport.payload import PayloadError
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers
+from rafterd.rpc import LOCAL, Answers, RpcTracker, TickTimers
 
-SURVEYS_MAX: Final = 64
-"""The number of questions that one shard may wait for; it refuses further ones."""
-_TOO_MANY: Final = "-BUSY Too many questions about channels are under way"
-_OWN: Final[Peer] = (0, 0)
-"""Stands for this shard among those that have yet to answer."""
+_TOO_MANY: Final = "-BUSY Too many PUBSUB requests in flight; retry later"
 
 Join = Callable[[dict[bytes, int]], Result]
 
@@ -30,28 +27,25 @@ Join = Callable[[dict[bytes, int]], Result]
 class _Survey:
     """`found` has a name's subscribers, or 1 for each name that was found."""
 
-    def __init__(self, slot: ReplySlot, position: int, join: Join, deadline: float) -> None:
+    def __init__(self, slot: ReplySlot, position: int, join: Join) -> None:
         self.slot = slot
         self.position = position
         self.join = join
-        self.deadline_seconds = deadline
         self.found: dict[bytes, int] = {}
         self.names: list[bytes] = []
-        self.waiting: set[Peer] = {_OWN}
+
+    def reply(self, _answers: Answers) -> None:
+        deliver((self.slot,), (self.position,), (self.join(self.found),))
 
 
 class Surveys:
     """Runs on the event loop of its shard."""
 
-    def __init__(
-        self, hub: LocalHub, peers: Peers, slices: Slices, now_seconds: Callable[[], float]
-    ) -> None:
+    def __init__(self, hub: LocalHub, peers: Peers, slices: Slices, timers: TickTimers) -> None:
         self._hub = hub
         self._peers = peers
         self._slices = slices
-        self._now_seconds = now_seconds
-        self._surveys: dict[int, _Survey] = {}
-        self._number = 0
+        self.requests = RpcTracker(_Survey.reply, WAIT_SECONDS, timers.call_later)
 
     def find_names(
         self,
@@ -63,17 +57,16 @@ class Surveys:
         position: int,
     ) -> Result:
         """Answer what `join` makes of the names that match in this shard and in `peers`."""
-        survey = self._begin(slot, position, join)
-        if survey is None:
+        if self.requests.is_full:
             return _TOO_MANY
-        number = self._number
-        self._ask(survey, peers, [Item.QUESTION, number, kind, pattern])
+        survey = _Survey(slot, position, join)
+        number = self._ask(survey, peers, kind, pattern)
         self._slices.begin(
             self._hub.search(
                 kind,
                 pattern,
                 lambda names: survey.found.update(dict.fromkeys(names, 1)),
-                lambda: self._answered(number, _OWN),
+                lambda: self.requests.answer(number, LOCAL),
             )
         )
         return PENDING
@@ -88,14 +81,13 @@ class Surveys:
         position: int,
     ) -> Result:
         """Answer what `join` makes of the subscribers in this shard and in `peers`."""
-        survey = self._begin(slot, position, join)
-        if survey is None:
+        if self.requests.is_full:
             return _TOO_MANY
-        number = self._number
+        survey = _Survey(slot, position, join)
         survey.names = list(dict.fromkeys(names))
-        self._ask(survey, peers, [Item.QUESTION, number, kind, survey.names])
+        number = self._ask(survey, peers, kind, survey.names)
         self._add(survey, self._counts(kind, survey.names))
-        self._answered(number, _OWN)
+        self.requests.answer(number, LOCAL)
         return PENDING
 
     def question(self, peer: Peer, number: int, kind: int, about: object) -> None:
@@ -115,8 +107,8 @@ class Surveys:
 
     def answer(self, peer: Peer, number: int, is_last: bool, values: list[object]) -> None:
         """Take a page of names, or the counts, from another shard. Raises PayloadError."""
-        survey = self._surveys.get(number)
-        if survey is None or peer not in survey.waiting:
+        survey = self.requests.awaiting(number, peer)
+        if survey is None:
             return
         if survey.names:
             counts = [value for value in values if type(value) is int]
@@ -129,33 +121,14 @@ class Surveys:
                 raise PayloadError("names of channels are bytes")
             survey.found.update(dict.fromkeys(names, 1))
         if is_last:
-            self._answered(number, peer)
+            self.requests.answer(number, peer)
 
-    def link_lost(self, peer: Peer) -> None:
-        """Do not wait for a shard whose link broke."""
-        for number in [*self._surveys]:
-            self._answered(number, peer)
-
-    def tick(self) -> None:
-        """Answer with what is known when the others take too long."""
-        now_seconds = self._now_seconds()
-        for number, survey in [*self._surveys.items()]:
-            if survey.deadline_seconds <= now_seconds and _OWN not in survey.waiting:
-                self._finish(number)
-
-    def _begin(self, slot: ReplySlot, position: int, join: Join) -> _Survey | None:
-        if len(self._surveys) >= SURVEYS_MAX:
-            return None
-        self._number += 1
-        survey = _Survey(slot, position, join, self._now_seconds() + WAIT_SECONDS)
-        self._surveys[self._number] = survey
-        return survey
-
-    def _ask(self, survey: _Survey, peers: Iterable[Peer], question: list[object]) -> None:
-        connected = self._peers.connected
-        survey.waiting.update(
-            peer for peer in peers if peer in connected and self._peers.post(peer, question)
-        )
+    def _ask(self, survey: _Survey, peers: Iterable[Peer], kind: int, about: object) -> int:
+        number, connected = self.requests.next_number(), self._peers.connected
+        query = [Item.QUESTION, number, kind, about]
+        asked = [peer for peer in peers if peer in connected and self._peers.post(peer, query)]
+        self.requests.begin(number, [*asked, LOCAL], survey)
+        return number
 
     def _counts(self, kind: int, names: list[bytes]) -> list[int]:
         return [self._hub.subscriptions.subscriber_count(kind, name) for name in names]
@@ -167,14 +140,3 @@ class Surveys:
 
     def _reply(self, peer: Peer, number: int, is_last: bool, values: object) -> None:
         self._peers.post(peer, [Item.ANSWER, number, int(is_last), values])
-
-    def _answered(self, number: int, peer: Peer) -> None:
-        survey = self._surveys.get(number)
-        if survey is not None and peer in survey.waiting:
-            survey.waiting.discard(peer)
-            if not survey.waiting:
-                self._finish(number)
-
-    def _finish(self, number: int) -> None:
-        survey = self._surveys.pop(number)
-        deliver((survey.slot,), (survey.position,), (survey.join(survey.found),))

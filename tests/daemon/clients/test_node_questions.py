@@ -9,7 +9,8 @@ from typing import Any
 from rafter_kv.front_end.command_watch import Later
 from rafter_transport import Channel
 from rafter_transport.payload import pack_item, unpack
-from rafterd.clients.node_questions import QUESTIONS_MAX, WAIT_SECONDS, NodeQuestions
+from rafterd.clients.node_questions import WAIT_SECONDS, NodeQuestions
+from rafterd.rpc import REQUESTS_MAX
 
 
 class Node:
@@ -117,6 +118,6 @@ def test_after_a_time_the_answers_that_came_count_and_later_ones_do_not() -> Non
 
 def test_questions_that_wait_are_bounded() -> None:
     node = Node()
-    for _ in range(QUESTIONS_MAX):
+    for _ in range(REQUESTS_MAX):
         node.ask()
     assert not node.shards[0].ask(["what"], lambda _: None)

@@ -15,12 +15,13 @@ from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.resp.reply_encoding import encode
 from rafter_transport import Channel, PayloadError, Registry
 from rafter_transport.payload import pack_item, unpack
-from rafterd.clients.node_status import GATHERING_MAX, WAIT_SECONDS, StatusGatherer
+from rafterd.clients.node_status import WAIT_SECONDS, StatusGatherer
 from rafterd.clients.status_report import local_report
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
 from rafterd.library.counters import GroupState, ShardState
 from rafterd.library.shared import SharedState
+from rafterd.rpc import REQUESTS_MAX
 from tests.daemon.clients.test_status_report import MapView
 from tests.daemon.shard_kit import make_config
 from tests.kv.fake_front_end import FakeFrontEnd
@@ -162,9 +163,9 @@ def test_a_report_waits_until_the_link_to_the_requesting_shard_is_up(bench: Benc
 
 def test_unanswered_requests_are_limited_and_dropped_when_the_link_breaks(bench: Bench) -> None:
     bench.post.down = {(2, 1)}
-    for number in range(1, 4 * GATHERING_MAX):
+    for number in range(1, 4 * REQUESTS_MAX):
         bench.gatherer.receive(2, 1, [["status", number]])
-    assert len(bench.gatherer._unanswered[2, 1]) == GATHERING_MAX
+    assert len(bench.gatherer._unanswered[2, 1]) == REQUESTS_MAX
     bench.gatherer.link_changed(2, 1, False)
     bench.post.down = set()
     bench.gatherer.link_changed(2, 1, True)
@@ -224,9 +225,9 @@ def test_an_answer_counts_once_and_from_a_node_that_was_asked(bench: Bench) -> N
 
 
 def test_too_many_gatherings_are_refused(bench: Bench) -> None:
-    slots = [bench.request() for _ in range(GATHERING_MAX)]
+    slots = [bench.request() for _ in range(REQUESTS_MAX)]
     refused = bench.request()
-    assert refused.replies == ["-BUSY Too many status requests are under way"]
+    assert refused.replies == ["-BUSY Too many status requests in flight; retry later"]
     assert refused.waiting == 0
     bench.expire()
     assert all(slot.waiting == 0 for slot in slots)

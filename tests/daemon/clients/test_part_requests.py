@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from rafter_transport.payload import Channel, PayloadError, pack_item, unpack
-from rafterd.clients.part_requests import REQUESTS_MAX, WAIT_SECONDS, PartRequests
+from rafterd.clients.part_requests import WAIT_SECONDS, PartRequests
+from rafterd.rpc import REQUESTS_MAX
 from tests.daemon.clients.test_backup_images import Shard
 from tests.daemon.fakes import FakeConnection
 
@@ -95,7 +96,7 @@ def test_what_cannot_be_asked_or_gets_no_answer_may_be_tried_again(nodes: Nodes)
     assert nodes.ask(2) == ["-TRYAGAIN there is no link to node 2 yet"]
     nodes.is_linked = True
     waiting = [nodes.ask(2) for _ in range(REQUESTS_MAX)]
-    assert nodes.ask(2) == ["-TRYAGAIN too many parts of images are being read"]
+    assert nodes.ask(2) == ["-TRYAGAIN too many snapshot and log chunks are being read"]
     nodes.timers[0]()
     assert waiting[0] == ["-TRYAGAIN node 2 did not answer in time"]
     assert nodes.ask(2) == [None], "there is room again"

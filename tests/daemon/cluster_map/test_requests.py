@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, cast
 from unittest.mock import Mock
 
@@ -19,7 +20,7 @@ from rafterd.cluster_map.messages import (
     message_from_wire,
 )
 from rafterd.cluster_map.records import NodeRecord, Phase, ReplacementProgress
-from rafterd.cluster_map.requests import ATTEMPTS, REQUESTS_MAX, MapRequests
+from rafterd.cluster_map.requests import ATTEMPT_SECONDS, ATTEMPTS, REQUESTS_MAX, MapRequests
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.library.shared import SharedState
 from tests.kv.fake_front_end import FakeFrontEnd
@@ -55,14 +56,14 @@ class Bench:
         self.shared.set_route(0, leader, 1)
         self.posted: list[tuple[int, int, Any]] = []
         self.has_links = True
-        self.timers: list[Callable[[], None]] = []
+        self.timers: list[tuple[float, Callable[[], None]]] = []
         self.scheduled = self.level = 0
         self.requests = MapRequests(
             node=1,
             shard=shard,
             shared=self.shared,
             sender=self,
-            call_later=lambda _, action, *arguments: self.timers.append(lambda: action(*arguments)),
+            call_later=lambda seconds, *call: self.timers.append((seconds, partial(*call))),
             schedule=self._schedule,
             publication=lambda: Publication(1, NODES, feature_level=self.level),
         )
@@ -88,8 +89,11 @@ class Bench:
 
     def pass_time(self) -> None:
         timers, self.timers = self.timers, []
-        for timer in timers:
-            timer()
+        for seconds, timer in timers:
+            if seconds > ATTEMPT_SECONDS:
+                self.timers.append((seconds - ATTEMPT_SECONDS, timer))
+            else:
+                timer()
 
 
 def test_a_request_on_the_leaders_shard_is_handled_there() -> None:
@@ -169,7 +173,8 @@ def test_a_reply_ends_the_repetition() -> None:
     assert slot.waiting == 1, "that was for a process before this one"
     bench.requests.receive(3, 0, ReplaceReply(question.number, None))
     assert slot.replies == ["+OK"]
-    bench.pass_time()
+    for _ in range(ATTEMPTS):
+        bench.pass_time()
     assert len(bench.posted) == 1
     assert bench.timers == []
 
