@@ -39,6 +39,11 @@ class Saves:
             self._failures = self._counters[Counter.SNAPSHOTS_FAILED_TOTAL]
             self._poll()
 
+    def publish(self) -> None:
+        """Count the applied log entries that no snapshot holds."""
+        unsaved = [max(0, applied - saved) for applied, saved in self._indexes().values()]
+        self._counters[Counter.UNSAVED_ENTRIES] = sum(unsaved)
+
     def _poll(self) -> None:
         indexes = self._indexes().items()
         missing = [group for group, (_, saved) in indexes if saved < self._wanted.get(group, 0)]
@@ -50,6 +55,7 @@ class Saves:
         self._call_later(POLL_SECONDS, self._poll)
 
     def _end(self, *, has_failed: bool) -> None:
+        self.publish()
         if not has_failed:
             self._counters[Counter.SAVED_SECONDS] = int(time.time())
         self._counters[Counter.SAVE_FAILED] = has_failed
@@ -60,6 +66,7 @@ def save_information(shared: SharedState) -> dict[str, object]:
     """Return the fields of INFO about saves. The time advances when all shards have saved."""
     times = [shared.counter_words(shard)[Counter.SAVED_SECONDS] for shard in range(shared.shards)]
     return {
+        "rdb_changes_since_last_save": shared.total(Counter.UNSAVED_ENTRIES),
         "rdb_bgsave_in_progress": min(1, shared.total(Counter.SAVING)),
         "rdb_last_save_time": min(times),
         "rdb_last_bgsave_status": "err" if shared.total(Counter.SAVE_FAILED) else "ok",

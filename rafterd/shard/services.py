@@ -125,7 +125,8 @@ class ShardServices:
         self.checker = Checker(boot, self.host, self.repairs.rebuild, environment.files, loop)
         self._part_requests = self._make_part_requests()
         self.front = self._make_front(slices)
-        self.front.watch.answers[BEGIN_SAVE] = self._make_saves().begin
+        self._saves = self._make_saves()
+        self.front.watch.answers[BEGIN_SAVE] = self._saves.begin
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._sentinel = SentinelService(boot, self.host, self.front, loop.time)
         self._listeners = ClientListeners(boot, self.front, loop, self._sentinel.port.connect)
@@ -616,6 +617,7 @@ class ShardServices:
             self._memory.ask_for_room(self.engine.replicas.values())
         self._messages.housekeep()
         self._images.look()
+        self._saves.publish()
         self.repairs.housekeep()
         self.checker.housekeep()
         self._sharding.survey.housekeep()

@@ -198,7 +198,7 @@ class Node:
                 os.kill(pid, signal.SIGKILL)
         self.process.wait()
         self.process = None
-        wait_for(lambda: not any(map(_is_alive, shards)), "killed shards are gone")
+        wait_for(lambda: not any(map(is_alive, shards)), "killed shards are gone")
 
     def terminate(self) -> int:
         """Stop it as systemd does, and return its exit code."""
@@ -333,7 +333,7 @@ def _config(
     return "\n".join(f"[{section}]\n{lines}" for section, lines in sections.items())
 
 
-def _is_alive(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     """Whether a process runs. A zombie keeps its sockets and locks until its last thread ends."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()

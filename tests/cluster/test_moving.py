@@ -202,6 +202,18 @@ def test_saves_take_snapshots_on_all_shards(nodes: Cluster, rafter: RealRedis) -
     wait_for(lambda: ask(rafter, "LASTSAVE") > saved, "the save has ended")
 
 
+def test_info_counts_the_changes_since_the_last_save(rafter: RealRedis) -> None:
+    def changes() -> int:
+        return int(ask(rafter, "INFO persistence").split(b"since_last_save:")[1].split()[0])
+
+    ask(rafter, "SAVE")
+    for _ in range(50):
+        ask(rafter, "INCR changes")
+    wait_for(lambda: changes() >= 50, "the writes are counted")
+    ask(rafter, "SAVE")
+    assert changes() < 50
+
+
 def test_following_is_exact_while_a_node_and_the_link_fail(
     nodes: Cluster, rafter: RealRedis, redis: RealRedis, tmp_path: Path
 ) -> None:

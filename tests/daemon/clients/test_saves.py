@@ -22,4 +22,5 @@ def test_a_save_ends_when_its_snapshots_exist_or_one_fails(fails: bool) -> None:
     counters[Counter.SNAPSHOTS_FAILED_TOTAL] += fails
     timers.pop()()
     assert (timers, counters[Counter.SAVING], counters[Counter.SAVE_FAILED]) == ([], 0, fails)
+    assert counters[Counter.UNSAVED_ENTRIES] == (16 if fails else 11)
     assert (counters[Counter.SAVED_SECONDS] == 5) == fails

@@ -18,6 +18,7 @@ import pytest
 
 from rafterd.supervisor.notify import Notifier
 from tests import warm
+from tests.cluster.kit import is_alive
 from tests.daemon.waiting import DEADLINE_SECONDS, wait_readable, wait_until
 from tests.ports import free_ports
 from tests.transport.support import every_kind_of_link
@@ -128,14 +129,6 @@ def start_node(tmp_path: Path) -> Iterator[StartNode]:
         node.close()
 
 
-def is_gone(pid: int) -> bool:
-    try:
-        with open(f"/proc/{pid}/stat", encoding="ascii") as file:
-            return file.read().rpartition(")")[2].split()[0] == "Z"
-    except FileNotFoundError:
-        return True
-
-
 @every_kind_of_link
 def test_shards_are_linked_pairwise_from_the_start(start_node: StartNode, kind: str) -> None:
     node = start_node("serve", shards=3, node__shard_links=kind)
@@ -177,7 +170,7 @@ def test_sigterm_is_repeated_and_shards_are_killed_after_the_drain_time(
     node.expect(r"0 terminated", 2)
     assert node.wait() == 1
     assert "did not drain in time" in node.log()
-    assert all(is_gone(pid) for pid in pids.values())
+    assert all(not is_alive(pid) for pid in pids.values())
 
 
 def test_a_second_sigint_stops_at_once(start_node: StartNode) -> None:
@@ -254,7 +247,7 @@ def test_shards_exit_when_the_supervisor_is_killed(start_node: StartNode) -> Non
     pids = node.pids()
     node.process.kill()
     node.expect(r"\d orphaned", 3)
-    wait_until(lambda: all(is_gone(pid) for pid in pids.values()))
+    wait_until(lambda: all(not is_alive(pid) for pid in pids.values()))
 
 
 def test_a_node_starts_again_right_after_a_kill_of_its_supervisor(start_node: StartNode) -> None:
