@@ -354,7 +354,7 @@ class KvService(GroupService):
             if self.scripts is not None:
                 self.scripts.writes_ended()
 
-    def _may_enter(self, request: Request, writes: list[Request], now_ms: int) -> bool:
+    def _may_enter(self, request: Request, writes: list[Request], now_ms: int, /) -> bool:
         """Tell whether a batch may follow `writes` in the entry that is forming.
 
         If the client of a transaction watches keys, all earlier entries have to be applied, and the
@@ -395,7 +395,7 @@ class KvService(GroupService):
         ahead_ms = 0 if request.stamp_ms else self.time.ahead_ms  # evaluation converts the times
         return with_group_times(request.batch, ahead_ms) if ahead_ms else request.batch
 
-    def _in_wall_time(self, request: Request, results: list[Any], start: int) -> list[Any]:
+    def _in_wall_time(self, request: Request, results: list[Any], start: int, /) -> list[Any]:
         if not self.time.ahead_ms:
             return results
         commands = request.batch.commands[start : start + len(results)]

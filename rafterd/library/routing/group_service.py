@@ -574,8 +574,8 @@ class GroupService(ReplicaListener):
         """Return whether an entry may be formed now that begins with this write."""
         return True
 
-    def _may_enter(self, request: Request, writes: list[Request], now_ms: int) -> bool:  # noqa: ARG002
-        """Return whether a batch may follow `writes` in an entry with the timestamp `now_ms`."""
+    def _may_enter(self, _request: Request, _writes: list[Request], _now_ms: int, /) -> bool:
+        """Return whether a batch may follow these writes in an entry with this timestamp."""
         return True
 
     def _writes_ended(self, requests: list[Request]) -> None:
@@ -585,8 +585,8 @@ class GroupService(ReplicaListener):
         """Return the batch with its wall-clock times converted to the group's time."""
         return request.batch
 
-    def _in_wall_time(self, request: Request, results: list[Any], start: int) -> list[Any]:  # noqa: ARG002
-        """Convert back the times in the results of the commands from `start` on."""
+    def _in_wall_time(self, _request: Request, results: list[Any], _start: int, /) -> list[Any]:
+        """Convert back the times in the results of the commands from a position on."""
         return results
 
     def _newer_table(self, request: Request) -> bytes:  # noqa: ARG002
