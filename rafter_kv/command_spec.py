@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from enum import Enum, auto
+from enum import Enum, Flag, auto
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from rafter_kv.results import Arguments, Result
@@ -28,6 +28,8 @@ Handler: TypeAlias = "Callable[[ClientConnection, list[bytes]], Result]"
 
 FindKeys: TypeAlias = Callable[[Arguments], Sequence[int]]
 """Returns the positions of the keys among the arguments, the name being at 0."""
+ShiftTimes: TypeAlias = Callable[[Arguments, int], Arguments]
+"""Adds milliseconds to the Unix times in a command. Returns the same object if it has none."""
 
 
 class Routing(Enum):
@@ -50,7 +52,7 @@ class Routing(Enum):
     ALL_OK = auto()
     """To every group, +OK when all said so: FLUSHALL."""
     ALL_ONE = auto()
-    """To every group, the answer of one group by chance: RANDOMKEY."""
+    """To every group, the reply of a random one: RANDOMKEY."""
     ALL_SAME = auto()
     """To every group; all give the same answer: SCRIPT LOAD."""
     ANY_TRUE = auto()
@@ -124,48 +126,120 @@ class Division:
     check: Callable[[Arguments], object] | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CommandSpec:
-    """One command, declared. Made at import, shared by all connections, never changed.
+class Access(Enum):
+    """The ACL permissions (`%R~`, `%W~`) that a command needs for its first key and the others.
 
-    `name` is upper case; it is also what is written to the log. `arity` counts the name and
-    follows Redis: n means exactly n, -n at least n. `last_key` may be negative (from the end);
-    `first_key` 0 means that the command has no keys. `find_keys` tells where they are in commands
-    for which first, last and step cannot, such as SINTERCARD; `find_patterns` where there are
-    patterns that stand for further keys, which must be in the same group: SORT. `operation` is set
-    for data commands, `handler` for LOCAL ones, `blocking` for those that WAIT, `division` for
-    those of one key that may name very many of its members. `level` is the
-    feature level of the cluster that the command needs (`rafter_kv.version.FEATURE_LEVEL`): below
-    it a node of an older version may be there, which cannot apply it, and clients are refused.
-
-    The ACL categories of a command follow from its flags and its group; `categories` are given
-    where the group tells the wrong one. `differs` says what Redis does otherwise, for
-    docs/reference/commands.md.
+    As in Redis, a command reads a key if it returns or copies part of the value.
     """
 
-    name: bytes
-    arity: int
+    METADATA = ("", "")
+    READ = ("R", "R")
+    WRITE = ("W", "W")
+    READ_WRITE = ("RW", "RW")
+    READ_FIRST = ("R", "W")
+    WRITE_FIRST = ("W", "R")
+    MOVE = ("RW", "W")
+    MERGE = ("RW", "R")
+
+
+class Stores(Enum):
+    """What a command stores from its source keys, which bounds the size of its destination."""
+
+    UNION = auto()
+    INTERSECTION = auto()
+    LARGEST = auto()
+    """As much as the largest source."""
+    SELECTION = auto()
+    """Part of the first source."""
+
+
+class Trait(Flag):
+    """Properties that other layers select commands by. Unlike flags, clients do not see them."""
+
+    NONE = 0
+    INTERNAL = auto()  # clients cannot send it
+    WHOLE_STRINGS = auto()  # needs chunked strings joined first
+    MULTI_POP = auto()  # pops from the first of its keys that exists
+    LIST_MOVE = auto()
+    STREAM_READ = auto()  # ends with keys and one ID per key
+    DELETES = auto()
+    RENAMES = auto()
+    FLUSHES = auto()
+    TAKES_VALUE = auto()  # may empty a key while the value lives on, in a reply or another key
+    NO_OP_IF_ZERO = auto()  # a reply of 0 or nil means that nothing changed
+    DROPPABLE_REPLY = auto()  # a write whose reply is not the only copy of the data
+    MAY_REPLICATE = auto()  # not a write, but CLIENT PAUSE WRITE suspends it
+    NEEDS_CLUSTER = auto()  # a server command that may wait for a Raft group
+    INDEPENDENT = auto()  # a server command that need not wait for earlier commands
+    ENDS_MULTI = auto()
+    LOGS_IN = auto()
+    SETS_PROTOCOL = auto()
+    WHILE_SUBSCRIBED = auto()  # allowed on a RESP2 connection that has subscriptions
+
+
+@dataclass(frozen=True, slots=True)
+class CommandSpec:
+    """Everything that is known about one command; see `rafter_kv.data_commands.declare`."""
+
+    # What COMMAND and the command reference show.
+    name: bytes  # upper case, as logged; CONTAINER|NAME for a subcommand
+    arity: int  # includes the name; -n means at least n
     flags: tuple[str, ...] = ()
-    first_key: int = 0
-    last_key: int = 0
-    key_step: int = 0
-    find_keys: FindKeys | None = None
-    find_patterns: FindKeys | None = None
+    since: str = "1.0.0"
+    summary: str = ""
+    complexity: str = "O(1)"
+    group: str = "server"
+    tips: tuple[str, ...] = ()
+    categories: tuple[str, ...] = ()  # ACL categories that replace the one of the group
+    differs: str = ""  # how it differs from Redis, in Markdown
+    help: tuple[str, ...] = ()  # a container's reply to HELP
+
+    # Its keys. By default it needs read access to them, and write access unless it is read-only.
+    positions: tuple[int, int, int] = (0, 0, 0)  # first (0: no keys), last (-1: the end), step
+    find_keys: FindKeys | None = None  # overrides `positions`
+    find_patterns: FindKeys | None = None  # patterns that stand for more keys, as in SORT
+    access: Access | Callable[[Arguments], Access] | None = None
+
+    # How it is executed.
+    routing: Routing = Routing.LOCAL  # data commands default to KEY, TOGETHER or WAIT
+    is_write: bool = False  # whether it is logged; implied by a data command's "write" flag
+    traits: Trait = Trait.NONE
     blocking: Blocking | None = None
     division: Division | None = None
-    is_write: bool = False
-    routing: Routing = Routing.LOCAL
-    operation: Operation | None = None
-    handler: Handler | None = None
-    summary: str = ""
-    since: str = "1.0.0"
-    group: str = "server"
-    complexity: str = "O(1)"
-    tips: tuple[str, ...] = ()
-    categories: tuple[str, ...] = ()
-    differs: str = ""
+    members: slice | None = None  # the arguments that may name members which it changes
+    level: int = 0  # the feature level from which all nodes can execute it
+    find_level: Callable[[Arguments], int] | None = None  # if that depends on the arguments
+
+    # What the leader checks and converts: see `admission` and `wall_times` in `rafter_kv.machine`.
+    stores: Stores | None = None
+    expands_to: Callable[[Arguments], int] | None = None  # the size that its key may reach
+    first_glob: int = 0  # the first argument that may be a glob pattern
+    shift_times: ShiftTimes | None = None
+    reply_unit_ms: int = 0  # the unit of the Unix times in its reply
+
+    # Filled in by the decorator and the table.
+    operation: Operation | None = None  # of a data command
+    handler: Handler | None = None  # of a server command
     subcommands: tuple[CommandSpec, ...] = ()
-    level: int = 0
+
+    @property
+    def first_key(self) -> int:
+        """The position of the first key, or 0."""
+        return self.positions[0]
+
+    @property
+    def last_key(self) -> int:
+        """The position of the last key; negative positions count from the end."""
+        return self.positions[1]
+
+    @property
+    def key_step(self) -> int:
+        """The distance between keys."""
+        return self.positions[2]
+
+    def needed_level(self, arguments: Arguments) -> int:
+        """Return the feature level that a command with valid arity needs."""
+        return self.level if self.find_level is None else self.find_level(arguments)
 
     def accepts(self, arguments_count: int) -> bool:
         """Tell whether this many arguments, the name included, satisfy the arity."""

@@ -4,12 +4,14 @@ from typing import Final, NamedTuple
 
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.bitmaps import parse_bit_offset
+from rafter_kv.data_commands.declare import GROW, READ_FAST, data_commands
 from rafter_kv.data_commands.long_strings import after_dividing, is_undivided, part_of
-from rafter_kv.data_commands.rows import GROW, READ_FAST, Row
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, CommandError, Result
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Text
 
 _PER_STEP: Final = "O(1) for each subcommand."
+
+command: Final = data_commands(group="bitmap")
 
 
 class _Step(NamedTuple):
@@ -106,6 +108,9 @@ def _patch(value: Text, step: _Step, new: int) -> tuple[int, bytes]:
     return begin, number.to_bytes(length, "big")
 
 
+@command(b"BITFIELD", -2, GROW, "3.2.0",
+         "Reads, sets and increments integers of any width in a string.", _PER_STEP,
+         expands_to=written_length)  # fmt: skip
 def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL] SET | INCRBY ...] ..."""
     steps = _parse(arguments)
@@ -160,6 +165,8 @@ def _given(step: _Step) -> int:
     return step.amount + (1 << 64) if wraps else step.amount
 
 
+@command(b"BITFIELD_RO", -2, READ_FAST, "6.0.0", "Reads integers of any width in a string.",
+         _PER_STEP)  # fmt: skip
 def bitfield_ro(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BITFIELD_RO key [GET type offset ...]."""
     steps = _parse(arguments)
@@ -167,12 +174,3 @@ def bitfield_ro(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
         return "-ERR BITFIELD_RO only supports the GET subcommand"
     value = keyspace.read_text(arguments[1], now_ms) or b""
     return [_read(value, step) for step in steps]
-
-
-ROWS: Final = (
-    Row("BITFIELD", -2, GROW, bitfield, "3.2.0",
-        "Reads, sets and increments integers of any width in a string.", _PER_STEP),
-    Row("BITFIELD_RO", -2, READ_FAST, bitfield_ro, "6.0.0",
-        "Reads integers of any width in a string.", _PER_STEP),
-)  # fmt: skip
-"""The commands of fields of several bits."""

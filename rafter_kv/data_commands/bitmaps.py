@@ -4,10 +4,10 @@ from collections.abc import Generator, Iterator
 from typing import Final
 from zlib import adler32
 
-from rafter_kv.command_spec import Routing
+from rafter_kv.command_spec import Access, Stores
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.declare import GROW, PER_BYTE, READ, READ_FAST, data_commands
 from rafter_kv.data_commands.long_strings import after_dividing, is_undivided, part_of
-from rafter_kv.data_commands.rows import GROW, PER_BYTE, READ, READ_FAST, Row
 from rafter_kv.results import (
     NOT_AN_INTEGER,
     SYNTAX_ERROR,
@@ -35,6 +35,8 @@ _SUMMED_BYTES: Final = 4096
 Up to 5 KiB, zlib also keeps the interpreter lock."""
 _ALL_ONES: Final = int.from_bytes(b"\xff" * _STEP_BYTES, "big")
 
+command: Final = data_commands(group="bitmap")
+
 
 def parse_bit_offset(text: bytes, width: int = 0) -> int:
     """Return an offset in bits; with a width, `#n` is the offset of the n-th field of that width.
@@ -50,6 +52,8 @@ def parse_bit_offset(text: bytes, width: int = 0) -> int:
     return offset
 
 
+@command(b"SETBIT", 4, GROW, "2.2.0", "Sets or clears a bit and returns its previous value.",
+         expands_to=lambda arguments: (parse_integer(arguments[2]) or 0) // 8 + 1)  # fmt: skip
 def setbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SETBIT key offset value. Copies no more than a block of a long string."""
     key = arguments[1]
@@ -67,6 +71,7 @@ def setbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return int(old & mask != 0)
 
 
+@command(b"GETBIT", 3, READ_FAST, "2.2.0", "Returns a bit of a string.")
 def getbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETBIT key offset."""
     offset = parse_bit_offset(arguments[2])
@@ -75,6 +80,7 @@ def getbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return byte[0] >> (7 - (offset & 7)) & 1 if byte else 0
 
 
+@command(b"BITCOUNT", -2, READ, "2.6.0", "Counts the set bits of a string.", PER_BYTE)
 def bitcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BITCOUNT key [start end [BYTE | BIT]]."""
     value = keyspace.read_text(arguments[1], now_ms)
@@ -118,6 +124,7 @@ def _count_bits(block: bytes) -> int:
     return total
 
 
+@command(b"BITPOS", -3, READ, "2.8.7", "Finds the first set or clear bit of a string.", PER_BYTE)
 def bitpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BITPOS key bit [start [end [BYTE | BIT]]].
 
@@ -160,6 +167,9 @@ def _find_in_slices(
     return otherwise
 
 
+@command(b"BITOP", -4, GROW, "2.6.0", "Stores the result of a bitwise operation on strings.",
+         PER_BYTE, positions=(2, -1, 1), access=Access.WRITE_FIRST,
+         stores=Stores.LARGEST)  # fmt: skip
 def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BITOP AND | OR | XOR | NOT destination key [key ...]. Short strings go on with zeros."""
     operation, destination, keys = arguments[1].upper(), arguments[2], arguments[3:]
@@ -247,16 +257,3 @@ def _numbers(value: Text, begin: int, end: int) -> Iterator[tuple[int, int, int]
 def _number(part: bytes) -> int:
     # Most long bitmaps have few bits: to compare is quicker than to convert.
     return 0 if part == _ZEROS else int.from_bytes(part, "big")
-
-
-ROWS: Final = (
-    Row("BITCOUNT", -2, READ, bitcount, "2.6.0", "Counts the set bits of a string.", PER_BYTE),
-    Row("BITOP", -4, GROW, bitop, "2.6.0", "Combines strings bit by bit, and stores the result.",
-        PER_BYTE, (2, -1, 1), Routing.TOGETHER),
-    Row("BITPOS", -3, READ, bitpos, "2.8.7", "Finds the first set or clear bit of a string.",
-        PER_BYTE),
-    Row("GETBIT", 3, READ_FAST, getbit, "2.2.0", "Returns a bit of a string."),
-    Row("SETBIT", 4, GROW, setbit, "2.2.0",
-        "Sets or clears a bit of a string, and returns what it was."),
-)  # fmt: skip
-"""The commands of bitmaps; those of fields of several bits have a module of their own."""

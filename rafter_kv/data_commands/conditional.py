@@ -10,14 +10,17 @@ from typing import Final
 
 from xxhash import xxh3_64_hexdigest
 
+from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import VALUE_CONDITIONS
-from rafter_kv.data_commands.rows import READ_FAST, WRITE_FAST, Row
+from rafter_kv.data_commands.declare import READ_FAST, WRITE_FAST, data_commands
 from rafter_kv.results import SYNTAX_ERROR, Arguments, CommandError, Result
 from rafter_kv.state.keyspace import KeySpace, joined
 
 _DIGEST_CHARACTERS: Final = 16
 _BAD_DIGEST: Final = "-ERR {} digest must be exactly 16 hexadecimal characters"
 _NO_STRING: Final = "-ERR Key should be of string type if conditions are specified"
+
+command: Final = data_commands(group="string")
 
 
 def is_met(condition: bytes, expected: bytes, value: bytes | None) -> bool:
@@ -39,6 +42,8 @@ def digest_of(value: bytes) -> bytes:
     return xxh3_64_hexdigest(value).encode()
 
 
+@command(b"DELIFEQ", 3, WRITE_FAST, "8.4.0", "Deletes a key if it has the given value.",
+         traits=Trait.WHOLE_STRINGS)  # fmt: skip
 def delifeq(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DELIFEQ key value."""
     key = arguments[1]
@@ -48,6 +53,10 @@ def delifeq(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return 1
 
 
+@command(b"DELEX", -2, WRITE_FAST, "8.4.0",
+         "Deletes a key, with an optional condition on its value or digest.",
+         "O(1) for IFEQ and IFNE, O(N) for IFDEQ and IFDNE where N is the length of the value.",
+         traits=Trait.WHOLE_STRINGS)  # fmt: skip
 def delex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]."""
     key, *condition = arguments[1:]
@@ -62,19 +71,9 @@ def delex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return int(value is not None and keyspace.remove(key))
 
 
+@command(b"DIGEST", 2, READ_FAST, "8.4.0", "Returns the XXH3 digest of the value of a key.",
+         "O(N) where N is the length of the value.", traits=Trait.WHOLE_STRINGS)  # fmt: skip
 def digest(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DIGEST key."""
     value = keyspace.get(arguments[1], now_ms)
     return None if value is None else digest_of(value)
-
-
-ROWS: Final = (
-    Row("DELEX", -2, WRITE_FAST, delex, "8.4.0",
-        "Deletes a key, if its value or the digest of that is as given or is not.",
-        "O(1) for IFEQ and IFNE, O(N) for IFDEQ and IFDNE where N is the length of the value."),
-    Row("DELIFEQ", 3, WRITE_FAST, delifeq, "8.4.0",
-        "Deletes a key if its value is the given one."),
-    Row("DIGEST", 2, READ_FAST, digest, "8.4.0",
-        "Returns the XXH3 digest of the value of a key.",
-        "O(N) where N is the length of the value."),
-)  # fmt: skip

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Final
 
+from rafter_kv.command_spec import Access
+from rafter_kv.data_commands.absolute_times import shifted
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
+from rafter_kv.data_commands.declare import DANGEROUS_TO_KEYS, GROW, READ, VARIES, data_commands
 from rafter_kv.data_commands.dumped_deadlines import AHEAD, has_field_deadlines
 from rafter_kv.data_commands.hash_access import of_live_fields
 from rafter_kv.data_commands.long_commands import begin
@@ -19,8 +22,8 @@ from rafter_kv.data_commands.plain_values import (
     plain_value,
     with_moved_deadlines,
 )
-from rafter_kv.data_commands.rows import DANGEROUS_TO_KEYS, GROW, READ, VARIES, Row
 from rafter_kv.rdb.errors import RdbError
+from rafter_kv.rdb.inflation import inflated_bytes
 from rafter_kv.rdb.payload import (
     FooterError,
     dump,
@@ -62,8 +65,16 @@ _BAD_DATA: Final = "-ERR Bad data format"
 _IDLE_SECONDS_MAX: Final = 1 << 31
 _PAYLOAD_AT_ONCE_BYTES: Final = 32 << 10
 _PART_BYTES: Final = 16 << 10
+_PER_MEMBER: Final = "O(N) where N is the number of members of the value and their length."
+
+command: Final = data_commands(group="generic")
 
 
+@command(b"DUMP", 2, READ, "2.6.0", "Returns the serialized value of a key.", _PER_MEMBER,
+         tips=VARIES, reply_unit_ms=1)  # fmt: skip
+@command(b"RAFTER.DUMP", 2, READ, "7.2.4",
+         "Like DUMP, but RESTORE keeps the encoding. Moves values between groups.", _PER_MEMBER,
+         tips=VARIES, group="server", reply_unit_ms=1)  # fmt: skip
 def dump_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DUMP key, and RAFTER.DUMP, by which a sorted set keeps its encoding."""
     value = keyspace.read(arguments[1], now_ms)
@@ -88,6 +99,22 @@ def _dumped(value: Value) -> Result:
     return dump(plain_value(value))
 
 
+def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
+    if has_field_deadlines(arguments[3]):
+        arguments = [*arguments[:4], AHEAD, b"%d" % ahead_ms, *arguments[4:]]
+    is_absolute = b"ABSTTL" in map(bytes.upper, arguments[4:])
+    return shifted(arguments, 2, b"PXAT", ahead_ms) if is_absolute else arguments
+
+
+@command(b"RESTORE", -4, GROW, "2.6.0", "Creates a key from a value serialized by DUMP.",
+         _PER_MEMBER, categories=DANGEROUS_TO_KEYS, access=Access.WRITE, shift_times=_shift_times,
+         expands_to=lambda arguments: inflated_bytes(arguments[3]),
+         find_level=lambda arguments: level_of(arguments[3]))  # fmt: skip
+@command(b"RESTORE-ASKING", -4, (*GROW, "asking"), "3.0.0",
+         "Alias of RESTORE, sent by MIGRATE in Redis Cluster.", _PER_MEMBER,
+         categories=DANGEROUS_TO_KEYS, group="server", access=Access.WRITE,
+         shift_times=_shift_times, expands_to=lambda arguments: inflated_bytes(arguments[3]),
+         find_level=lambda arguments: level_of(arguments[3]))  # fmt: skip
 def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency].
 
@@ -187,23 +214,3 @@ def _options(arguments: Arguments) -> dict[bytes, int]:
         else:
             raise CommandError(SYNTAX_ERROR)
     return found
-
-
-_PER_MEMBER: Final = "O(N) where N is the number of members of the value and their length."
-
-GENERIC_ROWS: Final = (
-    Row("DUMP", 2, READ, dump_, "2.6.0",
-        "Returns the value of a key in the format of RESTORE.", _PER_MEMBER, tips=VARIES),
-    Row("RESTORE", -4, GROW, restore, "2.6.0",
-        "Makes a key of what DUMP has returned, here or in Redis.", _PER_MEMBER,
-        categories=DANGEROUS_TO_KEYS),
-)  # fmt: skip
-SERVER_ROWS: Final = (
-    Row("RAFTER.DUMP", 2, READ, dump_, "7.2.4",
-        "Does as DUMP, for values that travel between groups: RESTORE keeps their encoding.",
-        _PER_MEMBER, tips=VARIES),
-    Row("RESTORE-ASKING", -4, (*GROW, "asking"), restore, "3.0.0",
-        "Does as RESTORE: MIGRATE of Redis Cluster sends it.", _PER_MEMBER,
-        categories=DANGEROUS_TO_KEYS),
-)  # fmt: skip
-"""Both: the commands that move single keys between servers or raft groups."""

@@ -10,12 +10,15 @@ It changes no data, and clients cannot send it.
 from collections.abc import Sequence
 from typing import Final
 
-from rafter_kv.data_commands.rows import WRITE_FAST, Row
+from rafter_kv.command_spec import Trait
+from rafter_kv.data_commands.declare import WRITE_FAST, data_commands
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.state.keyspace import KeySpace
 
 EVENTS: Final = b"RAFTER.EVENTS"
 EVENTS_LEVEL: Final = 2
+
+command: Final = data_commands(group="server")
 
 
 def as_one_command(writes: list[list[bytes]], events: Sequence[bytes] = ()) -> list[list[bytes]]:
@@ -24,6 +27,9 @@ def as_one_command(writes: list[list[bytes]], events: Sequence[bytes] = ()) -> l
     return [[EVENTS, key, b"BEGIN"], *writes, [EVENTS, key, b"END", *events]]
 
 
+@command(b"RAFTER.EVENTS", -3, (*WRITE_FAST, "noscript"), "7.2.4",
+         "Encloses writes that emit the keyspace events of one command.", level=EVENTS_LEVEL,
+         traits=Trait.INTERNAL)  # fmt: skip
 def event_scope(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """RAFTER.EVENTS key BEGIN | END [event ...]."""
     sink, key = keyspace.events, arguments[1]
@@ -33,9 +39,3 @@ def event_scope(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Resul
         for event in sink.end(arguments[3:]):
             keyspace.notify(event, key)
     return OK
-
-
-ROWS: Final = (
-    Row("RAFTER.EVENTS", -3, (*WRITE_FAST, "noscript"), event_scope, "7.2.4",
-        "Encloses writes that emit the keyspace events of one command.", level=EVENTS_LEVEL),
-)  # fmt: skip

@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from rafter_kv.command_spec import Routing
-from rafter_kv.data_commands.rows import PER_KEY, Row
+from rafter_kv.command_spec import Trait
+from rafter_kv.data_commands.declare import PER_KEY, data_commands
 from rafter_kv.results import Arguments, Result
 from rafter_kv.state.keyspace import KeySpace
 
@@ -12,7 +12,11 @@ EVICTION_LEVEL: Final = 2
 ANY: Final = b"ANY"
 VOLATILE: Final = b"VOLATILE"
 
+command: Final = data_commands(group="server")
 
+
+@command(b"RAFTER.EVICT", -3, ("write", "noscript"), "7.4.0", "Evicts keys.", PER_KEY,
+         positions=(2, -1, 1), level=EVICTION_LEVEL, traits=Trait.INTERNAL)  # fmt: skip
 def evict(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """RAFTER.EVICT ANY | VOLATILE key [key ...]: the number of evicted keys.
 
@@ -29,9 +33,3 @@ def evict(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         elif deadline_ms is not None or arguments[1] == ANY:
             count += keyspace.remove(key, b"evicted")
     return count
-
-
-ROWS: Final = (
-    Row("RAFTER.EVICT", -3, ("write", "noscript"), evict, "7.4.0", "Evicts keys.", PER_KEY,
-        (2, -1, 1), Routing.TOGETHER, level=EVICTION_LEVEL),
-)  # fmt: skip

@@ -3,7 +3,12 @@
 A deadline is absolute, in milliseconds of log time. A key is gone when the log's time reaches it.
 """
 
+from typing import Final
+
+from rafter_kv.command_spec import Access
+from rafter_kv.data_commands.absolute_times import shift_argument
 from rafter_kv.data_commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
+from rafter_kv.data_commands.declare import READ_FAST, VARIES, WRITE_FAST, data_commands
 from rafter_kv.results import (
     EXPIRE_GT_LT_CONFLICT,
     EXPIRE_NX_CONFLICT,
@@ -17,7 +22,19 @@ from rafter_kv.state.keyspace import KeySpace
 
 _OPTIONS = frozenset({b"NX", b"XX", b"GT", b"LT"})
 
+command: Final = data_commands(group="generic")
 
+
+@command(b"EXPIRE", -3, WRITE_FAST, "1.0.0", "Sets the expiration of a key in seconds from now.",
+         access=Access.WRITE)  # fmt: skip
+@command(b"EXPIREAT", -3, WRITE_FAST, "1.2.0",
+         "Sets the expiration of a key to a Unix time in seconds.", access=Access.WRITE,
+         shift_times=shift_argument(2, b"EXAT"))  # fmt: skip
+@command(b"PEXPIRE", -3, WRITE_FAST, "2.6.0",
+         "Sets the expiration of a key in milliseconds from now.", access=Access.WRITE)  # fmt: skip
+@command(b"PEXPIREAT", -3, WRITE_FAST, "2.6.0",
+         "Sets the expiration of a key to a Unix time in milliseconds.", access=Access.WRITE,
+         shift_times=shift_argument(2, b"PXAT"))  # fmt: skip
 def expire(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT key time [NX | XX | GT | LT]."""
     name, key = arguments[0], arguments[1]
@@ -51,6 +68,16 @@ def expire(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return 1
 
 
+@command(b"EXPIRETIME", 2, READ_FAST, "7.0.0",
+         "Returns the expiration of a key as a Unix time in seconds.",
+         reply_unit_ms=1000)  # fmt: skip
+@command(b"PEXPIRETIME", 2, READ_FAST, "7.0.0",
+         "Returns the expiration of a key as a Unix time in milliseconds.",
+         reply_unit_ms=1)  # fmt: skip
+@command(b"PTTL", 2, READ_FAST, "2.6.0", "Returns the time to live of a key in milliseconds.",
+         tips=VARIES)  # fmt: skip
+@command(b"TTL", 2, READ_FAST, "1.0.0", "Returns the time to live of a key in seconds.",
+         tips=VARIES)  # fmt: skip
 def ttl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """TTL, PTTL, EXPIRETIME, PEXPIRETIME key: -2 without the key, -1 without a deadline."""
     name, key = arguments[0], arguments[1]
@@ -64,6 +91,8 @@ def ttl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return time_ms if name.startswith(b"P") else (time_ms + 500) // 1000
 
 
+@command(b"PERSIST", 2, WRITE_FAST, "2.2.0", "Removes the expiration of a key.",
+         access=Access.WRITE)  # fmt: skip
 def persist(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """PERSIST key: 1 if it had a deadline."""
     if keyspace.take(arguments[1], now_ms) is None:

@@ -4,17 +4,13 @@ from collections.abc import Generator
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.command_spec import Access
+from rafter_kv.data_commands.absolute_times import shifted
+from rafter_kv.data_commands.declare import GROW_FAST, READ_FAST, VARIES, WRITE_FAST, data_commands
 from rafter_kv.data_commands.field_arguments import EXPIRE_UNITS, FieldOptions, parse_fields
 from rafter_kv.data_commands.hash_access import read_hash, take_hash
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
-from rafter_kv.data_commands.rows import GROW_FAST, READ_FAST, VARIES, WRITE_FAST, Row
-from rafter_kv.results import (
-    Arguments,
-    LongCommand,
-    PagedArray,
-    Result,
-    finish,
-)
+from rafter_kv.results import Arguments, CommandError, LongCommand, PagedArray, Result, finish
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.expiring_hash import ExpiringHash, as_expiring
 from rafter_kv.values.hash_value import HashValue
@@ -26,6 +22,10 @@ _NO_DEADLINE: Final = -1
 _DELETED: Final = 2
 _FIELD_STEPS: Final = 4
 _ARGUMENTS_AT_ONCE_MAX: Final = 32
+
+command: Final = data_commands(
+    group="hash", complexity="O(N) where N is the number of fields given.", level=FIELD_EXPIRY_LEVEL
+)
 
 
 class _Write:
@@ -124,6 +124,35 @@ def _run(work: Generator[int, None, Result], arguments: Arguments) -> Result:
     return LongCommand(work) if len(arguments) > _ARGUMENTS_AT_ONCE_MAX else finish(work)
 
 
+def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
+    try:
+        options = parse_fields(arguments, 0)
+    except CommandError:
+        return arguments  # the state machine rejects it
+    if not options.expiry.endswith(b"AT"):
+        return arguments
+    return shifted(arguments, options.time_at, options.expiry, ahead_ms)
+
+
+@command(b"HEXPIRE", -6, WRITE_FAST, "7.4.0",
+         "Sets the expiration of hash fields in seconds from now.",
+         access=Access.WRITE)  # fmt: skip
+@command(b"HEXPIREAT", -6, WRITE_FAST, "7.4.0",
+         "Sets the expiration of hash fields to a Unix time in seconds.", access=Access.WRITE,
+         shift_times=_shift_times)  # fmt: skip
+@command(b"HGETDEL", -5, WRITE_FAST, "8.0.0",
+         "Returns the values of hash fields and deletes the fields.")  # fmt: skip
+@command(b"HGETEX", -5, WRITE_FAST, "8.0.0",
+         "Returns the values of hash fields and sets or removes their expiration.",
+         shift_times=_shift_times)  # fmt: skip
+@command(b"HPERSIST", -5, WRITE_FAST, "7.4.0", "Removes the expiration of hash fields.",
+         access=Access.WRITE)  # fmt: skip
+@command(b"HPEXPIRE", -6, WRITE_FAST, "7.4.0",
+         "Sets the expiration of hash fields in milliseconds from now.",
+         access=Access.WRITE)  # fmt: skip
+@command(b"HPEXPIREAT", -6, WRITE_FAST, "7.4.0",
+         "Sets the expiration of hash fields to a Unix time in milliseconds.", access=Access.WRITE,
+         shift_times=_shift_times)  # fmt: skip
 def change(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HEXPIRE and its like, HPERSIST, HGETEX and HGETDEL: key [options] FIELDS count field…."""
     fields = take_hash(keyspace, arguments[1], (), now_ms) or HashValue()
@@ -131,6 +160,9 @@ def change(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return _run(write.each_field(arguments), arguments)
 
 
+@command(b"HSETEX", -6, GROW_FAST, "8.0.0",
+         "Sets hash fields, with an optional condition and expiration.", access=Access.WRITE,
+         shift_times=_shift_times)  # fmt: skip
 def hsetex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSETEX key [FNX | FXX] [EX | PX | EXAT | PXAT time | KEEPTTL] FIELDS count field value…."""
     options = parse_fields(arguments, now_ms)
@@ -139,6 +171,16 @@ def hsetex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return _run(write.set_fields(arguments), arguments)
 
 
+@command(b"HEXPIRETIME", -5, READ_FAST, "7.4.0",
+         "Returns the expiration of hash fields as a Unix time in seconds.",
+         reply_unit_ms=1000)  # fmt: skip
+@command(b"HPEXPIRETIME", -5, READ_FAST, "7.4.0",
+         "Returns the expiration of hash fields as a Unix time in milliseconds.",
+         reply_unit_ms=1)  # fmt: skip
+@command(b"HPTTL", -5, READ_FAST, "7.4.0",
+         "Returns the time to live of hash fields in milliseconds.", tips=VARIES)  # fmt: skip
+@command(b"HTTL", -5, READ_FAST, "7.4.0", "Returns the time to live of hash fields in seconds.",
+         tips=VARIES)  # fmt: skip
 def httl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME key FIELDS count field…. Seconds are rounded up."""
     fields = read_hash(keyspace, arguments[1], now_ms) or HashValue()
@@ -162,34 +204,3 @@ def _times(
             results.append(_NO_FIELD if is_missing else _NO_DEADLINE)
         yield 1
     return results
-
-
-_ROWS: Final = (
-    Row("HEXPIRE", -6, WRITE_FAST, change, "7.4.0",
-        "Sets the expiration of hash fields in seconds from now."),
-    Row("HEXPIREAT", -6, WRITE_FAST, change, "7.4.0",
-        "Sets the expiration of hash fields to a Unix time in seconds."),
-    Row("HEXPIRETIME", -5, READ_FAST, httl, "7.4.0",
-        "Returns the expiration of hash fields as a Unix time in seconds."),
-    Row("HGETDEL", -5, WRITE_FAST, change, "8.0.0",
-        "Returns the values of hash fields and deletes the fields."),
-    Row("HGETEX", -5, WRITE_FAST, change, "8.0.0",
-        "Returns the values of hash fields and sets or removes their expiration."),
-    Row("HPERSIST", -5, WRITE_FAST, change, "7.4.0", "Removes the expiration of hash fields."),
-    Row("HPEXPIRE", -6, WRITE_FAST, change, "7.4.0",
-        "Sets the expiration of hash fields in milliseconds from now."),
-    Row("HPEXPIREAT", -6, WRITE_FAST, change, "7.4.0",
-        "Sets the expiration of hash fields to a Unix time in milliseconds."),
-    Row("HPEXPIRETIME", -5, READ_FAST, httl, "7.4.0",
-        "Returns the expiration of hash fields as a Unix time in milliseconds."),
-    Row("HPTTL", -5, READ_FAST, httl, "7.4.0",
-        "Returns the time that hash fields have left in milliseconds.", tips=VARIES),
-    Row("HSETEX", -6, GROW_FAST, hsetex, "8.0.0",
-        "Sets hash fields, with a condition or an expiration if wanted."),
-    Row("HTTL", -5, READ_FAST, httl, "7.4.0",
-        "Returns the time that hash fields have left in seconds.", tips=VARIES),
-)  # fmt: skip
-ROWS: Final = tuple(
-    row._replace(complexity="O(N) where N is the number of fields given.", level=FIELD_EXPIRY_LEVEL)
-    for row in _ROWS
-)

@@ -22,10 +22,10 @@ from rafter_kv.algorithms.geohash import (
 )
 from rafter_kv.algorithms.partial_sort import NUMBERS_MAX, smallest
 from rafter_kv.algorithms.trigonometry import QUICK, SAME_EVERYWHERE, Trigonometry
-from rafter_kv.command_spec import Division, Routing
+from rafter_kv.command_spec import Access, Division, Stores, Trait
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.declare import GROW, LISTED, MOVABLE, READ, TWO, data_commands
 from rafter_kv.data_commands.long_commands import begin, slices_of, taken
-from rafter_kv.data_commands.rows import GROW, LISTED, MOVABLE, READ, TWO, Row
 from rafter_kv.data_commands.sorted_set_keys import gather, read_sorted_set, store_in_slices
 from rafter_kv.data_commands.sorted_sets import add_members
 from rafter_kv.results import (
@@ -51,6 +51,14 @@ _PAGE_ENTRIES: Final = 512
 _PLACES_AT_ONCE_MAX: Final = 128
 _FREED_AT_ONCE: Final = 32768
 _MEMBER: Final = itemgetter(1)
+_PER_MEMBER: Final = "O(N) where N is the number of members given."
+_PER_FOUND: Final = (
+    "O(N+log(M)) where N is the number of members in the squares of the map around the shape and "
+    "M that of the members in the shape."
+)
+_DISTANCES: Final = "`STOREDIST` rounds distances correctly, so the last digit may differ."
+
+command: Final = data_commands(group="geo")
 
 
 class _Found:
@@ -139,6 +147,11 @@ def _first_place(arguments: Arguments) -> int:
     return first
 
 
+@command(b"GEOADD", -5, GROW, "3.2.0", "Adds members to a geospatial index.",
+         "O(M*log(N)) where N is the size of the sorted set and M the number of members.",
+         division=Division(step=3, find_first=_first_place,
+                           check=lambda words: _parse_place(words[0], words[1])),
+         access=Access.WRITE, members=slice(None, 2, -3))  # fmt: skip
 def geoadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]."""
     first = _first_place(arguments)
@@ -152,6 +165,8 @@ def geoadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return add_members(keyspace, arguments[1], options, pairs, now_ms)
 
 
+@command(b"GEOPOS", -2, READ, "3.2.0", "Returns the longitude and latitude of members.",
+         _PER_MEMBER, division=LISTED)  # fmt: skip
 def geopos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOPOS key [member ...]."""
     return [
@@ -160,6 +175,8 @@ def geopos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     ]
 
 
+@command(b"GEOHASH", -2, READ, "3.2.0", "Returns the positions of members as geohashes.",
+         _PER_MEMBER, division=LISTED)  # fmt: skip
 def geohash(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOHASH key [member ...]."""
     return [
@@ -173,6 +190,7 @@ def _scores(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> list[float
     return [None if members is None else members.score(member) for member in arguments[2:]]
 
 
+@command(b"GEODIST", -4, READ, "3.2.0", "Returns the distance between two members.")
 def geodist(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEODIST key member1 member2 [M | KM | FT | MI]."""
     if len(arguments) > 5:
@@ -396,6 +414,10 @@ def _first_as_in_redis(
     return [*slices_of(first[:count])]
 
 
+@command(b"GEORADIUSBYMEMBER_RO", -5, READ, "3.2.10", "Read-only variant of GEORADIUSBYMEMBER.",
+         _PER_FOUND)  # fmt: skip
+@command(b"GEORADIUS_RO", -6, READ, "3.2.10", "Read-only variant of GEORADIUS.", _PER_FOUND)
+@command(b"GEOSEARCH", -7, READ, "6.2.0", "Returns the members in a circle or a box.", _PER_FOUND)
 def search(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOSEARCH key FROMMEMBER … | FROMLONLAT … BYRADIUS … | BYBOX … and options.
 
@@ -419,6 +441,28 @@ def _reply(wanted: _Search) -> Generator[int, None, Result]:
     return result
 
 
+def _radius_keys(arguments: Arguments) -> list[int]:
+    """Return where the source is and, with STORE or STOREDIST, the destination."""
+    destination, at = 0, 5
+    while at + 1 < len(arguments):
+        if arguments[at].upper() in (b"STORE", b"STOREDIST"):
+            at += 1
+            destination = at
+        at += 1
+    return [1, destination] if destination else [1]
+
+
+@command(b"GEORADIUS", -6, (*GROW, MOVABLE), "3.2.0",
+         "Returns or stores the members near a point. Deprecated: use GEOSEARCH.", _PER_FOUND,
+         find_keys=_radius_keys, access=Access.READ_FIRST, stores=Stores.SELECTION,
+         traits=Trait.DROPPABLE_REPLY, differs=_DISTANCES)  # fmt: skip
+@command(b"GEORADIUSBYMEMBER", -5, (*GROW, MOVABLE), "3.2.0",
+         "Returns or stores the members near a member. Deprecated: use GEOSEARCH.", _PER_FOUND,
+         find_keys=_radius_keys, access=Access.READ_FIRST, stores=Stores.SELECTION,
+         traits=Trait.DROPPABLE_REPLY, differs=_DISTANCES)  # fmt: skip
+@command(b"GEOSEARCHSTORE", -8, GROW, "6.2.0",
+         "Stores the members in a circle or a box at another key.", _PER_FOUND, positions=TWO,
+         access=Access.WRITE_FIRST, stores=Stores.SELECTION, differs=_DISTANCES)  # fmt: skip
 def search_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOSEARCHSTORE destination source …, and GEORADIUS and GEORADIUSBYMEMBER [STORE key]."""
     source = arguments[2 if arguments[0] == b"GEOSEARCHSTORE" else 1]
@@ -434,55 +478,3 @@ def search_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> R
 def _gather(wanted: _Search) -> Generator[int, None, SortedSet]:
     found = yield from wanted.run()
     return (yield from gather(map(partial(wanted.entries, found), found.pages())))
-
-
-def _radius_keys(arguments: Arguments) -> list[int]:
-    """Return where the source is and, with STORE or STOREDIST, the destination."""
-    destination, at = 0, 5
-    while at + 1 < len(arguments):
-        if arguments[at].upper() in (b"STORE", b"STOREDIST"):
-            at += 1
-            destination = at
-        at += 1
-    return [1, destination] if destination else [1]
-
-
-_PER_MEMBER: Final = "O(N) where N is the number of members given."
-_PER_FOUND: Final = (
-    "O(N+log(M)) where N is the number of members in the squares of the map around the shape and "
-    "M that of the members in the shape."
-)
-
-ROWS: Final = (
-    Row("GEOADD", -5, GROW, geoadd, "3.2.0", "Adds members with their places to a sorted set.",
-        "O(M*log(N)) where N is the size of the sorted set and M the number of members.",
-        division=Division(
-            step=3, find_first=_first_place, check=lambda words: _parse_place(words[0], words[1])
-        )),
-    Row("GEODIST", -4, READ, geodist, "3.2.0", "Returns the distance between two members."),
-    Row("GEOHASH", -2, READ, geohash, "3.2.0", "Returns the places of members as geohashes.",
-        _PER_MEMBER, division=LISTED),
-    Row("GEOPOS", -2, READ, geopos, "3.2.0", "Returns the longitude and latitude of members.",
-        _PER_MEMBER, division=LISTED),
-    Row("GEORADIUS", -6, (*GROW, MOVABLE), search_and_store, "3.2.0",
-        "Returns or stores the members around a place: GEOSEARCH's old form.", _PER_FOUND,
-        routing=Routing.TOGETHER, find_keys=_radius_keys,
-        differs="Distances that `STOREDIST` stores are the nearest doubles to the true "
-                "values, so the last digit may differ."),
-    Row("GEORADIUSBYMEMBER", -5, (*GROW, MOVABLE), search_and_store, "3.2.0",
-        "Returns or stores the members around another one: GEOSEARCH's old form.", _PER_FOUND,
-        routing=Routing.TOGETHER, find_keys=_radius_keys,
-        differs="Distances that `STOREDIST` stores are the nearest doubles to the true "
-                "values, so the last digit may differ."),
-    Row("GEORADIUSBYMEMBER_RO", -5, READ, search, "3.2.10",
-        "Returns the members around another one: GEOSEARCH's old form.", _PER_FOUND),
-    Row("GEORADIUS_RO", -6, READ, search, "3.2.10",
-        "Returns the members around a place: GEOSEARCH's old form.", _PER_FOUND),
-    Row("GEOSEARCH", -7, READ, search, "6.2.0", "Returns the members in a circle or a box.",
-        _PER_FOUND),
-    Row("GEOSEARCHSTORE", -8, GROW, search_and_store, "6.2.0",
-        "Stores the members in a circle or a box at another key.", _PER_FOUND, TWO,
-        Routing.TOGETHER,
-        differs="Distances that `STOREDIST` stores are the nearest doubles to the true "
-                "values, so the last digit may differ."),
-)  # fmt: skip

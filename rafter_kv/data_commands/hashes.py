@@ -5,23 +5,24 @@ from itertools import chain
 from typing import Final
 
 from rafter_kv.algorithms import long_double
-from rafter_kv.command_spec import Division, Joining
+from rafter_kv.command_spec import Access, Division, Joining, Trait
 from rafter_kv.data_commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
-from rafter_kv.data_commands.hash_access import of_live_fields, read_hash, take_hash
-from rafter_kv.data_commands.long_commands import pairs_in_parts, sample_in_parts, samples_long
-from rafter_kv.data_commands.long_replies import reply_in_parts, reply_of
-from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
-from rafter_kv.data_commands.rows import (
+from rafter_kv.data_commands.declare import (
     COUNTED,
     GROW_FAST,
     LISTED,
     READ,
     READ_FAST,
+    READ_OPTIONS_LEVEL,
     VARIES,
     VARIES_IN_ORDER,
     WRITE_FAST,
-    Row,
+    data_commands,
 )
+from rafter_kv.data_commands.hash_access import of_live_fields, read_hash, take_hash
+from rafter_kv.data_commands.long_commands import pairs_in_parts, sample_in_parts, samples_long
+from rafter_kv.data_commands.long_replies import reply_in_parts, reply_of
+from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
 from rafter_kv.results import (
     INCREMENT_NOT_FINITE,
     INCREMENT_OVERFLOW,
@@ -43,8 +44,17 @@ from rafter_kv.values.table import Table
 
 _REPEATED_MAX: Final = 1 << 20
 """Fields that one HRANDFIELD with a negative count returns."""
+_PER_FIELD: Final = "O(N) where N is the number of fields given."
+_PER_SIZE: Final = "O(N) where N is the size of the hash."
+
+command: Final = data_commands(group="hash")
 
 
+@command(b"HMSET", -4, GROW_FAST, "2.0.0", "Sets hash fields. Deprecated: use HSET.", _PER_FIELD,
+         division=Division(joining=Joining.FIRST, step=2), access=Access.WRITE,
+         members=slice(2, None, 2))  # fmt: skip
+@command(b"HSET", -4, GROW_FAST, "2.0.0", "Sets hash fields.", _PER_FIELD,
+         division=Division(step=2), access=Access.WRITE, members=slice(2, None, 2))  # fmt: skip
 def hset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSET key field value [field value ...], and HMSET."""
     if len(arguments) % 2:
@@ -64,6 +74,8 @@ def hset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return OK if arguments[0] == b"HMSET" else added
 
 
+@command(b"HSETNX", 4, GROW_FAST, "2.0.0", "Sets a hash field only if it does not exist.",
+         access=Access.WRITE, members=slice(2, None, 2))  # fmt: skip
 def hsetnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSETNX key field value."""
     key, field, value = arguments[1:]
@@ -75,12 +87,15 @@ def hsetnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return 1
 
 
+@command(b"HGET", 3, READ_FAST, "2.0.0", "Returns the value of a hash field.")
 def hget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HGET key field."""
     fields = read_hash(keyspace, arguments[1], now_ms)
     return None if fields is None else fields.get_at(arguments[2], now_ms)
 
 
+@command(b"HMGET", -3, READ_FAST, "2.0.0", "Returns the values of hash fields.", _PER_FIELD,
+         division=LISTED)  # fmt: skip
 def hmget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HMGET key field [field ...]."""
     fields = read_hash(keyspace, arguments[1], now_ms)
@@ -89,18 +104,24 @@ def hmget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return [fields.get_at(field, now_ms) for field in arguments[2:]]
 
 
+@command(b"HGETALL", 2, READ, "2.0.0", "Returns all fields of a hash with their values.", _PER_SIZE,
+         tips=VARIES_IN_ORDER)  # fmt: skip
 def hgetall(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HGETALL key."""
     fields = read_hash(keyspace, arguments[1], now_ms)
     return [MAP] if fields is None else of_live_fields(fields, now_ms, _pairs)
 
 
+@command(b"HKEYS", 2, READ, "2.0.0", "Returns all fields of a hash.", _PER_SIZE,
+         tips=VARIES_IN_ORDER)  # fmt: skip
 def hkeys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HKEYS key."""
     fields = read_hash(keyspace, arguments[1], now_ms)
     return [] if fields is None else of_live_fields(fields, now_ms, _names)
 
 
+@command(b"HVALS", 2, READ, "2.0.0", "Returns all values of a hash.", _PER_SIZE,
+         tips=VARIES_IN_ORDER)  # fmt: skip
 def hvals(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HVALS key."""
     fields = read_hash(keyspace, arguments[1], now_ms)
@@ -119,18 +140,24 @@ def _values(fields: HashValue) -> Result:
     return reply_of(fields, "", len(fields), fields.table.values())
 
 
+@command(b"HLEN", 2, READ_FAST, "2.0.0", "Returns the number of fields of a hash.",
+         access=Access.METADATA)  # fmt: skip
 def hlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HLEN key."""
     fields = read_hash(keyspace, arguments[1], now_ms)
     return 0 if fields is None else len(fields) - fields.expired_count(now_ms)
 
 
+@command(b"HEXISTS", 3, READ_FAST, "2.0.0", "Checks whether a hash field exists.",
+         access=Access.METADATA)  # fmt: skip
 def hexists(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HEXISTS key field."""
     fields = read_hash(keyspace, arguments[1], now_ms)
     return int(fields is not None and fields.get_at(arguments[2], now_ms) is not None)
 
 
+@command(b"HSTRLEN", 3, READ_FAST, "3.2.0", "Returns the length of the value of a field.",
+         access=Access.METADATA)  # fmt: skip
 def hstrlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSTRLEN key field."""
     fields = read_hash(keyspace, arguments[1], now_ms)
@@ -138,6 +165,9 @@ def hstrlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return 0 if value is None else len(value)
 
 
+@command(b"HDEL", -3, WRITE_FAST, "2.0.0", "Deletes hash fields, and the hash if none remain.",
+         _PER_FIELD, division=COUNTED, access=Access.WRITE, members=slice(2, None),
+         traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
 def hdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HDEL key field [field ...]."""
     key = arguments[1]
@@ -150,6 +180,8 @@ def hdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return removed
 
 
+@command(b"HINCRBY", 4, GROW_FAST, "2.0.0", "Increments the integer value of a field.",
+         members=slice(2, None, 2))  # fmt: skip
 def hincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HINCRBY key field increment."""
     key, field, text = arguments[1:]
@@ -169,6 +201,8 @@ def hincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return value
 
 
+@command(b"HINCRBYFLOAT", 4, GROW_FAST, "2.6.0", "Increments the floating point value of a field.",
+         members=slice(2, None, 2))  # fmt: skip
 def hincrbyfloat(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HINCRBYFLOAT key field increment. The sum has 80-bit extended precision."""
     key, field, text = arguments[1:]
@@ -192,6 +226,9 @@ def hincrbyfloat(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
     return total
 
 
+@command(b"HRANDFIELD", -2, READ, "6.2.0", "Returns random fields of a hash.",
+         "O(N) where N is the number of fields returned.", tips=VARIES,
+         differs="A negative count returns at most 1,048,576 fields.")  # fmt: skip
 def hrandfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HRANDFIELD key [count [WITHVALUES]]. A negative count may return a field several times."""
     chance = keyspace.chance_of_read()
@@ -231,6 +268,12 @@ def _sample(chance: Chance, count: int, has_values: bool, fields: HashValue) -> 
     return result
 
 
+def _hscan_level(arguments: Arguments) -> int:
+    return READ_OPTIONS_LEVEL if len(paired_options(arguments)) != len(arguments) - 3 else 1
+
+
+@command(b"HSCAN", -3, READ, "2.8.0", "Iterates over the fields of a hash.", "O(1) for every call.",
+         tips=VARIES, first_glob=4, find_level=_hscan_level)  # fmt: skip
 def hscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]."""
     position = parse_cursor(arguments[2])
@@ -262,40 +305,3 @@ def _scanned(
             if has_values:
                 result.append(value)
     return result
-
-
-_PER_FIELD: Final = "O(N) where N is the number of fields given."
-_PER_SIZE: Final = "O(N) where N is the size of the hash."
-
-ROWS: Final = (
-    Row("HDEL", -3, WRITE_FAST, hdel, "2.0.0",
-        "Removes fields of a hash, and the hash with its last field.", _PER_FIELD,
-        division=COUNTED),
-    Row("HEXISTS", 3, READ_FAST, hexists, "2.0.0", "Tells whether a hash has a field."),
-    Row("HGET", 3, READ_FAST, hget, "2.0.0", "Returns the value of a field of a hash."),
-    Row("HGETALL", 2, READ, hgetall, "2.0.0", "Returns all fields of a hash with their values.",
-        _PER_SIZE, tips=VARIES_IN_ORDER),
-    Row("HINCRBY", 4, GROW_FAST, hincrby, "2.0.0", "Increments the integer value of a field."),
-    Row("HINCRBYFLOAT", 4, GROW_FAST, hincrbyfloat, "2.6.0",
-        "Increments the floating point value of a field."),
-    Row("HKEYS", 2, READ, hkeys, "2.0.0", "Returns all fields of a hash.", _PER_SIZE,
-        tips=VARIES_IN_ORDER),
-    Row("HLEN", 2, READ_FAST, hlen, "2.0.0", "Returns the number of fields of a hash."),
-    Row("HMGET", -3, READ_FAST, hmget, "2.0.0", "Returns the values of fields of a hash.",
-        _PER_FIELD, division=LISTED),
-    Row("HMSET", -4, GROW_FAST, hset, "2.0.0", "Sets fields of a hash: HSET's old name.",
-        _PER_FIELD, division=Division(joining=Joining.FIRST, step=2)),
-    Row("HRANDFIELD", -2, READ, hrandfield, "6.2.0", "Returns fields of a hash by chance.",
-        "O(N) where N is the number of fields returned.", tips=VARIES,
-        differs="A negative count returns at most 1,048,576 fields."),
-    Row("HSCAN", -3, READ, hscan, "2.8.0", "Iterates over the fields of a hash, a few at a time.",
-        "O(1) for every call.", tips=VARIES),
-    Row("HSET", -4, GROW_FAST, hset, "2.0.0", "Sets fields of a hash.", _PER_FIELD,
-        division=Division(step=2)),
-    Row("HSETNX", 4, GROW_FAST, hsetnx, "2.0.0", "Sets a field of a hash if it is not there."),
-    Row("HSTRLEN", 3, READ_FAST, hstrlen, "3.2.0",
-        "Returns the length of the value of a field."),
-    Row("HVALS", 2, READ, hvals, "2.0.0", "Returns all values of a hash.", _PER_SIZE,
-        tips=VARIES_IN_ORDER),
-)  # fmt: skip
-"""The commands of hashes."""

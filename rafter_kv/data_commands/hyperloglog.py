@@ -4,9 +4,9 @@ from collections.abc import Generator
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.command_spec import Division, Joining, Routing
+from rafter_kv.command_spec import Access, Division, Joining, Trait
+from rafter_kv.data_commands.declare import EACH, GROW, GROW_FAST, READ, data_commands
 from rafter_kv.data_commands.long_commands import begin
-from rafter_kv.data_commands.rows import EACH, GROW, GROW_FAST, READ, Row
 from rafter_kv.results import OK, Arguments, CommandError, Result
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.registers import (
@@ -28,6 +28,10 @@ _VALUE_STEPS: Final = 128
 _RUN_BYTES_PER_STEP: Final = 16
 _DENSE_ELEMENTS_PER_SLICE: Final = 32
 _CORRUPT: Final = "-INVALIDOBJ Corrupted HLL object detected"
+_PER_ELEMENT: Final = "O(N) where N is the number of elements given."
+_PER_KEY: Final = "O(N) where N is the number of keys, with a high constant."
+
+command: Final = data_commands(group="hyperloglog")
 
 
 def _checked(value: bytes | None) -> bytes | None:
@@ -45,6 +49,9 @@ def _union(values: list[bytes]) -> Generator[int, None, bytes]:
     return union
 
 
+@command(b"PFADD", -2, GROW_FAST, "2.8.9", "Adds elements to a HyperLogLog.", _PER_ELEMENT,
+         division=Division(joining=Joining.ANY), access=Access.WRITE,
+         traits=Trait.WHOLE_STRINGS)  # fmt: skip
 def pfadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """PFADD key [element ...]."""
     key = arguments[1]
@@ -74,6 +81,10 @@ def _add(
     return 1
 
 
+@command(b"PFCOUNT", -2, READ, "2.8.9", "Estimates the cardinality of the union of HyperLogLogs.",
+         _PER_KEY, positions=EACH, traits=Trait.WHOLE_STRINGS | Trait.MAY_REPLICATE,
+         differs="Does not cache the estimate in the value. An estimate cached by Redis is "
+                 "returned until an element is added.")  # fmt: skip
 def pfcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """PFCOUNT key [key ...]."""
     values: list[bytes] = []
@@ -96,6 +107,8 @@ def _estimate(values: list[bytes]) -> Generator[int, None, Result]:
         return _CORRUPT
 
 
+@command(b"PFMERGE", -2, GROW, "2.8.9", "Merges HyperLogLogs into one.", _PER_KEY, positions=EACH,
+         access=Access.MERGE, traits=Trait.WHOLE_STRINGS)  # fmt: skip
 def pfmerge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """PFMERGE destination [source ...]. The destination is one of the sources."""
     key = arguments[1]
@@ -118,20 +131,3 @@ def _merge(
         return _CORRUPT
     keyspace.replace(key, value, b"pfadd")
     return OK
-
-
-_PER_ELEMENT: Final = "O(N) where N is the number of elements given."
-_PER_KEY: Final = "O(N) where N is the number of keys, with a high constant."
-
-ROWS: Final = (
-    Row("PFADD", -2, GROW_FAST, pfadd, "2.8.9", "Adds elements to a HyperLogLog.", _PER_ELEMENT,
-        division=Division(joining=Joining.ANY)),
-    Row("PFCOUNT", -2, READ, pfcount, "2.8.9",
-        "Estimates how many different elements HyperLogLogs have together.", _PER_KEY, EACH,
-        Routing.TOGETHER,
-        differs="Keeps no estimate in the value. One that came with a value from Redis is "
-                "returned until an element is added."),
-    Row("PFMERGE", -2, GROW, pfmerge, "2.8.9", "Merges HyperLogLogs into one.", _PER_KEY, EACH,
-        Routing.TOGETHER),
-)  # fmt: skip
-"""The commands of HyperLogLog."""

@@ -12,19 +12,29 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import Routing
-from rafter_kv.data_commands.rows import EVERY_SHARD, NONE, SUMMED, Row
+from rafter_kv.data_commands.declare import EVERY_SHARD, NONE, SUMMED, data_commands
 
 if TYPE_CHECKING:
     from rafter_kv.results import Arguments, Result
     from rafter_kv.state.keyspace import KeySpace
 
+command: Final = data_commands(group="server")
 
+
+@command(b"RAFTER.IMAGE", 2, ("admin", "noscript"), "7.2.4",
+         "Takes a backup snapshot in every group and returns the number of groups.", positions=NONE,
+         routing=Routing.ALL_SUM, tips=(*EVERY_SHARD, *SUMMED), is_write=True,
+         differs="See [backup](backup.md).")  # fmt: skip
 def keep_image(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """Have an image kept under the name in the arguments. The result is the same everywhere."""
     keyspace.databases.keep_image(arguments[1])
     return 1
 
 
+@command(b"RAFTER.MARK", 2, ("admin", "noscript"), "7.2.4",
+         "Appends an archive barrier to every group's log and returns its positions.",
+         positions=NONE, routing=Routing.ALL_CONCAT, tips=EVERY_SHARD, is_write=True,
+         differs="See [backup](backup.md).")  # fmt: skip
 def mark(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """Return the index of the entry that the mark is in.
 
@@ -37,15 +47,3 @@ def mark(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
         return [keyspace.entry]
     place: list[Result] = [keyspace.entry, table.epoch, *table.groups]
     return [place]
-
-
-ROWS: Final = (
-    Row("RAFTER.IMAGE", 2, ("admin", "noscript"), keep_image, "7.2.4",
-        "Has each group keep an image of its keys for a backup, and returns the number of groups.",
-        "O(1)", NONE, Routing.ALL_SUM, tips=(*EVERY_SHARD, *SUMMED), is_logged=True,
-        differs="See [backup](backup.md)."),
-    Row("RAFTER.MARK", 2, ("admin", "noscript"), mark, "7.2.4",
-        "Puts a mark into the log of each group for an archive, and returns where they are.",
-        "O(1)", NONE, Routing.ALL_CONCAT, tips=EVERY_SHARD, is_logged=True,
-        differs="See [backup](backup.md)."),
-)  # fmt: skip

@@ -3,9 +3,10 @@
 from collections.abc import Generator, Iterable
 from typing import Final
 
+from rafter_kv.command_spec import Access
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.declare import READ, VARIES, data_commands
 from rafter_kv.data_commands.long_commands import begin, slices_of
-from rafter_kv.data_commands.rows import READ, VARIES, Row
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, Result
 from rafter_kv.state.key_usage import KeyUsage
 from rafter_kv.state.keyspace import KeySpace, bucket_of
@@ -30,8 +31,16 @@ _NO_FREQUENCY: Final = (
     "when switching between policies at runtime LRU and LFU data will take some time to adjust."
 )
 _NO_IDLE_TIME: Final = "-ERR idle time not tracked"
+_SUBCOMMAND: Final = (2, 2, 1)
+
+command: Final = data_commands(group="generic")
 
 
+@command(b"OBJECT|ENCODING", 3, READ, "2.2.3", "Returns the internal encoding of a value.",
+         "O(N) where N is the number of members, up to 512, or 4,096 of a list.",
+         positions=_SUBCOMMAND, tips=VARIES, access=Access.METADATA,
+         differs="Reports the encoding that Redis would use with its default "
+                 "settings.")  # fmt: skip
 def encoding(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """OBJECT ENCODING key: the form in which Redis would load the value from a dump.
 
@@ -43,6 +52,9 @@ def encoding(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return None if value is None else _encoding(value)
 
 
+@command(b"OBJECT|FREQ", 3, READ, "4.0.0", "Returns the logarithmic access frequency of a key.",
+         positions=_SUBCOMMAND, tips=VARIES, access=Access.METADATA,
+         differs="Refused in a transaction that writes.")  # fmt: skip
 def frequency(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """OBJECT FREQ key: the logarithmic counter of an LFU policy."""
     key, usage = arguments[2], _usage(keyspace)
@@ -53,6 +65,9 @@ def frequency(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return usage.rules.frequency(usage.record_of(bucket_of(key), key))
 
 
+@command(b"OBJECT|IDLETIME", 3, READ, "2.2.3", "Returns the time since the last access to a key.",
+         positions=_SUBCOMMAND, tips=VARIES, access=Access.METADATA,
+         differs="Refused under `noeviction`, and in a transaction that writes.")  # fmt: skip
 def idle_time(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """OBJECT IDLETIME key: seconds, under any eviction policy."""
     key, usage = arguments[2], _usage(keyspace)
@@ -68,11 +83,17 @@ def _usage(keyspace: KeySpace) -> KeyUsage | None:
     return None if keyspace.repeats_reads else keyspace.usage
 
 
+@command(b"OBJECT|REFCOUNT", 3, READ, "2.2.3",
+         "Returns the number of references to the value of a key.", positions=_SUBCOMMAND,
+         tips=VARIES, access=Access.METADATA)  # fmt: skip
 def reference_count(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """OBJECT REFCOUNT key: 1, since keys share no values."""
     return None if keyspace.look_at(arguments[2], now_ms) is None else 1
 
 
+@command(b"MEMORY|USAGE", -3, READ, "4.0.0", "Returns the memory usage of a key and its value.",
+         positions=_SUBCOMMAND, group="server", access=Access.METADATA,
+         differs="Counts all members and ignores `SAMPLES`.")  # fmt: skip
 def memory_usage(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """MEMORY USAGE key [SAMPLES count]: bytes. All members are counted, whatever the options."""
     options = arguments[3:]
@@ -143,32 +164,7 @@ def _listpack_bytes(element: bytes) -> int:
     return size + (1 if size < 128 else 2)
 
 
-_SUBCOMMAND: Final = (2, 2, 1)
-
-ROWS: Final = (
-    Row("OBJECT|ENCODING", 3, READ, encoding, "2.2.3",
-        "Returns the internal encoding of a value.",
-        "O(N) where N is the number of members, up to 512, or 4,096 of a list.", _SUBCOMMAND,
-        tips=VARIES, differs="Tells how Redis would keep the value with its default settings."),
-    Row("OBJECT|FREQ", 3, READ, frequency, "4.0.0",
-        "Returns the logarithmic access frequency of a key.", positions=_SUBCOMMAND, tips=VARIES,
-        differs="Refused in a transaction that writes."),
-    Row("OBJECT|IDLETIME", 3, READ, idle_time, "2.2.3",
-        "Returns the time since the last access to a key.", positions=_SUBCOMMAND, tips=VARIES,
-        differs="Refused under `noeviction`, and in a transaction that writes."),
-    Row("OBJECT|REFCOUNT", 3, READ, reference_count, "2.2.3",
-        "Returns the number of references to the value of a key.", positions=_SUBCOMMAND,
-        tips=VARIES),
-)  # fmt: skip
-"""The subcommands of OBJECT."""
-
-MEMORY_ROWS: Final = (
-    Row("MEMORY|USAGE", -3, READ, memory_usage, "4.0.0",
-        "Returns the memory that a key and its value take.", positions=_SUBCOMMAND,
-        differs="All members are counted, whatever `SAMPLES` says."),
-)  # fmt: skip
-
-OBJECT_HELP: Final = (
+_HELP: Final = (
     "ENCODING <key>",
     "    Return the kind of internal representation that Redis would use for the value",
     "    associated with a <key>.",
@@ -185,3 +181,6 @@ MEMORY_HELP: Final = (
     "    Return memory in bytes used by <key> and its value. All nested values are",
     "    counted, whatever <count> is.",
 )
+
+
+command.container(b"OBJECT", "2.2.3", "object introspection", _HELP)

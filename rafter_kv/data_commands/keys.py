@@ -1,10 +1,29 @@
 """Operations on keys whatever their values are: DEL, EXISTS, KEYS, SCAN, FLUSHALL."""
 
 from collections.abc import Generator
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from rafter_kv.algorithms.patterns import parse_pattern
+from rafter_kv.command_spec import Access, Routing, Trait
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.declare import (
+    ALL_SUCCEEDED,
+    BY_SHARD,
+    DANGEROUS_TO_KEYS,
+    EACH,
+    EVERY_SHARD,
+    NONE,
+    OF_KEYS,
+    PER_KEY,
+    READ,
+    READ_FAST,
+    SUMMED,
+    VARIES,
+    VARIES_IN_ORDER,
+    WRITE,
+    WRITE_FAST,
+    data_commands,
+)
 from rafter_kv.data_commands.long_commands import begin, slices_of
 from rafter_kv.results import (
     INVALID_CURSOR,
@@ -22,8 +41,17 @@ from rafter_kv.state.keyspace import BUCKET_COUNT, KeySpace, type_name
 SCAN_COUNT_DEFAULT = 10
 SCAN_COUNT_MAX = 10_000
 """Keys one SCAN looks at in a group, whatever its COUNT says: it may not hold the shard up."""
+_PER_KEY_HELD: Final = "O(N) where N is the number of keys in the key space."
+
+command: Final = data_commands(group="generic")
 
 
+@command(b"DEL", -2, WRITE, "1.0.0", "Deletes one or more keys.", PER_KEY, positions=EACH,
+         routing=Routing.SPLIT_SUM, tips=(*BY_SHARD, *SUMMED), access=Access.WRITE,
+         traits=Trait.DELETES | Trait.NO_OP_IF_ZERO)  # fmt: skip
+@command(b"UNLINK", -2, WRITE_FAST, "4.0.0", "Deletes one or more keys.", PER_KEY, positions=EACH,
+         routing=Routing.SPLIT_SUM, tips=(*BY_SHARD, *SUMMED), access=Access.WRITE,
+         traits=Trait.DELETES | Trait.NO_OP_IF_ZERO)  # fmt: skip
 def delete(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DEL key [key ...], and UNLINK."""
     removed = 0
@@ -32,6 +60,12 @@ def delete(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return removed
 
 
+@command(b"EXISTS", -2, READ_FAST, "1.0.0", "Counts how many of the given keys exist.", PER_KEY,
+         positions=EACH, routing=Routing.SPLIT_SUM, tips=(*BY_SHARD, *SUMMED),
+         access=Access.METADATA)  # fmt: skip
+@command(b"TOUCH", -2, READ_FAST, "3.2.1",
+         "Updates the access time of keys and counts those that exist.", PER_KEY, positions=EACH,
+         routing=Routing.SPLIT_SUM, tips=(*BY_SHARD, *SUMMED), access=Access.METADATA)  # fmt: skip
 def exists(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """EXISTS key [key ...], and TOUCH. A key named twice counts twice."""
     if arguments[0] == b"TOUCH":
@@ -39,12 +73,18 @@ def exists(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return sum(keyspace.peek(key, now_ms) is not None for key in arguments[1:])
 
 
+@command(b"TYPE", 2, READ_FAST, "1.0.0", "Returns the type of the value of a key.",
+         access=Access.METADATA)  # fmt: skip
 def type_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """TYPE key."""
     value = keyspace.peek(arguments[1], now_ms)
     return TYPE_NONE if value is None else f"+{type_name(value)}"
 
 
+@command(b"KEYS", 2, READ, "1.0.0", "Returns all keys that match a pattern.", _PER_KEY_HELD,
+         positions=NONE, routing=Routing.ALL_CONCAT, tips=(*EVERY_SHARD, *VARIES_IN_ORDER),
+         categories=DANGEROUS_TO_KEYS, first_glob=1,
+         differs="Iterates like `SCAN`, with the same guarantees.")  # fmt: skip
 def keys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """KEYS pattern: all matching keys of the group."""
     return begin(_keys(keyspace, arguments[1], now_ms))
@@ -93,6 +133,11 @@ def scan_options(arguments: Arguments) -> ScanOptions | str:
     return ScanOptions(count, pattern, kind)
 
 
+@command(b"SCAN", -2, READ, "2.8.0", "Iterates over the keys.", "O(1) for every call.",
+         positions=NONE, routing=Routing.CURSOR, tips=(*VARIES, "request_policy:special"),
+         first_glob=3,
+         differs="Rejects cursors that it cannot have returned. Returns at most 10,000 keys per "
+                 "call.")  # fmt: skip
 def scan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SCAN position [MATCH pattern] [COUNT count] [TYPE type], within this group.
 
@@ -121,17 +166,28 @@ def _scan(
     return [b"%d" % page.position, found]
 
 
+@command(b"DBSIZE", 1, READ_FAST, "1.0.0", "Returns the number of keys.", positions=NONE,
+         routing=Routing.ALL_SUM, tips=(*EVERY_SHARD, *SUMMED), categories=OF_KEYS,
+         group="server")  # fmt: skip
 def dbsize(keyspace: KeySpace, _arguments: Arguments, _now_ms: int) -> Result:
     """DBSIZE. Keys past their deadline count until they are removed, as in Redis."""
     return keyspace.key_count - keyspace.hidden_count
 
 
+@command(b"RANDOMKEY", 1, READ, "1.0.0", "Returns a random key.", positions=NONE,
+         routing=Routing.ALL_ONE, tips=(*EVERY_SHARD, *VARIES))  # fmt: skip
 def randomkey(keyspace: KeySpace, _arguments: Arguments, now_ms: int) -> Result:
     """RANDOMKEY, within this group: [number of keys, key], or an empty list."""
     key = pick_key(keyspace, now_ms)
     return [] if key is None else [keyspace.key_count - keyspace.hidden_count, key]
 
 
+@command(b"FLUSHALL", -1, WRITE, "1.0.0", "Deletes all keys.", _PER_KEY_HELD, positions=NONE,
+         routing=Routing.ALL_OK, tips=(*EVERY_SHARD, *ALL_SUCCEEDED), categories=DANGEROUS_TO_KEYS,
+         group="server", traits=Trait.FLUSHES)  # fmt: skip
+@command(b"FLUSHDB", -1, WRITE, "1.0.0", "Deletes all keys of the database.", _PER_KEY_HELD,
+         positions=NONE, routing=Routing.ALL_OK, tips=(*EVERY_SHARD, *ALL_SUCCEEDED),
+         categories=DANGEROUS_TO_KEYS, group="server", traits=Trait.FLUSHES)  # fmt: skip
 def flush(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """FLUSHALL [ASYNC | SYNC], and FLUSHDB for one database."""
     if len(arguments) > 2 or (

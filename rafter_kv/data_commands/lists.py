@@ -5,11 +5,9 @@ from itertools import chain, islice
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.command_spec import Division, Joining, Routing
+from rafter_kv.command_spec import Access, Division, Joining, Trait
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, behind
-from rafter_kv.data_commands.long_replies import is_long, long_reply
-from rafter_kv.data_commands.rows import (
+from rafter_kv.data_commands.declare import (
     GROW,
     GROW_FAST,
     MOVABLE,
@@ -19,9 +17,11 @@ from rafter_kv.data_commands.rows import (
     TWO,
     WRITE,
     WRITE_FAST,
-    Row,
     counted_keys,
+    data_commands,
 )
+from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, behind
+from rafter_kv.data_commands.long_replies import is_long, long_reply
 from rafter_kv.results import (
     NO_ARRAY,
     NO_SUCH_KEY,
@@ -46,6 +46,16 @@ _SEARCHED_AT_ONCE_MAX: Final = 1 << 16
 _SEARCHED_PER_SLICE: Final = 1 << 13
 """Elements: to compare one takes some nanoseconds."""
 _SIDES: Final = {b"LEFT": True, b"RIGHT": False}
+_PER_ELEMENT: Final = "O(N) where N is the number of elements given."
+_PUSHES: Final = Division(joining=Joining.LAST)
+_PER_POPPED: Final = "O(N) where N is the number of elements returned."
+_PER_DISTANCE: Final = "O(N) where N is the distance of the index from the nearer end."
+_PER_DISTANCE_AND_SIZE: Final = (
+    "O(S+N) where S is the distance of the range from the nearer end and N its length."
+)
+_PER_SIZE: Final = "O(N) where N is the length of the list."
+
+command: Final = data_commands(group="list")
 
 
 def _as_list(value: Value | None) -> ListValue | None:
@@ -107,11 +117,19 @@ def _push(keyspace: KeySpace, arguments: Arguments, now_ms: int, must_exist: boo
     return len(elements)
 
 
+@command(b"LPUSH", -3, GROW_FAST, "1.0.0", "Prepends elements to a list, creating it if needed.",
+         _PER_ELEMENT, division=_PUSHES, access=Access.WRITE)  # fmt: skip
+@command(b"RPUSH", -3, GROW_FAST, "1.0.0", "Appends elements to a list, creating it if needed.",
+         _PER_ELEMENT, division=_PUSHES, access=Access.WRITE)  # fmt: skip
 def push(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LPUSH and RPUSH key element [element ...]."""
     return _push(keyspace, arguments, now_ms, must_exist=False)
 
 
+@command(b"LPUSHX", -3, GROW_FAST, "2.2.0", "Prepends elements to a list only if it exists.",
+         _PER_ELEMENT, division=_PUSHES, access=Access.WRITE)  # fmt: skip
+@command(b"RPUSHX", -3, GROW_FAST, "2.2.0", "Appends elements to a list only if it exists.",
+         _PER_ELEMENT, division=_PUSHES, access=Access.WRITE)  # fmt: skip
 def pushx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LPUSHX and RPUSHX key element [element ...]: only if the list is there."""
     return _push(keyspace, arguments, now_ms, must_exist=True)
@@ -149,6 +167,10 @@ def _popped(elements: ListValue, count: int, at_left: bool) -> Iterator[list[byt
         yield part
 
 
+@command(b"LPOP", -2, WRITE_FAST, "1.0.0", "Pops the first elements of a list.", _PER_POPPED,
+         traits=Trait.TAKES_VALUE | Trait.NO_OP_IF_ZERO)  # fmt: skip
+@command(b"RPOP", -2, WRITE_FAST, "1.0.0", "Pops the last elements of a list.", _PER_POPPED,
+         traits=Trait.TAKES_VALUE | Trait.NO_OP_IF_ZERO)  # fmt: skip
 def pop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LPOP and RPOP key [count]."""
     key = arguments[1]
@@ -206,6 +228,9 @@ def parse_lmpop(words: Arguments) -> tuple[Arguments, int, bool]:
     return words[1:end], count, at_left
 
 
+@command(b"LMPOP", -4, (*WRITE, MOVABLE), "7.0.0", "Pops elements from the first non-empty list.",
+         "O(N+M) where N is the number of keys given and M the number of elements returned.",
+         positions=NONE, find_keys=counted_keys(1), traits=Trait.MULTI_POP)  # fmt: skip
 def lmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count]."""
     keys, count, at_left = parse_lmpop(arguments[1:])
@@ -239,23 +264,32 @@ def parse_ends(words: Arguments) -> tuple[bool, bool]:
     return _is_left(words[0]), _is_left(words[1])
 
 
+@command(b"LMOVE", 5, GROW, "6.2.0",
+         "Pops an element from one list, pushes it to another and returns it.", positions=TWO,
+         access=Access.MOVE, traits=Trait.LIST_MOVE | Trait.NO_OP_IF_ZERO)  # fmt: skip
 def lmove(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LMOVE source destination LEFT|RIGHT LEFT|RIGHT."""
     from_left, to_left = parse_ends(arguments[3:5])
     return move(keyspace, arguments[1:3], from_left, to_left, now_ms)
 
 
+@command(b"RPOPLPUSH", 3, GROW, "1.2.0",
+         "Pops the last element of a list, prepends it to another and returns it.", positions=TWO,
+         access=Access.MOVE,
+         traits=Trait.LIST_MOVE | Trait.TAKES_VALUE | Trait.NO_OP_IF_ZERO)  # fmt: skip
 def rpoplpush(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """RPOPLPUSH source destination."""
     return move(keyspace, arguments[1:], False, True, now_ms)
 
 
+@command(b"LLEN", 2, READ_FAST, "1.0.0", "Returns the length of a list.", access=Access.METADATA)
 def llen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LLEN key."""
     elements = _read(keyspace, arguments[1], now_ms)
     return 0 if elements is None else len(elements)
 
 
+@command(b"LINDEX", 3, READ, "1.0.0", "Returns the element of a list at an index.", _PER_DISTANCE)
 def lindex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LINDEX key index."""
     elements = _read(keyspace, arguments[1], now_ms)
@@ -269,6 +303,8 @@ def lindex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return elements.get(index) if 0 <= index < len(elements) else None
 
 
+@command(b"LSET", 4, GROW, "1.0.0", "Replaces the element of a list at an index.", _PER_DISTANCE,
+         access=Access.WRITE)  # fmt: skip
 def lset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LSET key index element."""
     key = arguments[1]
@@ -287,6 +323,8 @@ def lset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return OK
 
 
+@command(b"LRANGE", 4, READ, "1.0.0", "Returns a range of the elements of a list.",
+         _PER_DISTANCE_AND_SIZE)  # fmt: skip
 def lrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LRANGE key start stop."""
     borders = _borders(arguments[2], arguments[3])
@@ -301,6 +339,8 @@ def lrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return elements.range(begin, end)
 
 
+@command(b"LTRIM", 4, WRITE, "1.0.0", "Removes all elements of a list outside a range.",
+         "O(N) where N is the number of elements removed.", access=Access.WRITE)  # fmt: skip
 def ltrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LTRIM key start stop."""
     borders = _borders(arguments[2], arguments[3])
@@ -331,6 +371,8 @@ def _trim_in_slices(
     return OK
 
 
+@command(b"LREM", 4, WRITE, "1.0.0", "Removes matching elements from a list.", _PER_SIZE,
+         access=Access.WRITE, traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
 def lrem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LREM key count element. A negative count begins at the right, 0 means all."""
     key = arguments[1]
@@ -359,6 +401,10 @@ def _remove_in_slices(
     return removed
 
 
+@command(b"LINSERT", 5, GROW, "2.2.0",
+         "Inserts an element before or after another element of a list.",
+         "O(N) where N is the number of elements before the other one.",
+         access=Access.WRITE)  # fmt: skip
 def linsert(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LINSERT key BEFORE|AFTER pivot element."""
     key, place, pivot, element = arguments[1:]
@@ -452,6 +498,7 @@ def _rank(text: bytes) -> int:
     return rank
 
 
+@command(b"LPOS", -3, READ, "6.0.6", "Returns the indexes of matching list elements.", _PER_SIZE)
 def lpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LPOS key element [RANK rank] [COUNT count] [MAXLEN length]."""
     options = _PositionOptions(arguments[3:])
@@ -489,57 +536,3 @@ def _find_in_slices(
             break
         yield STEPS_PER_SLICE
     return None if options.count < 0 else found.result()
-
-
-_PER_ELEMENT: Final = "O(N) where N is the number of elements given."
-_PER_POPPED: Final = "O(N) where N is the number of elements returned."
-_PER_DISTANCE: Final = "O(N) where N is the distance of the index from the nearer end."
-_PER_SIZE: Final = "O(N) where N is the length of the list."
-_PER_DISTANCE_AND_SIZE: Final = (
-    "O(S+N) where S is the distance of the range from the nearer end and N its length."
-)
-
-_PUSHES: Final = Division(joining=Joining.LAST)
-
-ROWS: Final = (
-    Row("LINDEX", 3, READ, lindex, "1.0.0", "Returns the element of a list at an index.",
-        _PER_DISTANCE),
-    Row("LINSERT", 5, GROW, linsert, "2.2.0",
-        "Inserts an element before or after another element of a list.",
-        "O(N) where N is the number of elements before the other one."),
-    Row("LLEN", 2, READ_FAST, llen, "1.0.0", "Returns the length of a list."),
-    Row("LMOVE", 5, GROW, lmove, "6.2.0",
-        "Moves an element from an end of a list to an end of another list, and returns it.",
-        positions=TWO, routing=Routing.TOGETHER),
-    Row("LMPOP", -4, (*WRITE, MOVABLE), lmpop, "7.0.0",
-        "Removes elements at an end of the first list that exists, and returns them.",
-        "O(N+M) where N is the number of keys given and M the number of elements returned.",
-        NONE, Routing.TOGETHER, counted_keys(1)),
-    Row("LPOP", -2, WRITE_FAST, pop, "1.0.0", "Removes the first elements of a list.", _PER_POPPED),
-    Row("LPOS", -3, READ, lpos, "6.0.6", "Returns the indexes of elements of a list that match.",
-        _PER_SIZE),
-    Row("LPUSH", -3, GROW_FAST, push, "1.0.0",
-        "Puts elements before those of a list, creating it if needed.", _PER_ELEMENT,
-        division=_PUSHES),
-    Row("LPUSHX", -3, GROW_FAST, pushx, "2.2.0",
-        "Puts elements before those of a list if it exists.", _PER_ELEMENT,
-        division=_PUSHES),
-    Row("LRANGE", 4, READ, lrange, "1.0.0", "Returns a range of the elements of a list.",
-        _PER_DISTANCE_AND_SIZE),
-    Row("LREM", 4, WRITE, lrem, "1.0.0", "Removes elements of a list that match.", _PER_SIZE),
-    Row("LSET", 4, GROW, lset, "1.0.0", "Replaces the element of a list at an index.",
-        _PER_DISTANCE),
-    Row("LTRIM", 4, WRITE, ltrim, "1.0.0", "Removes all elements of a list outside a range.",
-        "O(N) where N is the number of elements removed."),
-    Row("RPOP", -2, WRITE_FAST, pop, "1.0.0", "Removes the last elements of a list.", _PER_POPPED),
-    Row("RPOPLPUSH", 3, GROW, rpoplpush, "1.2.0",
-        "Moves the last element of a list to the begin of another list, and returns it.",
-        positions=TWO, routing=Routing.TOGETHER),
-    Row("RPUSH", -3, GROW_FAST, push, "1.0.0",
-        "Puts elements behind those of a list, creating it if needed.", _PER_ELEMENT,
-        division=_PUSHES),
-    Row("RPUSHX", -3, GROW_FAST, pushx, "2.2.0",
-        "Puts elements behind those of a list if it exists.", _PER_ELEMENT,
-        division=_PUSHES),
-)  # fmt: skip
-"""The commands of lists."""

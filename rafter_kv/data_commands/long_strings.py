@@ -14,11 +14,6 @@ from rafter_kv.state.keyspace import KeySpace, Text
 from rafter_kv.values.long_string import LongString
 
 AT_ONCE_BYTES_MAX: Final = 1 << 20
-USING_WHOLE_STRINGS: Final = b"""
-DECR DECRBY DELEX DELIFEQ DIGEST GETDEL GETEX GETSET INCR INCRBY INCRBYFLOAT LCS MGET PFADD PFCOUNT
-PFMERGE
-""".split()
-"""The commands that need the strings of their keys in one piece."""
 
 
 def whole_text(value: Text | None) -> Result:
@@ -71,7 +66,7 @@ def _divide(keyspace: KeySpace, key: bytes, now_ms: int) -> Generator[int, None,
 
 
 def joining_first(operation: Operation, keys_of: Callable[[Arguments], list[bytes]]) -> Operation:
-    """Return an operation that does the same, for a command of USING_WHOLE_STRINGS."""
+    """Wrap an operation so that the chunked strings of its keys are joined first."""
 
     def execute(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         if keyspace.divided_count:

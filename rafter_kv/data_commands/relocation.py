@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from rafter_kv.command_spec import Routing
+from rafter_kv.command_spec import Access, Routing, Stores, Trait
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.rows import (
+from rafter_kv.data_commands.declare import (
     DANGEROUS_TO_KEYS,
     GROW,
     NONE,
@@ -12,7 +12,7 @@ from rafter_kv.data_commands.rows import (
     TWO,
     WRITE,
     WRITE_FAST,
-    Row,
+    data_commands,
 )
 from rafter_kv.results import (
     NO_SUCH_KEY,
@@ -31,7 +31,13 @@ _SAME: Final = "-ERR source and destination objects are the same"
 _OUT_OF_RANGE: Final = "-ERR DB index is out of range"
 _NOT_AN_INT: Final = "-ERR value is out of range, value must between -2147483648 and 2147483647"
 
+command: Final = data_commands(group="generic")
 
+
+@command(b"RENAME", 3, WRITE, "1.0.0", "Renames a key and overwrites the destination.",
+         positions=TWO, access=Access.MOVE, traits=Trait.RENAMES)  # fmt: skip
+@command(b"RENAMENX", 3, WRITE_FAST, "1.0.0", "Renames a key only if the new name is not taken.",
+         positions=TWO, access=Access.MOVE, traits=Trait.RENAMES)  # fmt: skip
 def rename(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """RENAME key newkey, and RENAMENX, which overwrites nothing."""
     name, source, destination = arguments
@@ -47,6 +53,8 @@ def rename(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return 1 if only_new else OK
 
 
+@command(b"MOVE", 3, WRITE_FAST, "1.0.0", "Moves a key to another database.",
+         traits=Trait.TAKES_VALUE)  # fmt: skip
 def move(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """MOVE key db: 1 if it was moved, 0 without the key or with one of its name there."""
     key = arguments[1]
@@ -60,6 +68,8 @@ def move(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return 1
 
 
+@command(b"COPY", -3, GROW, "6.2.0", "Copies the value of a key to a new key.", PER_BYTE,
+         positions=TWO, access=Access.READ_FIRST, stores=Stores.LARGEST)  # fmt: skip
 def copy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """COPY source destination [DB db] [REPLACE]."""
     source, destination = arguments[1], arguments[2]
@@ -95,6 +105,8 @@ def copy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return 1
 
 
+@command(b"SWAPDB", 3, WRITE_FAST, "4.0.0", "Swaps two databases.", positions=NONE,
+         routing=Routing.ALL_OK, categories=DANGEROUS_TO_KEYS, group="server")  # fmt: skip
 def swapdb(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     """SWAPDB index1 index2."""
     numbers: list[int] = []
@@ -130,20 +142,3 @@ def _move(
     target.put(destination, value, b"rename_to" if target is keyspace else b"move_to")
     if deadline_ms is not None:
         target.set_deadline(destination, deadline_ms, b"")
-
-
-GENERIC_ROWS: Final = (
-    Row("COPY", -3, GROW, copy, "6.2.0", "Copies the value of a key to a new key.", PER_BYTE,
-        TWO, Routing.TOGETHER),
-    Row("MOVE", 3, WRITE_FAST, move, "1.0.0", "Moves a key to another database."),
-    Row("RENAME", 3, WRITE, rename, "1.0.0", "Renames a key and overwrites the destination.",
-        "O(1)", TWO, Routing.TOGETHER),
-    Row("RENAMENX", 3, WRITE_FAST, rename, "1.0.0",
-        "Renames a key only if the new name is not taken.", "O(1)", TWO, Routing.TOGETHER),
-)  # fmt: skip
-
-SERVER_ROWS: Final = (
-    Row("SWAPDB", 3, WRITE_FAST, swapdb, "4.0.0", "Exchanges two databases.", "O(1)", NONE,
-        Routing.ALL_OK,
-        categories=DANGEROUS_TO_KEYS),
-)  # fmt: skip

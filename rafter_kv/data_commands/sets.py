@@ -4,19 +4,9 @@ from collections.abc import Generator, Iterator, Sequence
 from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.command_spec import Routing
+from rafter_kv.command_spec import Access, Stores, Trait
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
-from rafter_kv.data_commands.long_commands import (
-    MEMBERS_AT_ONCE_MAX,
-    count_in_slices,
-    removes_long,
-    sample_in_parts,
-    samples_long,
-    slices_of,
-)
-from rafter_kv.data_commands.long_replies import reply_in_parts, reply_of
-from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
-from rafter_kv.data_commands.rows import (
+from rafter_kv.data_commands.declare import (
     COUNTED,
     EACH,
     GROW,
@@ -29,9 +19,20 @@ from rafter_kv.data_commands.rows import (
     VARIES,
     VARIES_IN_ORDER,
     WRITE_FAST,
-    Row,
     counted_keys,
+    data_commands,
 )
+from rafter_kv.data_commands.long_commands import (
+    MEMBERS_AT_ONCE_MAX,
+    count_in_slices,
+    removes_long,
+    sample_in_parts,
+    samples_long,
+    slices_of,
+)
+from rafter_kv.data_commands.long_replies import reply_in_parts, reply_of
+from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
+from rafter_kv.data_commands.shared_members import UNNAMED
 from rafter_kv.results import (
     NOT_AN_INTEGER,
     NOT_POSITIVE,
@@ -55,6 +56,13 @@ _REPEATED_MAX: Final = 1 << 20
 """Members that one SRANDMEMBER with a negative count returns."""
 
 _Members = dict[bytes, Any]
+_PER_MEMBER: Final = "O(N) where N is the number of members given."
+_PER_SIZE: Final = "O(N) where N is the size of the set."
+_PER_CHOSEN: Final = "O(N) where N is the number of members returned."
+_PER_SMALLEST: Final = "O(N*M) where N is the size of the smallest set and M is the number of sets."
+_PER_SIZES: Final = "O(N) where N is the number of members of all sets."
+
+command: Final = data_commands(group="set")
 
 
 def _as_set(value: Value | None) -> SetValue | None:
@@ -71,6 +79,8 @@ def _take(keyspace: KeySpace, key: bytes, now_ms: int) -> SetValue | None:
     return _as_set(keyspace.take(key, now_ms))
 
 
+@command(b"SADD", -3, GROW_FAST, "1.0.0", "Adds members to a set.", _PER_MEMBER, division=COUNTED,
+         access=Access.WRITE, members=slice(2, None))  # fmt: skip
 def sadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SADD key member [member ...]."""
     key = arguments[1]
@@ -85,6 +95,9 @@ def sadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return added
 
 
+@command(b"SREM", -3, WRITE_FAST, "1.0.0",
+         "Removes members from a set, and the set if none remain.", _PER_MEMBER, division=COUNTED,
+         access=Access.WRITE, members=slice(2, None), traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
 def srem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SREM key member [member ...]."""
     key = arguments[1]
@@ -97,12 +110,16 @@ def srem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return removed
 
 
+@command(b"SISMEMBER", 3, READ_FAST, "1.0.0", "Checks whether a set contains a member.",
+         access=Access.METADATA)  # fmt: skip
 def sismember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SISMEMBER key member."""
     members = _read(keyspace, arguments[1], now_ms)
     return int(members is not None and members.has(arguments[2]))
 
 
+@command(b"SMISMEMBER", -3, READ_FAST, "6.2.0", "Checks which of the given members a set contains.",
+         _PER_MEMBER, division=LISTED)  # fmt: skip
 def smismember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SMISMEMBER key member [member ...]."""
     members = _read(keyspace, arguments[1], now_ms)
@@ -111,12 +128,16 @@ def smismember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return [int(members.has(member)) for member in arguments[2:]]
 
 
+@command(b"SCARD", 2, READ_FAST, "1.0.0", "Returns the number of members of a set.",
+         access=Access.METADATA)  # fmt: skip
 def scard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SCARD key."""
     members = _read(keyspace, arguments[1], now_ms)
     return 0 if members is None else len(members)
 
 
+@command(b"SMEMBERS", 2, READ, "1.0.0", "Returns all members of a set.", _PER_SIZE,
+         tips=VARIES_IN_ORDER)  # fmt: skip
 def smembers(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SMEMBERS key."""
     members = _read(keyspace, arguments[1], now_ms)
@@ -125,6 +146,8 @@ def smembers(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return reply_of(members, SET, len(members), members.table.members())
 
 
+@command(b"SPOP", -2, WRITE_FAST, "1.0.0", "Pops random members from a set.", _PER_CHOSEN,
+         tips=VARIES, members=UNNAMED, traits=Trait.TAKES_VALUE)  # fmt: skip
 def spop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SPOP key [count]. Removes members by chance, the same at all replicas."""
     if len(arguments) > 3:
@@ -169,6 +192,8 @@ def _pop_in_slices(
     return popped
 
 
+@command(b"SRANDMEMBER", -2, READ, "1.0.0", "Returns random members of a set.", _PER_CHOSEN,
+         tips=VARIES, differs="A negative count returns at most 1,048,576 members.")  # fmt: skip
 def srandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SRANDMEMBER key [count]. A negative count may return a member several times."""
     chance = keyspace.chance_of_read()
@@ -192,6 +217,8 @@ def srandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     return [*members.table.sample(count, chance.below)]
 
 
+@command(b"SSCAN", -3, READ, "2.8.0", "Iterates over the members of a set.", "O(1) for every call.",
+         tips=VARIES, first_glob=4)  # fmt: skip
 def sscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SSCAN key cursor [MATCH pattern] [COUNT count]."""
     position = parse_cursor(arguments[2])
@@ -200,6 +227,8 @@ def sscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return scan_members(table, position, arguments[3:], lambda _, found: [*found])
 
 
+@command(b"SMOVE", 4, WRITE_FAST, "1.0.0", "Moves a member from one set to another.", positions=TWO,
+         access=Access.MOVE, members=slice(3, None))  # fmt: skip
 def smove(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SMOVE source destination member."""
     _, source_key, destination_key, member = arguments
@@ -349,6 +378,8 @@ def _store(keyspace: KeySpace, key: bytes, members: list[bytes], event: bytes) -
     return len(members)
 
 
+@command(b"SINTER", -2, READ, "1.0.0", "Returns the intersection of sets.", _PER_SMALLEST,
+         positions=EACH, tips=VARIES_IN_ORDER)  # fmt: skip
 def sinter(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SINTER key [key ...]."""
     sets = _read_all(keyspace, arguments[1:], now_ms)
@@ -357,6 +388,9 @@ def sinter(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return [SET, *_intersection(sets)]
 
 
+@command(b"SINTERCARD", -3, (*READ, "movablekeys"), "7.0.0",
+         "Returns the size of the intersection of sets.", _PER_SMALLEST, positions=NONE,
+         find_keys=counted_keys(1))  # fmt: skip
 def sintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SINTERCARD numkeys key [key ...] [LIMIT limit]."""
     count = parse_integer(arguments[1])
@@ -380,6 +414,8 @@ def sintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return len(_intersection(sets, limit))
 
 
+@command(b"SINTERSTORE", -3, GROW, "1.0.0", "Stores the intersection of sets.", _PER_SMALLEST,
+         positions=EACH, access=Access.WRITE_FIRST, stores=Stores.INTERSECTION)  # fmt: skip
 def sinterstore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SINTERSTORE destination key [key ...]."""
     sets = _read_all(keyspace, arguments[2:], now_ms)
@@ -390,6 +426,8 @@ def sinterstore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     return _store(keyspace, arguments[1], _intersection(sets), b"sinterstore")
 
 
+@command(b"SUNION", -2, READ, "1.0.0", "Returns the union of sets.", _PER_SIZES, positions=EACH,
+         tips=VARIES_IN_ORDER)  # fmt: skip
 def sunion(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SUNION key [key ...]."""
     sets = _read_all(keyspace, arguments[1:], now_ms)
@@ -400,6 +438,8 @@ def sunion(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return [SET, *_union(sets)]
 
 
+@command(b"SUNIONSTORE", -3, GROW, "1.0.0", "Stores the union of sets.", _PER_SIZES, positions=EACH,
+         access=Access.WRITE_FIRST, stores=Stores.UNION)  # fmt: skip
 def sunionstore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SUNIONSTORE destination key [key ...]."""
     sets = _read_all(keyspace, arguments[2:], now_ms)
@@ -410,6 +450,8 @@ def sunionstore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     return _store(keyspace, arguments[1], _union(sets), b"sunionstore")
 
 
+@command(b"SDIFF", -2, READ, "1.0.0", "Returns the difference of sets.", _PER_SIZES, positions=EACH,
+         tips=VARIES_IN_ORDER)  # fmt: skip
 def sdiff(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SDIFF key [key ...]."""
     sets = _read_all(keyspace, arguments[1:], now_ms)
@@ -418,6 +460,8 @@ def sdiff(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return [SET, *_difference(sets)]
 
 
+@command(b"SDIFFSTORE", -3, GROW, "1.0.0", "Stores the difference of sets.", _PER_SIZES,
+         positions=EACH, access=Access.WRITE_FIRST, stores=Stores.SELECTION)  # fmt: skip
 def sdiffstore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SDIFFSTORE destination key [key ...]."""
     sets = _read_all(keyspace, arguments[2:], now_ms)
@@ -426,49 +470,3 @@ def sdiffstore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
             _store_in_slices(keyspace, arguments[1], _difference_in_parts(sets), b"sdiffstore")
         )
     return _store(keyspace, arguments[1], _difference(sets), b"sdiffstore")
-
-
-_PER_MEMBER: Final = "O(N) where N is the number of members given."
-_PER_CHOSEN: Final = "O(N) where N is the number of members returned."
-_PER_SIZE: Final = "O(N) where N is the size of the set."
-_PER_SIZES: Final = "O(N) where N is the number of members of all sets."
-_PER_SMALLEST: Final = "O(N*M) where N is the size of the smallest set and M is the number of sets."
-
-ROWS: Final = (
-    Row("SADD", -3, GROW_FAST, sadd, "1.0.0", "Adds members to a set.", _PER_MEMBER,
-        division=COUNTED),
-    Row("SCARD", 2, READ_FAST, scard, "1.0.0", "Returns the number of members of a set."),
-    Row("SDIFF", -2, READ, sdiff, "1.0.0", "Returns what is in the first set and in no other.",
-        _PER_SIZES, EACH, Routing.TOGETHER, tips=VARIES_IN_ORDER),
-    Row("SDIFFSTORE", -3, GROW, sdiffstore, "1.0.0",
-        "Stores what is in the first set and in no other.", _PER_SIZES, EACH, Routing.TOGETHER),
-    Row("SINTER", -2, READ, sinter, "1.0.0", "Returns what is in all of the sets.",
-        _PER_SMALLEST, EACH, Routing.TOGETHER, tips=VARIES_IN_ORDER),
-    Row("SINTERCARD", -3, (*READ, "movablekeys"), sintercard, "7.0.0",
-        "Counts what is in all of the sets.", _PER_SMALLEST, NONE, Routing.TOGETHER,
-        counted_keys(1)),
-    Row("SINTERSTORE", -3, GROW, sinterstore, "1.0.0", "Stores what is in all of the sets.",
-        _PER_SMALLEST, EACH, Routing.TOGETHER),
-    Row("SISMEMBER", 3, READ_FAST, sismember, "1.0.0", "Tells whether a set has a member."),
-    Row("SMEMBERS", 2, READ, smembers, "1.0.0", "Returns all members of a set.", _PER_SIZE,
-        tips=VARIES_IN_ORDER),
-    Row("SMISMEMBER", -3, READ_FAST, smismember, "6.2.0",
-        "Tells for each member given whether a set has it.", _PER_MEMBER, division=LISTED),
-    Row("SMOVE", 4, WRITE_FAST, smove, "1.0.0", "Moves a member from one set to another.",
-        "O(1)", TWO, Routing.TOGETHER),
-    Row("SPOP", -2, WRITE_FAST, spop, "1.0.0", "Removes members of a set by chance.",
-        _PER_CHOSEN, tips=VARIES),
-    Row("SRANDMEMBER", -2, READ, srandmember, "1.0.0", "Returns members of a set by chance.",
-        _PER_CHOSEN, tips=VARIES,
-        differs="A negative count returns at most 1,048,576 members."),
-    Row("SREM", -3, WRITE_FAST, srem, "1.0.0",
-        "Removes members of a set, and the set with its last member.", _PER_MEMBER,
-        division=COUNTED),
-    Row("SSCAN", -3, READ, sscan, "2.8.0", "Iterates over the members of a set, a few at a time.",
-        "O(1) for every call.", tips=VARIES),
-    Row("SUNION", -2, READ, sunion, "1.0.0", "Returns what is in any of the sets.",
-        _PER_SIZES, EACH, Routing.TOGETHER, tips=VARIES_IN_ORDER),
-    Row("SUNIONSTORE", -3, GROW, sunionstore, "1.0.0", "Stores what is in any of the sets.",
-        _PER_SIZES, EACH, Routing.TOGETHER),
-)  # fmt: skip
-"""The commands of sets."""

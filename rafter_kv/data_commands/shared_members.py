@@ -20,28 +20,16 @@ from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 
-_UNNAMED: Final = slice(0)
-MEMBER_POSITIONS: Final[dict[bytes, slice]] = {
-    name: positions
-    for names, positions in (
-        (b"HDEL SADD SREM ZREM", slice(2, None)),
-        (b"HSET HMSET HSETNX HINCRBY HINCRBYFLOAT", slice(2, None, 2)),
-        (b"ZADD ZINCRBY", slice(None, 2, -2)),
-        (b"GEOADD", slice(None, 2, -3)),
-        (b"SMOVE", slice(3, None)),
-        (b"SPOP ZPOPMIN ZPOPMAX ZREMRANGEBYRANK ZREMRANGEBYSCORE ZREMRANGEBYLEX", _UNNAMED),
-    )
-    for name in names.split()
-}
-"""Where commands name the members that they change. An option that is taken for one is harmless."""
+UNNAMED: Final = slice(0)
+"""`CommandSpec.members` of a command that selects the members itself."""
 
 
-def copying_first(operation: Operation) -> Operation:
-    """Return an operation that does the same, for a command of MEMBER_POSITIONS."""
+def copying_first(operation: Operation, positions: slice) -> Operation:
+    """Wrap an operation so that the shared buckets of its members are copied first."""
 
     def execute(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         if keyspace.has_more_members(arguments[1], MEMBERS_AT_ONCE_MAX):
-            copies = make_copies(keyspace, arguments, now_ms)
+            copies = make_copies(keyspace, arguments, positions, now_ms)
             if next(copies, 0):
                 copies = chain([STEPS_PER_SLICE], copies)  # the first is made
                 return LongCommand(execute_after(copies, operation, keyspace, arguments, now_ms))
@@ -50,14 +38,16 @@ def copying_first(operation: Operation) -> Operation:
     return execute
 
 
-def make_copies(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Iterator[int]:
+def make_copies(
+    keyspace: KeySpace, arguments: Arguments, positions: slice, now_ms: int
+) -> Iterator[int]:
     """Make the copies that a command needs, and yield the steps of each. Changes no state."""
     if not isinstance(keyspace.look_at(arguments[1], now_ms), (HashValue, SetValue, SortedSet)):
         return
     value = keyspace.take(arguments[1], now_ms)
     assert isinstance(value, (HashValue, SetValue, SortedSet)), "a fork is of the same type"
-    table, positions = value.table, MEMBER_POSITIONS[arguments[0]]
-    if positions is _UNNAMED:
+    table = value.table
+    if positions is UNNAMED:
         # The command makes its own copies. One more brings the end of these pauses nearer.
         if table.copies(1):
             yield next(table.copy_in_slices())

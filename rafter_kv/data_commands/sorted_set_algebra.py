@@ -6,23 +6,18 @@ from typing import Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.algorithms.doubles import parse_double
-from rafter_kv.command_spec import Routing
+from rafter_kv.command_spec import Access, Stores
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.long_commands import (
-    MEMBERS_AT_ONCE_MAX,
-    count_in_slices,
-    slices_of,
-)
-from rafter_kv.data_commands.rows import (
+from rafter_kv.data_commands.declare import (
     GROW,
     MOVABLE,
     NONE,
-    ONE,
     READ,
-    Row,
     counted_keys,
     counted_keys_and_destination,
+    data_commands,
 )
+from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, count_in_slices, slices_of
 from rafter_kv.data_commands.sorted_set_keys import (
     gather,
     long_range,
@@ -48,6 +43,15 @@ from rafter_kv.values.table import PUT_STEPS, Table
 
 Scores: TypeAlias = dict[bytes, float]
 """Member -> score."""
+_MOVABLE_READ: Final = (*READ, MOVABLE)
+_SUM: Final = "O(N)+O(M*log(M)) where N is the size of all sets and M that of the result."
+_SMALLEST: Final = (
+    "O(N*K)+O(M*log(M)) where N is the size of the smallest set, K the number of sets and M the "
+    "size of the result."
+)
+_MOVABLE_GROW: Final = (*GROW, MOVABLE)
+
+command: Final = data_commands(group="sorted-set")
 
 
 class _Source:
@@ -284,6 +288,12 @@ def _reply_in_slices(name: bytes, request: _Request) -> Generator[int, None, Res
     return long_range(members, 0, len(members), has_scores=request.has_scores)
 
 
+@command(b"ZDIFF", -3, _MOVABLE_READ, "6.2.0", "Returns the difference of sorted sets.", _SUM,
+         positions=NONE, find_keys=counted_keys(1))  # fmt: skip
+@command(b"ZINTER", -3, _MOVABLE_READ, "6.2.0", "Returns the intersection of sorted sets.",
+         _SMALLEST, positions=NONE, find_keys=counted_keys(1))  # fmt: skip
+@command(b"ZUNION", -3, _MOVABLE_READ, "6.2.0", "Returns the union of sorted sets.", _SUM,
+         positions=NONE, find_keys=counted_keys(1))  # fmt: skip
 def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZUNION numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES].
 
@@ -295,6 +305,15 @@ def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return request.reply(_COMBINE[arguments[0]](request))
 
 
+@command(b"ZDIFFSTORE", -4, _MOVABLE_GROW, "6.2.0", "Stores the difference of sorted sets.", _SUM,
+         find_keys=counted_keys_and_destination(2), access=Access.WRITE_FIRST,
+         stores=Stores.SELECTION)  # fmt: skip
+@command(b"ZINTERSTORE", -4, _MOVABLE_GROW, "2.0.0", "Stores the intersection of sorted sets.",
+         _SMALLEST, find_keys=counted_keys_and_destination(2), access=Access.WRITE_FIRST,
+         stores=Stores.INTERSECTION)  # fmt: skip
+@command(b"ZUNIONSTORE", -4, _MOVABLE_GROW, "2.0.0", "Stores the union of sorted sets.", _SUM,
+         find_keys=counted_keys_and_destination(2), access=Access.WRITE_FIRST,
+         stores=Stores.UNION)  # fmt: skip
 def combine_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZUNIONSTORE destination numkeys key [key ...] …, ZINTERSTORE and ZDIFFSTORE."""
     request, event = _Request(keyspace, arguments, now_ms), arguments[0].lower()
@@ -305,42 +324,12 @@ def combine_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> 
     return store(keyspace, arguments[1], _entries(scores), now_ms, event)
 
 
+@command(b"ZINTERCARD", -3, _MOVABLE_READ, "7.0.0",
+         "Returns the size of the intersection of sorted sets.", _SMALLEST, positions=NONE,
+         find_keys=counted_keys(1))  # fmt: skip
 def zintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZINTERCARD numkeys key [key ...] [LIMIT limit]."""
     request = _Request(keyspace, arguments, now_ms)
     if _are_large(request.sources):
         return LongCommand(count_in_slices(_in_parts(arguments[0], request), request.limit))
     return len(_intersection(request))
-
-
-_SUM: Final = "O(N)+O(M*log(M)) where N is the size of all sets and M that of the result."
-_SMALLEST: Final = (
-    "O(N*K)+O(M*log(M)) where N is the size of the smallest set, K the number of sets and M the "
-    "size of the result."
-)
-_MOVABLE_READ: Final = (*READ, MOVABLE)
-_MOVABLE_GROW: Final = (*GROW, MOVABLE)
-
-ROWS: Final = (
-    Row("ZDIFF", -3, _MOVABLE_READ, combine, "6.2.0",
-        "Returns the members of a sorted set that are in none of others.", _SUM, NONE,
-        Routing.TOGETHER, counted_keys(1)),
-    Row("ZDIFFSTORE", -4, _MOVABLE_GROW, combine_and_store, "6.2.0",
-        "Stores the members of a sorted set that are in none of others.", _SUM, ONE,
-        Routing.TOGETHER, counted_keys_and_destination(2)),
-    Row("ZINTER", -3, _MOVABLE_READ, combine, "6.2.0",
-        "Returns the members that several sorted sets have in common.", _SMALLEST, NONE,
-        Routing.TOGETHER, counted_keys(1)),
-    Row("ZINTERCARD", -3, _MOVABLE_READ, zintercard, "7.0.0",
-        "Counts the members that several sorted sets have in common.", _SMALLEST, NONE,
-        Routing.TOGETHER, counted_keys(1)),
-    Row("ZINTERSTORE", -4, _MOVABLE_GROW, combine_and_store, "2.0.0",
-        "Stores the members that several sorted sets have in common.", _SMALLEST, ONE,
-        Routing.TOGETHER, counted_keys_and_destination(2)),
-    Row("ZUNION", -3, _MOVABLE_READ, combine, "6.2.0",
-        "Returns the members of all of several sorted sets.", _SUM, NONE, Routing.TOGETHER,
-        counted_keys(1)),
-    Row("ZUNIONSTORE", -4, _MOVABLE_GROW, combine_and_store, "2.0.0",
-        "Stores the members of all of several sorted sets.", _SUM, ONE, Routing.TOGETHER,
-        counted_keys_and_destination(2)),
-)  # fmt: skip

@@ -2,12 +2,14 @@
 
 from typing import Final
 
-from rafter_kv.data_commands.rows import READ, Row
+from rafter_kv.data_commands.declare import READ, data_commands
 from rafter_kv.results import Arguments, Result
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.sorted_set import SortedSet
 
 IS_COMPACT: Final = b"RAFTER.ISCOMPACT"
+
+command: Final = data_commands(group="server")
 
 
 def convert(keyspace: KeySpace, key: bytes, now_ms: int, *, is_write: bool) -> None:
@@ -32,12 +34,8 @@ def _is_compact(keyspace: KeySpace, key: bytes, now_ms: int) -> bool:
     return isinstance(value, SortedSet) and value.is_compact
 
 
+@command(b"RAFTER.ISCOMPACT", 2, READ, "7.2.4",
+         "Checks whether a key holds a listpack-encoded sorted set.")  # fmt: skip
 def is_compact(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """RAFTER.ISCOMPACT key: 1 or 0."""
     return int(_is_compact(keyspace, arguments[1], now_ms))
-
-
-ROWS: Final = (
-    Row("RAFTER.ISCOMPACT", 2, READ, is_compact, "7.2.4",
-        "Tells whether a key has a sorted set whose encoding is listpack."),
-)  # fmt: skip

@@ -9,11 +9,12 @@ from typing import Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.algorithms.doubles import parse_bound
-from rafter_kv.command_spec import Routing
+from rafter_kv.command_spec import Access, Stores, Trait
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.declare import GROW, READ, READ_FAST, TWO, WRITE, data_commands
 from rafter_kv.data_commands.long_commands import removes_long, slices_of, visits_long
 from rafter_kv.data_commands.long_replies import is_long
-from rafter_kv.data_commands.rows import GROW, READ, READ_FAST, TWO, WRITE, Row
+from rafter_kv.data_commands.shared_members import UNNAMED
 from rafter_kv.data_commands.sorted_set_keys import (
     as_added,
     gather,
@@ -55,6 +56,12 @@ _KINDS: Final = {
     b"ZLEXCOUNT": (_LEX, False),
 }
 """Command -> what its range is named by, and whether it begins at the end."""
+_LOG_AND_RANGE: Final = (
+    "O(log(N)+M) where N is the size of the sorted set and M the number of members in the range."
+)
+_LOG: Final = "O(log(N)) where N is the size of the sorted set."
+
+command: Final = data_commands(group="sorted-set")
 
 
 class Range:
@@ -219,6 +226,22 @@ class _Options:
         return first + self.offset, first + self.offset + size
 
 
+@command(b"ZRANGE", -4, READ, "1.2.0",
+         "Returns the members in a rank, score or lexicographical range.",
+         _LOG_AND_RANGE)  # fmt: skip
+@command(b"ZRANGEBYLEX", -4, READ, "2.8.9", "Returns the members in a lexicographical range.",
+         _LOG_AND_RANGE)  # fmt: skip
+@command(b"ZRANGEBYSCORE", -4, READ, "1.0.5", "Returns the members with scores in a range.",
+         _LOG_AND_RANGE)  # fmt: skip
+@command(b"ZREVRANGE", -4, READ, "1.2.0",
+         "Returns the members in a range of ranks, counted from the highest score.",
+         _LOG_AND_RANGE)  # fmt: skip
+@command(b"ZREVRANGEBYLEX", -4, READ, "2.8.9",
+         "Returns the members in a lexicographical range, in reverse order.",
+         _LOG_AND_RANGE)  # fmt: skip
+@command(b"ZREVRANGEBYSCORE", -4, READ, "2.2.0",
+         "Returns the members with scores in a range, the highest first.",
+         _LOG_AND_RANGE)  # fmt: skip
 def zrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES].
 
@@ -237,6 +260,9 @@ def zrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return pairs_of(selected) if options.has_scores else members_of(selected)
 
 
+@command(b"ZRANGESTORE", -5, GROW, "6.2.0", "Stores the members in a range at another key.",
+         _LOG_AND_RANGE, positions=TWO, access=Access.WRITE_FIRST,
+         stores=Stores.SELECTION)  # fmt: skip
 def zrangestore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]."""
     options = _Options(arguments[0], arguments[5:])
@@ -276,6 +302,9 @@ def _selected(members: SortedSet | None, first: int, end: int, options: _Options
     return entries
 
 
+@command(b"ZCOUNT", 4, READ_FAST, "2.0.0", "Counts the members with scores in a range.", _LOG)
+@command(b"ZLEXCOUNT", 4, READ_FAST, "2.8.9", "Counts the members in a lexicographical range.",
+         _LOG)  # fmt: skip
 def zcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZCOUNT key min max, and ZLEXCOUNT."""
     name, key, low, high = arguments
@@ -287,6 +316,15 @@ def zcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return end - first
 
 
+@command(b"ZREMRANGEBYLEX", 4, WRITE, "2.8.9", "Removes the members in a lexicographical range.",
+         _LOG_AND_RANGE, access=Access.WRITE, members=UNNAMED,
+         traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
+@command(b"ZREMRANGEBYRANK", 4, WRITE, "2.0.0", "Removes the members in a range of ranks.",
+         _LOG_AND_RANGE, access=Access.WRITE, members=UNNAMED,
+         traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
+@command(b"ZREMRANGEBYSCORE", 4, WRITE, "1.2.0", "Removes the members with scores in a range.",
+         _LOG_AND_RANGE, access=Access.WRITE, members=UNNAMED,
+         traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
 def zremrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZREMRANGEBYRANK key start stop, ZREMRANGEBYSCORE and ZREMRANGEBYLEX."""
     name, key, low, high = arguments
@@ -312,37 +350,3 @@ def _remove_in_slices(
         yield 2 * STEPS_PER_SLICE  # to take a member out takes as long as two steps
     keyspace.changed(key, members, event)
     return end - first
-
-
-_LOG: Final = "O(log(N)) where N is the size of the sorted set."
-_LOG_AND_RANGE: Final = (
-    "O(log(N)+M) where N is the size of the sorted set and M the number of members in the range."
-)
-
-ROWS: Final = (
-    Row("ZCOUNT", 4, READ_FAST, zcount, "2.0.0",
-        "Counts the members with scores in a range.", _LOG),
-    Row("ZLEXCOUNT", 4, READ_FAST, zcount, "2.8.9", "Counts the members in a range of names.",
-        _LOG),
-    Row("ZRANGE", -4, READ, zrange, "1.2.0",
-        "Returns the members in a range of ranks, scores or names.", _LOG_AND_RANGE),
-    Row("ZRANGEBYLEX", -4, READ, zrange, "2.8.9", "Returns the members in a range of names.",
-        _LOG_AND_RANGE),
-    Row("ZRANGEBYSCORE", -4, READ, zrange, "1.0.5",
-        "Returns the members with scores in a range.", _LOG_AND_RANGE),
-    Row("ZRANGESTORE", -5, GROW, zrangestore, "6.2.0",
-        "Stores the members in a range at another key.", _LOG_AND_RANGE, TWO, Routing.TOGETHER),
-    Row("ZREMRANGEBYLEX", 4, WRITE, zremrange, "2.8.9", "Removes the members in a range of names.",
-        _LOG_AND_RANGE),
-    Row("ZREMRANGEBYRANK", 4, WRITE, zremrange, "2.0.0",
-        "Removes the members in a range of ranks.", _LOG_AND_RANGE),
-    Row("ZREMRANGEBYSCORE", 4, WRITE, zremrange, "1.2.0",
-        "Removes the members with scores in a range.", _LOG_AND_RANGE),
-    Row("ZREVRANGE", -4, READ, zrange, "1.2.0",
-        "Returns the members in a range of ranks, counted from the highest score.",
-        _LOG_AND_RANGE),
-    Row("ZREVRANGEBYLEX", -4, READ, zrange, "2.8.9",
-        "Returns the members in a range of names, the last first.", _LOG_AND_RANGE),
-    Row("ZREVRANGEBYSCORE", -4, READ, zrange, "2.2.0",
-        "Returns the members with scores in a range, the highest first.", _LOG_AND_RANGE),
-)  # fmt: skip

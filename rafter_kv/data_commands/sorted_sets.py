@@ -6,19 +6,9 @@ from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.algorithms.doubles import parse_double
-from rafter_kv.command_spec import Division, Routing
+from rafter_kv.command_spec import Access, Division, Trait
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
-from rafter_kv.data_commands.long_commands import (
-    COPIES_AT_ONCE_MAX,
-    pairs_in_parts,
-    removes_long,
-    sample_in_parts,
-    samples_long,
-    visits_long,
-)
-from rafter_kv.data_commands.long_replies import reply_in_parts
-from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
-from rafter_kv.data_commands.rows import (
+from rafter_kv.data_commands.declare import (
     COUNTED,
     GROW_FAST,
     LISTED,
@@ -29,9 +19,20 @@ from rafter_kv.data_commands.rows import (
     VARIES,
     WRITE,
     WRITE_FAST,
-    Row,
     counted_keys,
+    data_commands,
 )
+from rafter_kv.data_commands.long_commands import (
+    COPIES_AT_ONCE_MAX,
+    pairs_in_parts,
+    removes_long,
+    sample_in_parts,
+    samples_long,
+    visits_long,
+)
+from rafter_kv.data_commands.long_replies import reply_in_parts
+from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
+from rafter_kv.data_commands.shared_members import UNNAMED
 from rafter_kv.data_commands.sorted_set_keys import (
     long_range,
     members_of,
@@ -68,6 +69,10 @@ _CHANGES_PER_SLICE: Final = 32
 """In a large set the search for the place of a member takes up to 20 microseconds."""
 _CONDITIONS: Final = (b"NX", b"XX", b"GT", b"LT")
 _ADD_OPTIONS: Final = (*_CONDITIONS, b"CH", b"INCR")
+_LOG_EACH: Final = "O(M*log(N)) where N is the size of the sorted set and M the number of members."
+_LOG: Final = "O(log(N)) where N is the size of the sorted set."
+
+command: Final = data_commands(group="sorted-set")
 
 
 def _first_score(arguments: Arguments) -> int:
@@ -84,6 +89,18 @@ def _first_divisible(arguments: Arguments) -> int:
     return 0 if any(option.upper() == b"INCR" for option in arguments[2:first]) else first
 
 
+def _parse_score(text: bytes) -> float:
+    score = parse_double(text)
+    if score is None:
+        raise CommandError(NOT_A_FLOAT)
+    return score
+
+
+@command(b"ZADD", -4, GROW_FAST, "1.2.0", "Adds members to a sorted set, or updates their scores.",
+         _LOG_EACH,
+         division=Division(step=2, find_first=_first_divisible,
+                           check=lambda words: _parse_score(words[0])), access=Access.WRITE,
+         members=slice(None, 2, -2))  # fmt: skip
 def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]."""
     score = parse_double(arguments[2]) if len(arguments) == 4 else None
@@ -102,6 +119,8 @@ def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return add_members(keyspace, arguments[1], options, arguments[first:], now_ms)
 
 
+@command(b"ZINCRBY", 4, GROW_FAST, "1.2.0", "Increments the score of a member.", _LOG,
+         members=slice(None, 2, -2))  # fmt: skip
 def zincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZINCRBY key increment member."""
     if arguments[2].upper() in _ADD_OPTIONS:
@@ -170,13 +189,6 @@ def _check_options(conditions: set[bytes], is_increment: bool, pair_words: int) 
         raise CommandError("-ERR INCR option supports a single increment-element pair")
 
 
-def _parse_score(text: bytes) -> float:
-    score = parse_double(text)
-    if score is None:
-        raise CommandError(NOT_A_FLOAT)
-    return score
-
-
 def _increment(
     keyspace: KeySpace,
     key: bytes,
@@ -211,6 +223,10 @@ def _is_wanted(old: float | None, score: float, conditions: set[bytes]) -> bool:
     )
 
 
+@command(b"ZREM", -3, WRITE_FAST, "1.2.0",
+         "Removes members from a sorted set, and the set if none remain.", _LOG_EACH,
+         division=COUNTED, access=Access.WRITE, members=slice(2, None),
+         traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
 def zrem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZREM key member [member ...]."""
     key = arguments[1]
@@ -235,18 +251,23 @@ def _remove(
     return removed
 
 
+@command(b"ZCARD", 2, READ_FAST, "1.2.0", "Returns the number of members of a sorted set.",
+         access=Access.METADATA)  # fmt: skip
 def zcard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZCARD key."""
     members = read_sorted_set(keyspace, arguments[1], now_ms)
     return 0 if members is None else len(members)
 
 
+@command(b"ZSCORE", 3, READ_FAST, "1.2.0", "Returns the score of a member.")
 def zscore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZSCORE key member."""
     members = read_sorted_set(keyspace, arguments[1], now_ms)
     return None if members is None else members.score(arguments[2])
 
 
+@command(b"ZMSCORE", -3, READ_FAST, "6.2.0", "Returns the scores of members.",
+         "O(N) where N is the number of members given.", division=LISTED)  # fmt: skip
 def zmscore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZMSCORE key member [member ...]."""
     members = read_sorted_set(keyspace, arguments[1], now_ms)
@@ -255,6 +276,10 @@ def zmscore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return [members.score(member) for member in arguments[2:]]
 
 
+@command(b"ZRANK", -3, READ_FAST, "2.0.0",
+         "Returns the rank of a member, counted from the lowest score.", _LOG)  # fmt: skip
+@command(b"ZREVRANK", -3, READ_FAST, "2.0.0",
+         "Returns the rank of a member, counted from the highest score.", _LOG)  # fmt: skip
 def zrank(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANK key member [WITHSCORE], and ZREVRANK, which counts from the highest score."""
     if len(arguments) > 4:
@@ -272,6 +297,12 @@ def zrank(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return [rank, score] if has_score else rank
 
 
+@command(b"ZPOPMAX", -2, WRITE_FAST, "5.0.0",
+         "Removes and returns the members with the highest scores.", _LOG_EACH, members=UNNAMED,
+         traits=Trait.TAKES_VALUE)  # fmt: skip
+@command(b"ZPOPMIN", -2, WRITE_FAST, "5.0.0",
+         "Removes and returns the members with the lowest scores.", _LOG_EACH, members=UNNAMED,
+         traits=Trait.TAKES_VALUE)  # fmt: skip
 def zpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZPOPMIN key [count], and ZPOPMAX."""
     if len(arguments) > 3:
@@ -331,6 +362,9 @@ def _popped(members: SortedSet, is_max: bool, count: int, is_flat: bool) -> Iter
             yield [[member, score] for score, member in entries]
 
 
+@command(b"ZMPOP", -4, (*WRITE, MOVABLE), "7.0.0",
+         "Pops the lowest- or highest-scoring members of the first non-empty sorted set.",
+         _LOG_EACH, positions=NONE, find_keys=counted_keys(1), traits=Trait.MULTI_POP)  # fmt: skip
 def zmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZMPOP numkeys key [key ...] <MIN | MAX> [COUNT count]."""
     keys, is_max, count = parse_multiple_pop(arguments, 1)
@@ -396,6 +430,9 @@ def pop(keyspace: KeySpace, key: bytes, is_max: bool, count: int, now_ms: int) -
     return entries
 
 
+@command(b"ZRANDMEMBER", -2, READ, "6.2.0", "Returns random members of a sorted set.",
+         "O(N) where N is the number of members returned.", tips=VARIES,
+         differs="A negative count returns at most 1,048,576 members.")  # fmt: skip
 def zrandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANDMEMBER key [count [WITHSCORES]]. A negative count may return a member several times."""
     chance = keyspace.chance_of_read()
@@ -431,6 +468,8 @@ def zrandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     return pairs_of(entries) if has_scores else members_of(entries)
 
 
+@command(b"ZSCAN", -3, READ, "2.8.0", "Iterates over the members and scores of a sorted set.",
+         "O(1) for every call.", tips=VARIES, first_glob=4)  # fmt: skip
 def zscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZSCAN key cursor [MATCH pattern] [COUNT count]. The scores are bulk strings."""
     position, words = parse_cursor(arguments[2]), arguments[3:]
@@ -446,41 +485,3 @@ def _scanned(table: Table, members: list[bytes]) -> list[Result]:
     for score, member in entries:
         result += (member, double_text(score))
     return result
-
-
-_LOG: Final = "O(log(N)) where N is the size of the sorted set."
-_LOG_EACH: Final = "O(M*log(N)) where N is the size of the sorted set and M the number of members."
-
-ROWS: Final = (
-    Row("ZADD", -4, GROW_FAST, zadd, "1.2.0",
-        "Adds members to a sorted set, or updates their scores.", _LOG_EACH,
-        division=Division(
-            step=2, find_first=_first_divisible, check=lambda words: _parse_score(words[0])
-        )),
-    Row("ZCARD", 2, READ_FAST, zcard, "1.2.0", "Returns the number of members of a sorted set."),
-    Row("ZINCRBY", 4, GROW_FAST, zincrby, "1.2.0", "Increments the score of a member.", _LOG),
-    Row("ZMPOP", -4, (*WRITE, MOVABLE), zmpop, "7.0.0",
-        "Removes and returns the lowest or highest members of the first sorted set that has any.",
-        _LOG_EACH, NONE, Routing.TOGETHER, counted_keys(1)),
-    Row("ZMSCORE", -3, READ_FAST, zmscore, "6.2.0", "Returns the scores of members.",
-        "O(N) where N is the number of members given.", division=LISTED),
-    Row("ZPOPMAX", -2, WRITE_FAST, zpop, "5.0.0",
-        "Removes and returns the members with the highest scores.", _LOG_EACH),
-    Row("ZPOPMIN", -2, WRITE_FAST, zpop, "5.0.0",
-        "Removes and returns the members with the lowest scores.", _LOG_EACH),
-    Row("ZRANDMEMBER", -2, READ, zrandmember, "6.2.0",
-        "Returns members of a sorted set by chance.",
-        "O(N) where N is the number of members returned.", tips=VARIES,
-        differs="A negative count returns at most 1,048,576 members."),
-    Row("ZRANK", -3, READ_FAST, zrank, "2.0.0",
-        "Returns the rank of a member, counted from the lowest score.", _LOG),
-    Row("ZREM", -3, WRITE_FAST, zrem, "1.2.0",
-        "Removes members of a sorted set, and the set with its last member.", _LOG_EACH,
-        division=COUNTED),
-    Row("ZREVRANK", -3, READ_FAST, zrank, "2.0.0",
-        "Returns the rank of a member, counted from the highest score.", _LOG),
-    Row("ZSCAN", -3, READ, zscan, "2.8.0",
-        "Iterates over members and scores of a sorted set, a few at a time.",
-        "O(1) for every call.", tips=VARIES),
-    Row("ZSCORE", 3, READ_FAST, zscore, "1.2.0", "Returns the score of a member."),
-)  # fmt: skip

@@ -10,11 +10,11 @@ from typing import Any, Final
 from rafter_core.sessions.session import ITEM_BYTES, kept_bytes
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_kv.algorithms.doubles import DIGITS_MAX, parse_double
-from rafter_kv.command_spec import Routing
+from rafter_kv.command_spec import Access, Stores, Trait
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.declare import GROW, MOVABLE, READ, data_commands
 from rafter_kv.data_commands.expansion import check_expansion
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, begin, slices_of, taken
-from rafter_kv.data_commands.rows import GROW, MOVABLE, READ, Row
 from rafter_kv.data_commands.sorted_set_encoding import convert
 from rafter_kv.results import (
     NOT_AN_INTEGER,
@@ -44,6 +44,12 @@ _COMPARED_BYTES_MAX: Final = 16 << 10
 """With longer strings, a few thousand comparisons take too long for one slice."""
 _SPACES: Final = b" \t\n\v\f\r"
 _WORDS_BEHIND: Final = {b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1}
+_PER_ELEMENT: Final = (
+    "O(N+M*log(M)) where N is the number of elements and M the number of those returned."
+)
+_CATEGORIES: Final = ("set", "sortedset", "list", "dangerous")
+
+command: Final = data_commands(group="generic")
 
 
 class _Pattern:
@@ -145,6 +151,25 @@ def has_valid_options(arguments: Arguments) -> bool:
     return True
 
 
+def _find_keys(arguments: Arguments) -> list[int]:
+    """Return the positions of the key and of the last destination, which is the one that counts."""
+    return [1, *_positions(arguments, b"STORE")[-1:]]
+
+
+def _find_patterns(arguments: Arguments) -> list[int]:
+    return _positions(arguments, b"BY", b"GET")
+
+
+@command(b"SORT", -2, (*GROW, MOVABLE), "1.0.0",
+         "Sorts a list, set or sorted set, and returns or stores the result.", _PER_ELEMENT,
+         find_keys=_find_keys, find_patterns=_find_patterns, categories=_CATEGORIES,
+         access=Access.READ_FIRST, stores=Stores.SELECTION,
+         traits=Trait.DROPPABLE_REPLY)  # fmt: skip
+@command(b"SORT_RO", -2, (*READ, MOVABLE), "7.0.0",
+         "Returns the sorted elements of a list, set or sorted set.", _PER_ELEMENT,
+         find_keys=lambda _: [1], find_patterns=_find_patterns, categories=_CATEGORIES,
+         differs="Leaves the [encoding](kv.md#encodings-of-sorted-sets) of a sorted set as it is "
+                 "in `EVAL_RO` and `FCALL_RO`, and while writes are refused.")  # fmt: skip
 def sort(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SORT key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC|DESC] [ALPHA] [STORE key].
 
@@ -366,32 +391,3 @@ def _positions(arguments: Arguments, *names: bytes) -> list[int]:
             found.append(at + 1)
         at += 1 + _WORDS_BEHIND.get(option, 0)
     return found
-
-
-def _find_keys(arguments: Arguments) -> list[int]:
-    """Return the positions of the key and of the last destination, which is the one that counts."""
-    return [1, *_positions(arguments, b"STORE")[-1:]]
-
-
-def _find_patterns(arguments: Arguments) -> list[int]:
-    return _positions(arguments, b"BY", b"GET")
-
-
-_PER_ELEMENT: Final = (
-    "O(N+M*log(M)) where N is the number of elements and M the number of those returned."
-)
-
-_CATEGORIES: Final = ("set", "sortedset", "list", "dangerous")
-ROWS: Final = (
-    Row("SORT", -2, (*GROW, MOVABLE), sort, "1.0.0",
-        "Returns or stores the elements of a list, set or sorted set in another order.",
-        _PER_ELEMENT, routing=Routing.TOGETHER, find_keys=_find_keys, find_patterns=_find_patterns,
-        categories=_CATEGORIES),
-    Row("SORT_RO", -2, (*READ, MOVABLE), sort, "7.0.0",
-        "Returns the elements of a list, set or sorted set in another order.",
-        _PER_ELEMENT, routing=Routing.TOGETHER, find_keys=lambda _: [1],
-        find_patterns=_find_patterns, categories=_CATEGORIES,
-        differs="Leaves the [encoding](kv.md#encodings-of-sorted-sets) of a sorted set as it is in "
-                "`EVAL_RO` and `FCALL_RO`, and while writes are refused."),
-)  # fmt: skip
-"""The commands that sort."""

@@ -4,10 +4,11 @@ from collections.abc import Generator
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.command_spec import Division
+from rafter_kv.command_spec import Access, Division, Trait
+from rafter_kv.data_commands.absolute_times import shift_options
 from rafter_kv.data_commands.arguments import INTEGER_MAX
+from rafter_kv.data_commands.declare import GROW, READ, VARIES, WRITE, WRITE_FAST, data_commands
 from rafter_kv.data_commands.long_commands import begin
-from rafter_kv.data_commands.rows import GROW, READ, VARIES, WRITE, WRITE_FAST, Row
 from rafter_kv.data_commands.stream_access import (
     ENTRIES_AT_ONCE_MAX,
     ENTRIES_PER_SLICE,
@@ -55,6 +56,10 @@ _LOOKED_AT: Final = 10
 _SHARED_BYTES_MIN: Final = 256
 _COUNT_MAX: Final = INTEGER_MAX // 16
 _COUNT_TOO_LOW: Final = "-ERR COUNT must be > 0"
+_SUBCOMMAND: Final = (2, 2, 1)
+_PER_ID: Final = "O(N) where N is the number of IDs given."
+
+command: Final = data_commands(group="stream")
 
 
 # -- XGROUP
@@ -94,6 +99,8 @@ def _parse_group_options(arguments: Arguments) -> tuple[bool, int]:
     return is_creating, read_count
 
 
+@command(b"XGROUP|CREATE", -5, GROW, "5.0.0", "Creates a consumer group.", positions=_SUBCOMMAND,
+         access=Access.WRITE)  # fmt: skip
 def xgroup_create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD count]."""
     key, name, text = arguments[2:5]
@@ -115,6 +122,8 @@ def xgroup_create(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resu
     return OK
 
 
+@command(b"XGROUP|SETID", -5, WRITE, "5.0.0", "Sets the last delivered ID of a consumer group.",
+         positions=_SUBCOMMAND, access=Access.WRITE)  # fmt: skip
 def xgroup_setid(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XGROUP SETID key group id | $ [ENTRIESREAD count]."""
     _, read_count = _parse_group_options(arguments)
@@ -126,6 +135,9 @@ def xgroup_setid(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
     return OK
 
 
+@command(b"XGROUP|DESTROY", 4, WRITE, "5.0.0", "Removes a consumer group.",
+         "O(N) where N is the number of pending entries of the group.", positions=_SUBCOMMAND,
+         access=Access.WRITE)  # fmt: skip
 def xgroup_destroy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XGROUP DESTROY key group."""
     key, name = arguments[2:]
@@ -139,6 +151,8 @@ def xgroup_destroy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Res
     return 1
 
 
+@command(b"XGROUP|CREATECONSUMER", 5, GROW, "6.2.0", "Creates a consumer in a consumer group.",
+         positions=_SUBCOMMAND, access=Access.WRITE)  # fmt: skip
 def xgroup_createconsumer(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XGROUP CREATECONSUMER key group consumer."""
     stream, group = _group_of(keyspace, arguments, now_ms)
@@ -150,6 +164,9 @@ def xgroup_createconsumer(keyspace: KeySpace, arguments: Arguments, now_ms: int)
     return 1
 
 
+@command(b"XGROUP|DELCONSUMER", 5, WRITE, "5.0.0", "Removes a consumer from a consumer group.",
+         "O(N) where N is the number of pending entries of the group.", positions=_SUBCOMMAND,
+         access=Access.WRITE)  # fmt: skip
 def xgroup_delconsumer(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XGROUP DELCONSUMER key group consumer: its pending entries go, too."""
     stream, group = _group_of(keyspace, arguments, now_ms)
@@ -175,6 +192,10 @@ def _remove_consumer(
 # -- pending entries
 
 
+@command(b"XACK", -4, WRITE_FAST, "5.0.0",
+         "Acknowledges entries that were delivered to a consumer group.", _PER_ID,
+         division=Division(first=3, check=lambda words: parse_id(words[0])),
+         access=Access.WRITE)  # fmt: skip
 def xack(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XACK key group id [id ...]."""
     stream = take_stream(keyspace, arguments[1], now_ms)
@@ -189,6 +210,9 @@ def xack(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return released
 
 
+@command(b"XPENDING", -3, READ, "5.0.0",
+         "Returns the entries that consumers have not acknowledged.",
+         "O(N) where N is the number of entries returned.", tips=VARIES)  # fmt: skip
 def xpending(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XPENDING key group [[IDLE min-idle-time] start end count [consumer]]."""
     words = len(arguments)
@@ -301,6 +325,9 @@ class _ClaimOptions:
             self.delivered_ms = now_ms
 
 
+@command(b"XCLAIM", -6, WRITE_FAST, "5.0.0", "Transfers pending entries to a consumer.", _PER_ID,
+         tips=VARIES, traits=Trait.DROPPABLE_REPLY,
+         shift_times=shift_options(6, b"TIME"))  # fmt: skip
 def xclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XCLAIM key group consumer min-idle-time id [id ...], and the options of `_ClaimOptions`."""
     key, group_name, name, idle_text = arguments[1:5]
@@ -363,6 +390,8 @@ def _claim(
     return replies.result()
 
 
+@command(b"XAUTOCLAIM", -6, WRITE_FAST, "6.2.0", "Transfers idle pending entries to a consumer.",
+         tips=VARIES, traits=Trait.DROPPABLE_REPLY)  # fmt: skip
 def xautoclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]."""
     key, group_name, name, idle_text = arguments[1:5]
@@ -431,25 +460,7 @@ def _claim_next(
     return array_of("", [cursor, claimed.result(), deleted.result()])
 
 
-_PER_ID: Final = "O(N) where N is the number of IDs given."
-_SUBCOMMAND: Final = (2, 2, 1)
-
-GROUP_ROWS: Final = (
-    Row("XGROUP|CREATE", -5, GROW, xgroup_create, "5.0.0", "Creates a consumer group.",
-        positions=_SUBCOMMAND),
-    Row("XGROUP|CREATECONSUMER", 5, GROW, xgroup_createconsumer, "6.2.0",
-        "Creates a consumer in a consumer group.", positions=_SUBCOMMAND),
-    Row("XGROUP|DELCONSUMER", 5, WRITE, xgroup_delconsumer, "5.0.0",
-        "Removes a consumer from a consumer group.",
-        "O(N) where N is the number of pending entries of the group.", _SUBCOMMAND),
-    Row("XGROUP|DESTROY", 4, WRITE, xgroup_destroy, "5.0.0", "Removes a consumer group.",
-        "O(N) where N is the number of pending entries of the group.", _SUBCOMMAND),
-    Row("XGROUP|SETID", -5, WRITE, xgroup_setid, "5.0.0",
-        "Sets the last delivered ID of a consumer group.", positions=_SUBCOMMAND),
-)  # fmt: skip
-"""The subcommands of XGROUP."""
-
-GROUP_HELP: Final = (
+_HELP: Final = (
     "CREATE <key> <groupname> <id|$> [option]",
     "    Create a new consumer group. Options are:",
     "    * MKSTREAM",
@@ -466,17 +477,5 @@ GROUP_HELP: Final = (
     "    Set the current group ID and entries_read counter.",
 )
 
-ROWS: Final = (
-    Row("XACK", -4, WRITE_FAST, xack, "5.0.0",
-        "Acknowledges entries that were delivered to a consumer group.", _PER_ID,
-        division=Division(first=3, check=lambda words: parse_id(words[0]))),
-    Row("XAUTOCLAIM", -6, WRITE_FAST, xautoclaim, "6.2.0",
-        "Gives pending entries that nobody handles to another consumer.", tips=VARIES),
-    Row("XCLAIM", -6, WRITE_FAST, xclaim, "5.0.0", "Gives pending entries to another consumer.",
-        _PER_ID, tips=VARIES),
-    Row("XPENDING", -3, READ, xpending, "5.0.0",
-        "Returns the entries that consumers have not acknowledged.",
-        "O(N) where N is the number of entries returned.", tips=VARIES),
-    *GROUP_ROWS,
-)  # fmt: skip
-"""The commands on consumer groups."""
+
+command.container(b"XGROUP", "5.0.0", "consumer group", _HELP)

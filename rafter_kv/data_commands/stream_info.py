@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Any, Final
 
+from rafter_kv.data_commands.declare import READ, VARIES, data_commands
 from rafter_kv.data_commands.long_replies import reply_in_parts
-from rafter_kv.data_commands.rows import READ, VARIES, Row
 from rafter_kv.data_commands.stream_access import (
     ENTRIES_AT_ONCE_MAX,
     entry_replies,
@@ -31,6 +31,9 @@ from rafter_kv.values.id_table import ID_MAX, IdTable
 from rafter_kv.values.stream import Stream
 
 _COUNT_DEFAULT: Final = 10
+_SUBCOMMAND: Final = (2, 2, 1)
+
+command: Final = data_commands(group="stream")
 
 
 def _stream(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Stream:
@@ -40,6 +43,8 @@ def _stream(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Stream:
     return stream
 
 
+@command(b"XINFO|STREAM", -3, READ, "5.0.0", "Returns information about a stream.",
+         positions=_SUBCOMMAND)  # fmt: skip
 def xinfo_stream(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XINFO STREAM key [FULL [COUNT count]]."""
     stream = _stream(keyspace, arguments, now_ms)
@@ -78,6 +83,8 @@ def xinfo_stream(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
     ]  # fmt: skip
 
 
+@command(b"XINFO|GROUPS", 3, READ, "5.0.0", "Returns the consumer groups of a stream.",
+         "O(N) where N is the number of groups.", positions=_SUBCOMMAND)  # fmt: skip
 def xinfo_groups(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XINFO GROUPS key."""
     stream = _stream(keyspace, arguments, now_ms)
@@ -94,6 +101,9 @@ def xinfo_groups(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
     return replies
 
 
+@command(b"XINFO|CONSUMERS", 4, READ, "5.0.0", "Returns the consumers of a consumer group.",
+         "O(N) where N is the number of consumers.", positions=_SUBCOMMAND,
+         tips=VARIES)  # fmt: skip
 def xinfo_consumers(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XINFO CONSUMERS key group."""
     stream = _stream(keyspace, arguments, now_ms)
@@ -181,21 +191,7 @@ def _pending_in_parts(
         yield replies
 
 
-_SUBCOMMAND: Final = (2, 2, 1)
-
-ROWS: Final = (
-    Row("XINFO|CONSUMERS", 4, READ, xinfo_consumers, "5.0.0",
-        "Returns the consumers of a consumer group.",
-        "O(N) where N is the number of consumers.", _SUBCOMMAND, tips=VARIES),
-    Row("XINFO|GROUPS", 3, READ, xinfo_groups, "5.0.0",
-        "Returns the consumer groups of a stream.", "O(N) where N is the number of groups.",
-        _SUBCOMMAND),
-    Row("XINFO|STREAM", -3, READ, xinfo_stream, "5.0.0", "Returns information about a stream.",
-        positions=_SUBCOMMAND),
-)  # fmt: skip
-"""The subcommands of XINFO."""
-
-HELP: Final = (
+_HELP: Final = (
     "CONSUMERS <key> <groupname>",
     "    Show consumers of <groupname>.",
     "GROUPS <key>",
@@ -203,3 +199,6 @@ HELP: Final = (
     "STREAM <key> [FULL [COUNT <count>]",
     "    Show information about the stream.",
 )
+
+
+command.container(b"XINFO", "5.0.0", "stream introspection", _HELP)

@@ -8,8 +8,8 @@ from collections.abc import Generator, Sequence
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.command_spec import NO_WAIT, Blocking, Routing
-from rafter_kv.data_commands.rows import NONE, Row
+from rafter_kv.command_spec import NO_WAIT, Access, Blocking, Trait
+from rafter_kv.data_commands.declare import NONE, READ_OPTIONS_LEVEL, data_commands
 from rafter_kv.data_commands.stream_access import (
     ENTRIES_AT_ONCE_MAX,
     entry_reply,
@@ -51,6 +51,9 @@ DOLLAR_IN_GROUP: Final = (
     "this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would "
     "just return an empty result set."
 )
+_PER_ENTRY: Final = "O(N) where N is the number of entries returned."
+
+command: Final = data_commands(group="stream")
 
 
 class ReadRequest:
@@ -126,6 +129,30 @@ def find_keys(arguments: Arguments) -> Sequence[int]:
     return range(0)
 
 
+def _timeout_seconds(arguments: Arguments) -> float | None:
+    block_ms = ReadRequest(arguments).block_ms
+    if block_ms < 0:
+        return NO_WAIT
+    return block_ms / 1000 if block_ms else None
+
+
+def _after_seen(arguments: list[bytes], seen: list[bytes]) -> list[bytes]:
+    """Name the IDs that were there, since `$` would mean others later."""
+    return [*arguments[: -len(seen)], *seen]
+
+
+_READING: Final = Blocking(kind="stream", timeout_seconds=_timeout_seconds, resume=_after_seen)
+
+
+def _xread_level(arguments: Arguments) -> int:
+    ids = arguments[len(arguments) - len(find_keys(arguments)) :]
+    return READ_OPTIONS_LEVEL if b"+" in ids else 1
+
+
+@command(b"XREAD", -4, ("readonly", "blocking", "movablekeys"), "5.0.0",
+         "Returns the stream entries after the given IDs.", _PER_ENTRY, positions=NONE,
+         find_keys=find_keys, blocking=_READING, traits=Trait.STREAM_READ,
+         find_level=_xread_level)  # fmt: skip
 def xread(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XREAD [COUNT count] [BLOCK ms] STREAMS key [key ...] id [id ...]."""
     request = ReadRequest(arguments)
@@ -154,6 +181,20 @@ def xread(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return array_of(BY_KEY, result) if result else [NO_ARRAY, *seen]
 
 
+def _as_before(arguments: list[bytes], _seen: list[bytes]) -> list[bytes]:
+    return arguments
+
+
+_READING_AS_GROUP: Final = Blocking(
+    kind="stream", timeout_seconds=_timeout_seconds, resume=_as_before
+)
+
+
+@command(b"XREADGROUP", -7, ("write", "blocking", "movablekeys"), "5.0.0",
+         "Delivers stream entries to a consumer in a group.", _PER_ENTRY, positions=NONE,
+         find_keys=find_keys, blocking=_READING_AS_GROUP, access=Access.READ,
+         traits=Trait.STREAM_READ | Trait.DROPPABLE_REPLY,
+         differs="A newly arrived consumer may receive an entry before a blocked one.")  # fmt: skip
 def xreadgroup(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key ... id ..."""
     request = ReadRequest(arguments)
@@ -254,37 +295,3 @@ def _read_again(
             group.pending.put(entry_id, (pending[0], now_ms, pending[2] + 1))
             replies.append(entry_reply(entry_id, fields))
         yield STEPS_PER_SLICE
-
-
-def _timeout_seconds(arguments: Arguments) -> float | None:
-    block_ms = ReadRequest(arguments).block_ms
-    if block_ms < 0:
-        return NO_WAIT
-    return block_ms / 1000 if block_ms else None
-
-
-def _after_seen(arguments: list[bytes], seen: list[bytes]) -> list[bytes]:
-    """Name the IDs that were there, since `$` would mean others later."""
-    return [*arguments[: -len(seen)], *seen]
-
-
-def _as_before(arguments: list[bytes], _seen: list[bytes]) -> list[bytes]:
-    return arguments
-
-
-_READING: Final = Blocking(kind="stream", timeout_seconds=_timeout_seconds, resume=_after_seen)
-_READING_AS_GROUP: Final = Blocking(
-    kind="stream", timeout_seconds=_timeout_seconds, resume=_as_before
-)
-_PER_ENTRY: Final = "O(N) where N is the number of entries returned."
-
-ROWS: Final = (
-    Row("XREAD", -4, ("readonly", "blocking", "movablekeys"), xread, "5.0.0",
-        "Returns the entries of streams behind given IDs.", _PER_ENTRY, NONE, Routing.WAIT,
-        find_keys, blocking=_READING),
-    Row("XREADGROUP", -7, ("write", "blocking", "movablekeys"), xreadgroup, "5.0.0",
-        "Returns entries of streams to a consumer of a group.", _PER_ENTRY, NONE, Routing.WAIT,
-        find_keys, blocking=_READING_AS_GROUP,
-        differs="A consumer that has just come may get an entry before one that waits."),
-)  # fmt: skip
-"""The commands that read several streams."""

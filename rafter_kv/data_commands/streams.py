@@ -5,15 +5,15 @@ from functools import partial
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_TURN
-from rafter_kv.command_spec import Division
-from rafter_kv.data_commands.rows import (
+from rafter_kv.command_spec import Access, Division, Trait
+from rafter_kv.data_commands.declare import (
     GROW_FAST,
     READ,
     READ_FAST,
     VARIES,
     WRITE,
     WRITE_FAST,
-    Row,
+    data_commands,
 )
 from rafter_kv.data_commands.stream_access import (
     integer_option,
@@ -21,11 +21,7 @@ from rafter_kv.data_commands.stream_access import (
     read_stream,
     take_stream,
 )
-from rafter_kv.data_commands.stream_ids import (
-    id_text,
-    parse_id,
-    parse_interval,
-)
+from rafter_kv.data_commands.stream_ids import id_text, parse_id, parse_interval
 from rafter_kv.results import (
     NO_ARRAY,
     NO_SUCH_KEY,
@@ -50,6 +46,9 @@ _CONFLICT: Final = "-ERR syntax error, MAXLEN and MINID options at the same time
 _TOO_LOW: Final = (
     "-ERR The ID specified in XADD is equal or smaller than the target stream top item"
 )
+_PER_RANGE: Final = "O(N) where N is the number of entries returned."
+
+command: Final = data_commands(group="stream")
 
 
 class _Trimming:
@@ -134,6 +133,11 @@ class _Trimming:
             keyspace.let_go(chunks)
 
 
+@command(b"XADD", -5, GROW_FAST, "5.0.0",
+         "Appends an entry to a stream, creating the stream if needed.",
+         "O(1), and O(N) with trimming, where N is the number of entries removed.", tips=VARIES,
+         access=Access.WRITE,
+         differs="With `~`, nodes have 100 entries, however long these are.")  # fmt: skip
 def xadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value ..."""
     key, trimming, is_creating = arguments[1], _Trimming(), True
@@ -205,6 +209,10 @@ def _new_id(last_id: int, text: bytes, now_ms: int) -> int:
     return entry_id
 
 
+@command(b"XTRIM", -4, WRITE, "5.0.0", "Removes the oldest entries of a stream.",
+         "O(N) where N is the number of entries removed.", tips=VARIES, access=Access.WRITE,
+         traits=Trait.NO_OP_IF_ZERO,
+         differs="With `~`, nodes have 100 entries, however long these are.")  # fmt: skip
 def xtrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]."""
     trimming = _Trimming()
@@ -234,12 +242,19 @@ def _trim(
     return untrimmed - len(stream)
 
 
+@command(b"XLEN", 2, READ_FAST, "5.0.0", "Returns the number of entries of a stream.",
+         access=Access.METADATA)  # fmt: skip
 def xlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XLEN key."""
     stream = read_stream(keyspace, arguments[1], now_ms)
     return 0 if stream is None else len(stream)
 
 
+@command(b"XRANGE", -4, READ, "5.0.0", "Returns the entries of a stream within a range of IDs.",
+         _PER_RANGE)  # fmt: skip
+@command(b"XREVRANGE", -4, READ, "5.0.0",
+         "Returns the entries of a stream within a range of IDs, in reverse order.",
+         _PER_RANGE)  # fmt: skip
 def xrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XRANGE key start end [COUNT count], and XREVRANGE key end start [COUNT count]."""
     is_backwards = arguments[0] == b"XREVRANGE"
@@ -258,6 +273,10 @@ def xrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return range_reply(stream, first, last, max(count, 0), is_backwards)
 
 
+@command(b"XDEL", -3, WRITE_FAST, "5.0.0", "Removes entries from a stream.",
+         "O(N) where N is the number of IDs given.",
+         division=Division(check=lambda words: parse_id(words[0])),
+         access=Access.WRITE)  # fmt: skip
 def xdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XDEL key id [id ...]."""
     stream = take_stream(keyspace, arguments[1], now_ms)
@@ -270,6 +289,7 @@ def xdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return removed
 
 
+@command(b"XSETID", -3, GROW_FAST, "5.0.0", "Sets the last ID of a stream.", access=Access.WRITE)
 def xsetid(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XSETID key last-id [ENTRIESADDED count] [MAXDELETEDID id]."""
     last_id = parse_id(arguments[2])
@@ -304,26 +324,3 @@ def xsetid(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         stream.max_deleted_id = max_deleted_id
     keyspace.changed(arguments[1], stream, b"xsetid")
     return OK
-
-
-_PER_RANGE: Final = "O(N) where N is the number of entries returned."
-
-ROWS: Final = (
-    Row("XADD", -5, GROW_FAST, xadd, "5.0.0",
-        "Appends an entry to a stream, creating the stream if needed.",
-        "O(1), and O(N) with trimming, where N is the number of entries removed.", tips=VARIES,
-        differs="With `~`, nodes have 100 entries, however long these are."),
-    Row("XDEL", -3, WRITE_FAST, xdel, "5.0.0", "Removes entries from a stream.",
-        "O(N) where N is the number of IDs given.",
-        division=Division(check=lambda words: parse_id(words[0]))),
-    Row("XLEN", 2, READ_FAST, xlen, "5.0.0", "Returns the number of entries of a stream."),
-    Row("XRANGE", -4, READ, xrange, "5.0.0",
-        "Returns the entries of a stream within a range of IDs.", _PER_RANGE),
-    Row("XREVRANGE", -4, READ, xrange, "5.0.0",
-        "Returns the entries of a stream within a range of IDs, last first.", _PER_RANGE),
-    Row("XSETID", -3, GROW_FAST, xsetid, "5.0.0", "Sets the last ID of a stream."),
-    Row("XTRIM", -4, WRITE, xtrim, "5.0.0", "Removes the oldest entries of a stream.",
-        "O(N) where N is the number of entries removed.", tips=VARIES,
-        differs="With `~`, nodes have 100 entries, however long these are."),
-)  # fmt: skip
-"""The commands on entries."""

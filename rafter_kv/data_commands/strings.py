@@ -1,8 +1,11 @@
 """Operations on values as strings of bytes: SET with all its options, GET and its kin, ranges."""
 
 from collections.abc import Generator
+from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.command_spec import Access, Routing, Trait
+from rafter_kv.data_commands.absolute_times import shift_options
 from rafter_kv.data_commands.arguments import (
     VALUE_CONDITIONS,
     expiry_deadline,
@@ -10,6 +13,20 @@ from rafter_kv.data_commands.arguments import (
     parse_set_options,
 )
 from rafter_kv.data_commands.conditional import is_met
+from rafter_kv.data_commands.declare import (
+    ALL_SUCCEEDED,
+    BY_SHARD,
+    EACH,
+    GROW,
+    GROW_FAST,
+    PAIRS,
+    PER_BYTE,
+    PER_KEY,
+    READ,
+    READ_FAST,
+    WRITE_FAST,
+    data_commands,
+)
 from rafter_kv.data_commands.long_strings import (
     after_dividing,
     after_joining,
@@ -33,12 +50,31 @@ from rafter_kv.results import (
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, joined
 from rafter_kv.values.long_string import LongString
 
+command: Final = data_commands(group="string")
 
+
+@command(b"GET", 2, READ_FAST, "1.0.0", "Returns the value of a key.")
 def get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GET key."""
     return whole_text(keyspace.read_text(arguments[1], now_ms))
 
 
+def _set_access(arguments: Arguments) -> Access:
+    reads = any(word.upper() in (b"GET", *VALUE_CONDITIONS) for word in arguments[3:])
+    return Access.READ_WRITE if reads else Access.WRITE
+
+
+def _set_level(arguments: Arguments) -> int:
+    options = parse_set_options([b"SET", *arguments[1:]], 3) if len(arguments) > 4 else None
+    return 1 if options is not None and options.condition in VALUE_CONDITIONS else 0
+
+
+@command(b"SET", -3, GROW, "1.0.0",
+         "Sets the value of a key, with an optional condition and expiration.", access=_set_access,
+         traits=Trait.TAKES_VALUE, shift_times=shift_options(3, b"EXAT", b"PXAT"),
+         find_level=_set_level,
+         differs="Also supports IFEQ, IFNE, IFDEQ and IFDNE from later Redis "
+                 "versions.")  # fmt: skip
 def set_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SET key value [condition] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL].
 
@@ -80,6 +116,8 @@ def set_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return OK if is_set else None
 
 
+@command(b"SETNX", 3, GROW_FAST, "1.0.0", "Sets the value of a key only if the key does not exist.",
+         access=Access.WRITE)  # fmt: skip
 def setnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SETNX key value."""
     if keyspace.take(arguments[1], now_ms) is not None:
@@ -88,6 +126,10 @@ def setnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return 1
 
 
+@command(b"PSETEX", 4, GROW, "2.6.0", "Sets the value of a key and its expiration in milliseconds.",
+         access=Access.WRITE)  # fmt: skip
+@command(b"SETEX", 4, GROW, "2.0.0", "Sets the value of a key and its expiration in seconds.",
+         access=Access.WRITE)  # fmt: skip
 def setex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SETEX key seconds value, and PSETEX key milliseconds value."""
     name, key, amount, value = arguments
@@ -98,6 +140,8 @@ def setex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return OK
 
 
+@command(b"GETSET", 3, GROW_FAST, "1.0.0", "Sets the value of a key and returns the previous one.",
+         traits=Trait.WHOLE_STRINGS | Trait.TAKES_VALUE)  # fmt: skip
 def getset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETSET key value."""
     old = keyspace.get(arguments[1], now_ms)
@@ -105,6 +149,8 @@ def getset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return old
 
 
+@command(b"GETDEL", 2, WRITE_FAST, "6.2.0", "Returns the value of a key and deletes the key.",
+         traits=Trait.WHOLE_STRINGS | Trait.TAKES_VALUE)  # fmt: skip
 def getdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETDEL key."""
     old = keyspace.get(arguments[1], now_ms)
@@ -112,6 +158,10 @@ def getdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return old
 
 
+@command(b"GETEX", -2, WRITE_FAST, "6.2.0",
+         "Returns the value of a key and sets or removes its expiration.",
+         traits=Trait.WHOLE_STRINGS | Trait.DROPPABLE_REPLY,
+         shift_times=shift_options(2, b"EXAT", b"PXAT"))  # fmt: skip
 def getex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]."""
     options = parse_set_options(arguments, 2)
@@ -135,12 +185,22 @@ def getex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return value
 
 
+@command(b"MGET", -2, READ_FAST, "1.0.0", "Returns the values of one or more keys.", PER_KEY,
+         positions=EACH, routing=Routing.SPLIT_ARRAY, tips=BY_SHARD,
+         traits=Trait.WHOLE_STRINGS)  # fmt: skip
 def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """MGET key [key ...]. Values that are no strings are answered as if they were not there."""
     values = [joined(keyspace.read(key, now_ms)) for key in arguments[1:]]
     return [value if isinstance(value, bytes) else None for value in values]
 
 
+@command(b"MSET", -3, GROW, "1.0.1", "Sets the values of one or more keys atomically.", PER_KEY,
+         positions=PAIRS, routing=Routing.SAME_GROUP, tips=(*BY_SHARD, *ALL_SUCCEEDED),
+         access=Access.WRITE)  # fmt: skip
+@command(b"MSETNX", -3, GROW, "1.0.1",
+         "Sets the values of one or more keys, only if none of them exists.", PER_KEY,
+         positions=PAIRS, routing=Routing.SAME_GROUP, tips=(*BY_SHARD, "response_policy:agg_min"),
+         access=Access.WRITE)  # fmt: skip
 def mset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """MSET key value [key value ...], and MSETNX, which sets all or, if one is there, none."""
     if len(arguments) % 2 == 0:
@@ -174,6 +234,8 @@ def _msetnx_in_slices(
     return 1
 
 
+@command(b"APPEND", 3, GROW_FAST, "2.0.0", "Appends to the value of a key, creating it if needed.",
+         PER_BYTE, access=Access.WRITE)  # fmt: skip
 def append(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """APPEND key value."""
     key, tail = arguments[1], arguments[2]
@@ -186,11 +248,15 @@ def append(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return write_part(keyspace, key, value, length, tail, b"append")
 
 
+@command(b"STRLEN", 2, READ_FAST, "2.2.0", "Returns the length of the value of a key.",
+         access=Access.METADATA)  # fmt: skip
 def strlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """STRLEN key."""
     return len(keyspace.read_text(arguments[1], now_ms) or b"")
 
 
+@command(b"GETRANGE", 4, READ, "2.4.0", "Returns a substring of a string.", PER_BYTE)
+@command(b"SUBSTR", 4, READ, "1.0.0", "Deprecated alias of GETRANGE.", PER_BYTE)
 def getrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETRANGE key start end, and its old name SUBSTR. Both borders are included."""
     start, end = parse_integer(arguments[2]), parse_integer(arguments[3])
@@ -204,6 +270,12 @@ def getrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return text_between(value, start, end + 1)
 
 
+def _patched_length(arguments: Arguments) -> int:
+    return (parse_integer(arguments[2]) or 0) + len(arguments[3])
+
+
+@command(b"SETRANGE", 4, GROW, "2.2.0", "Overwrites part of a string, starting at an offset.",
+         PER_BYTE, access=Access.WRITE, expands_to=_patched_length)  # fmt: skip
 def setrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SETRANGE key offset value. A gap is filled with zero bytes."""
     key, patch = arguments[1], arguments[3]

@@ -9,13 +9,10 @@ from collections.abc import Generator
 from typing import Final, NamedTuple
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.command_spec import Routing
+from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.long_commands import (
-    begin,
-    slices_of,
-)
-from rafter_kv.data_commands.rows import READ, TWO, Row
+from rafter_kv.data_commands.declare import READ, TWO, data_commands
+from rafter_kv.data_commands.long_commands import begin, slices_of
 from rafter_kv.results import (
     MAP,
     NOT_AN_INTEGER,
@@ -33,6 +30,8 @@ _CELLS_MAX: Final = 1 << 27
 _LENGTH_MAX: Final = 1 << 18
 _BYTES_PER_STEP: Final = 512
 """What a step goes through of a string, or of a row of the table."""
+
+command: Final = data_commands(group="string")
 
 
 class _Match(NamedTuple):
@@ -75,6 +74,11 @@ def _parse(words: Arguments) -> _Options:
     return options
 
 
+@command(b"LCS", -3, READ, "7.0.0", "Finds the longest common subsequence of two strings.",
+         "O(N*M) where N and M are the lengths of the strings.", positions=TWO,
+         traits=Trait.WHOLE_STRINGS,
+         differs="Each string is limited to 256 KiB, and the product of their lengths to "
+                 "2²⁷.")  # fmt: skip
 def lcs(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LCS key1 key2 [LEN | IDX] [MINMATCHLEN length] [WITHMATCHLEN]."""
     first, second = [joined(keyspace.read(key, now_ms)) for key in arguments[1:3]]
@@ -184,11 +188,3 @@ def _matches(first: bytes, second: bytes, rows: list[int]) -> Generator[int, Non
         del rows[-STEPS_PER_SLICE:]
         yield STEPS_PER_SLICE
     return matches
-
-
-ROWS: Final = (
-    Row("LCS", -3, READ, lcs, "7.0.0", "Finds the longest common subsequence of two strings.",
-        "O(N*M) where N and M are the lengths of the strings.", TWO, Routing.TOGETHER,
-        differs="Takes strings of up to 256 KiB, and 2²⁷ as the product of both lengths."),
-)  # fmt: skip
-"""The one command."""

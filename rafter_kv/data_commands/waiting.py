@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from rafter_kv.algorithms import long_double
-from rafter_kv.command_spec import Blocking, Routing
+from rafter_kv.command_spec import Access, Blocking, Trait
+from rafter_kv.data_commands.declare import MOVABLE, NONE, TWO, counted_keys, data_commands
 from rafter_kv.data_commands.lists import lmove, parse_ends, parse_lmpop, pop_from_first, rpoplpush
-from rafter_kv.data_commands.rows import MOVABLE, TWO, Row, counted_keys
 from rafter_kv.data_commands.sorted_sets import parse_multiple_pop, pop_first
 from rafter_kv.resp.double_text import double_text
 from rafter_kv.results import NO_ARRAY, Arguments, CommandError, Result
@@ -21,6 +21,15 @@ POPS: Final = frozenset(b"BLMPOP BLPOP BRPOP BZMPOP BZPOPMAX BZPOPMIN LMPOP ZMPO
 _SECONDS_MAX: Final = (1 << 63) // 1000
 _LONGEST_SECONDS: Final = 10 * 365 * 86_400.0
 """An event loop counts no longer; nobody will see the difference."""
+_WAITING: Final = ("write", "noscript", "blocking")
+_PER_KEY: Final = "O(N) where N is the number of keys given."
+_ALL_BUT_LAST: Final = (1, -2, 1)
+_WAITING_FOR_SEVERAL: Final = ("write", "blocking", MOVABLE)
+_PER_COUNT: Final = "O(N+M) where N is the number of keys and M the number of elements returned."
+_MOVING: Final = ("write", "denyoom", "noscript", "blocking")
+_LOG: Final = "O(log(N)) with N being the number of members."
+
+command: Final = data_commands(group="list")
 
 
 def parse_timeout(text: bytes) -> float | None:
@@ -43,48 +52,8 @@ def parse_timeout(text: bytes) -> float | None:
 # Lists
 
 
-def blpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """BLPOP and BRPOP key [key ...] timeout."""
-    popped = pop_from_first(keyspace, arguments[1:-1], 1, arguments[0] == b"BLPOP", now_ms)
-    if popped is None:
-        return [NO_ARRAY]
-    assert isinstance(popped, list), "one element never takes long"
-    key, elements = popped
-    assert isinstance(elements, list)
-    return [key, elements[0]]
-
-
-def blmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count]."""
-    keys, count, at_left = parse_lmpop(arguments[2:])
-    popped = pop_from_first(keyspace, keys, count, at_left, now_ms)
-    return [NO_ARRAY] if popped is None else popped
-
-
-def blmove(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout."""
-    moved = lmove(keyspace, arguments[:-1], now_ms)
-    return [NO_ARRAY] if moved is None else moved
-
-
-def brpoplpush(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """BRPOPLPUSH source destination timeout."""
-    moved = rpoplpush(keyspace, arguments[:-1], now_ms)
-    return [NO_ARRAY] if moved is None else moved
-
-
 def _last_timeout(arguments: Arguments) -> float | None:
     return parse_timeout(arguments[-1])
-
-
-def _blmove_timeout(arguments: Arguments) -> float | None:
-    parse_ends(arguments[3:5])
-    return parse_timeout(arguments[-1])
-
-
-def _blmpop_timeout(arguments: Arguments) -> float | None:
-    parse_lmpop(arguments[2:])
-    return parse_timeout(arguments[1])
 
 
 def _push_back(arguments: Arguments, result: Result) -> Sequence[list[bytes]]:
@@ -100,31 +69,66 @@ def _push_back(arguments: Arguments, result: Result) -> Sequence[list[bytes]]:
     return [[name, *(each for each in (key, *reversed(elements)) if isinstance(each, bytes))]]
 
 
-# Sorted sets
+_LIST_POP: Final = Blocking(
+    kind="list", timeout_seconds=_last_timeout, restore=_push_back, is_divisible=True
+)
 
 
-def bzpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """BZPOPMIN and BZPOPMAX key [key ...] timeout."""
-    popped = pop_first(keyspace, arguments[1:-1], arguments[0] == b"BZPOPMAX", 1, now_ms)
-    assert isinstance(popped, list)
-    if len(popped) == 1:
-        return popped
-    key, entries = popped
-    assert isinstance(entries, list)
-    (entry,) = entries
-    assert isinstance(entry, list)
-    return [key, *entry]
+@command(b"BLPOP", -3, _WAITING, "2.0.0", "Blocking variant of LPOP.", _PER_KEY,
+         positions=_ALL_BUT_LAST, blocking=_LIST_POP, traits=Trait.MULTI_POP)  # fmt: skip
+@command(b"BRPOP", -3, _WAITING, "2.0.0", "Blocking variant of RPOP.", _PER_KEY,
+         positions=_ALL_BUT_LAST, blocking=_LIST_POP, traits=Trait.MULTI_POP)  # fmt: skip
+def blpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """BLPOP and BRPOP key [key ...] timeout."""
+    popped = pop_from_first(keyspace, arguments[1:-1], 1, arguments[0] == b"BLPOP", now_ms)
+    if popped is None:
+        return [NO_ARRAY]
+    assert isinstance(popped, list), "one element never takes long"
+    key, elements = popped
+    assert isinstance(elements, list)
+    return [key, elements[0]]
 
 
-def bzmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """BZMPOP timeout numkeys key [key ...] <MIN | MAX> [COUNT count]."""
-    keys, is_max, count = parse_multiple_pop(arguments, 2)
-    return pop_first(keyspace, keys, is_max, count, now_ms)
-
-
-def _bzmpop_timeout(arguments: Arguments) -> float | None:
-    parse_multiple_pop(arguments, 2)
+def _blmpop_timeout(arguments: Arguments) -> float | None:
+    parse_lmpop(arguments[2:])
     return parse_timeout(arguments[1])
+
+
+@command(b"BLMPOP", -5, _WAITING_FOR_SEVERAL, "7.0.0", "Blocking variant of LMPOP.", _PER_COUNT,
+         positions=NONE, find_keys=counted_keys(2),
+         blocking=Blocking(kind="list", timeout_seconds=_blmpop_timeout, restore=_push_back),
+         traits=Trait.MULTI_POP)  # fmt: skip
+def blmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count]."""
+    keys, count, at_left = parse_lmpop(arguments[2:])
+    popped = pop_from_first(keyspace, keys, count, at_left, now_ms)
+    return [NO_ARRAY] if popped is None else popped
+
+
+def _blmove_timeout(arguments: Arguments) -> float | None:
+    parse_ends(arguments[3:5])
+    return parse_timeout(arguments[-1])
+
+
+@command(b"BLMOVE", 6, _MOVING, "6.2.0", "Blocking variant of LMOVE.", positions=TWO,
+         blocking=Blocking(kind="list", timeout_seconds=_blmove_timeout, is_move=True),
+         access=Access.MOVE, traits=Trait.LIST_MOVE)  # fmt: skip
+def blmove(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout."""
+    moved = lmove(keyspace, arguments[:-1], now_ms)
+    return [NO_ARRAY] if moved is None else moved
+
+
+@command(b"BRPOPLPUSH", 4, _MOVING, "2.2.0", "Blocking variant of RPOPLPUSH.", positions=TWO,
+         blocking=Blocking(kind="list", timeout_seconds=_last_timeout, is_move=True),
+         access=Access.MOVE, traits=Trait.LIST_MOVE | Trait.TAKES_VALUE)  # fmt: skip
+def brpoplpush(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """BRPOPLPUSH source destination timeout."""
+    moved = rpoplpush(keyspace, arguments[:-1], now_ms)
+    return [NO_ARRAY] if moved is None else moved
+
+
+# Sorted sets
 
 
 def _add_back(arguments: Arguments, result: Result) -> Sequence[list[bytes]]:
@@ -144,52 +148,41 @@ def _add_back(arguments: Arguments, result: Result) -> Sequence[list[bytes]]:
     return [command]
 
 
-_WAITING: Final = ("write", "noscript", "blocking")
-_MOVING: Final = ("write", "denyoom", "noscript", "blocking")
-_WAITING_FOR_SEVERAL: Final = ("write", "blocking", MOVABLE)
-_ALL_BUT_LAST: Final = (1, -2, 1)
-_PER_KEY: Final = "O(N) where N is the number of keys given."
-_PER_COUNT: Final = "O(N+M) where N is the number of keys and M the number of elements returned."
-_LOG: Final = "O(log(N)) with N being the number of members."
+_SORTED_SET_POP: Final = Blocking(
+    kind="zset", timeout_seconds=_last_timeout, restore=_add_back, is_divisible=True
+)
 
-LIST_ROWS: Final = (
-    Row("BLMOVE", 6, _MOVING, blmove, "6.2.0",
-        "Moves an element from a list to another, and waits for it.", "O(1)", TWO, Routing.WAIT,
-        blocking=Blocking(kind="list", timeout_seconds=_blmove_timeout, is_move=True)),
-    Row("BLMPOP", -5, _WAITING_FOR_SEVERAL, blmpop, "7.0.0",
-        "Removes and returns elements of one of several lists, and waits for them.", _PER_COUNT,
-        (0, 0, 0), Routing.WAIT, counted_keys(2),
-        blocking=Blocking(kind="list", timeout_seconds=_blmpop_timeout, restore=_push_back)),
-    Row("BLPOP", -3, _WAITING, blpop, "2.0.0",
-        "Removes and returns the first element of a list, and waits for it.", _PER_KEY,
-        _ALL_BUT_LAST, Routing.WAIT,
-        blocking=Blocking(kind="list", timeout_seconds=_last_timeout, restore=_push_back,
-                          is_divisible=True)),
-    Row("BRPOP", -3, _WAITING, blpop, "2.0.0",
-        "Removes and returns the last element of a list, and waits for it.", _PER_KEY,
-        _ALL_BUT_LAST, Routing.WAIT,
-        blocking=Blocking(kind="list", timeout_seconds=_last_timeout, restore=_push_back,
-                          is_divisible=True)),
-    Row("BRPOPLPUSH", 4, _MOVING, brpoplpush, "2.2.0",
-        "Moves the last element of a list to another, and waits for it.", "O(1)", TWO,
-        Routing.WAIT,
-        blocking=Blocking(kind="list", timeout_seconds=_last_timeout, is_move=True)),
-)  # fmt: skip
 
-SORTED_SET_ROWS: Final = (
-    Row("BZMPOP", -5, _WAITING_FOR_SEVERAL, bzmpop, "7.0.0",
-        "Removes and returns members of one of several sorted sets, and waits for them.",
-        "O(K) + O(M*log(N)) where K is the number of keys, N the number of members and M the "
-        "number of those returned.", (0, 0, 0), Routing.WAIT, counted_keys(2),
-        blocking=Blocking(kind="zset", timeout_seconds=_bzmpop_timeout, restore=_add_back)),
-    Row("BZPOPMAX", -3, (*_WAITING, "fast"), bzpop, "5.0.0",
-        "Removes and returns the member with the highest score, and waits for it.", _LOG,
-        _ALL_BUT_LAST, Routing.WAIT,
-        blocking=Blocking(kind="zset", timeout_seconds=_last_timeout, restore=_add_back,
-                          is_divisible=True)),
-    Row("BZPOPMIN", -3, (*_WAITING, "fast"), bzpop, "5.0.0",
-        "Removes and returns the member with the lowest score, and waits for it.", _LOG,
-        _ALL_BUT_LAST, Routing.WAIT,
-        blocking=Blocking(kind="zset", timeout_seconds=_last_timeout, restore=_add_back,
-                          is_divisible=True)),
-)  # fmt: skip
+@command(b"BZPOPMAX", -3, (*_WAITING, "fast"), "5.0.0", "Blocking variant of ZPOPMAX.", _LOG,
+         positions=_ALL_BUT_LAST, blocking=_SORTED_SET_POP, group="sorted-set",
+         traits=Trait.MULTI_POP)  # fmt: skip
+@command(b"BZPOPMIN", -3, (*_WAITING, "fast"), "5.0.0", "Blocking variant of ZPOPMIN.", _LOG,
+         positions=_ALL_BUT_LAST, blocking=_SORTED_SET_POP, group="sorted-set",
+         traits=Trait.MULTI_POP)  # fmt: skip
+def bzpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """BZPOPMIN and BZPOPMAX key [key ...] timeout."""
+    popped = pop_first(keyspace, arguments[1:-1], arguments[0] == b"BZPOPMAX", 1, now_ms)
+    assert isinstance(popped, list)
+    if len(popped) == 1:
+        return popped
+    key, entries = popped
+    assert isinstance(entries, list)
+    (entry,) = entries
+    assert isinstance(entry, list)
+    return [key, *entry]
+
+
+def _bzmpop_timeout(arguments: Arguments) -> float | None:
+    parse_multiple_pop(arguments, 2)
+    return parse_timeout(arguments[1])
+
+
+@command(b"BZMPOP", -5, _WAITING_FOR_SEVERAL, "7.0.0", "Blocking variant of ZMPOP.",
+         "O(K) + O(M*log(N)) where K is the number of keys, N the number of members and M the "
+         "number of those returned.", positions=NONE, find_keys=counted_keys(2),
+         blocking=Blocking(kind="zset", timeout_seconds=_bzmpop_timeout, restore=_add_back),
+         group="sorted-set", traits=Trait.MULTI_POP)  # fmt: skip
+def bzmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+    """BZMPOP timeout numkeys key [key ...] <MIN | MAX> [COUNT count]."""
+    keys, is_max, count = parse_multiple_pop(arguments, 2)
+    return pop_first(keyspace, keys, is_max, count, now_ms)

@@ -9,8 +9,9 @@ from contextlib import suppress
 from typing import Final
 
 from rafter_core.sessions.batch import Batch
+from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.newer_payloads import permitted
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.machine.batch_rules import REFUSED, refuse_all
 from rafter_kv.machine.growth import COPYING, EXPANDING, Growth
 from rafter_kv.machine.steps import FINISH, TOGETHER, TRANSACTION, step_of
@@ -20,8 +21,10 @@ from rafter_kv.state.databases import MARKS, Databases, without_mark
 STREAM_REPEATS_MAX: Final = 16
 PATTERN_BYTES_MAX: Final = 4096
 
-_STREAM_READS: Final = frozenset((b"XREAD", b"XREADGROUP"))
-_FIRST_PATTERN: Final = {b"KEYS": 1, b"SCAN": 3, b"HSCAN": 4, b"SSCAN": 4, b"ZSCAN": 4}
+_STREAM_READS: Final = names_with(Trait.STREAM_READ)
+_FIRST_PATTERN: Final = {
+    name: spec.first_glob for name, spec in DATA_COMMANDS.items() if spec.first_glob
+}
 _GROWING: Final = COPYING | EXPANDING
 _CHECKED: Final = _GROWING | _STREAM_READS | frozenset(_FIRST_PATTERN)
 _CHECKED_OR_MARK: Final = _CHECKED | frozenset(MARKS[1:])

@@ -6,10 +6,9 @@ Where it is too low, `rafter_kv.machine.store_budget` applies.
 
 from typing import Final
 
+from rafter_kv.command_spec import Access, Stores, Trait
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.bitfields import written_length
-from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.rdb.inflation import inflated_bytes
+from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.results import Arguments, CommandError
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX
@@ -24,36 +23,26 @@ _TOO_MUCH: Final = (
     "-ERR commands sent together would add more than 1 GiB of data; send fewer at a time"
 )
 
-_UNIONS: Final = (b"SUNIONSTORE", b"ZUNIONSTORE")
-_INTERSECTIONS: Final = (b"SINTERSTORE", b"ZINTERSTORE")
-_SOURCE_FIRST: Final = (b"COPY", b"SORT", b"GEORADIUS", b"GEORADIUSBYMEMBER")
-_SELECTIONS: Final = (b"SDIFFSTORE", b"ZDIFFSTORE", b"ZRANGESTORE", b"GEOSEARCHSTORE")
-COPYING: Final = frozenset((b"BITOP", *_UNIONS, *_INTERSECTIONS, *_SOURCE_FIRST, *_SELECTIONS))
-EXPANDING: Final = frozenset((b"SETRANGE", b"SETBIT", b"BITFIELD", b"RESTORE", b"RESTORE-ASKING"))
-_MOVING: Final = frozenset(
-    [b"RENAME", b"RENAMENX", b"MOVE", b"GETDEL", b"GETSET", b"SET"]
-    + [name for name in DATA_COMMANDS if b"POP" in name]
+COPYING: Final = frozenset(name for name, spec in DATA_COMMANDS.items() if spec.stores is not None)
+EXPANDING: Final = frozenset(
+    name for name, spec in DATA_COMMANDS.items() if spec.expands_to is not None
 )
-"""These may empty a key while its value lives on, in another key or in a reply."""
+_DELETING: Final = names_with(Trait.DELETES)
+_RENAMING: Final = names_with(Trait.RENAMES)
+_MOVING: Final = names_with(Trait.TAKES_VALUE | Trait.MULTI_POP | Trait.RENAMES)
 
 
 def expanded_bytes(command: Arguments) -> int:
     """Return the size to which one of EXPANDING may bring its key. Raises CommandError."""
-    name = command[0]
-    if name == b"SETBIT":
-        length = (parse_integer(command[2]) or 0) // 8 + 1
-    elif name == b"SETRANGE":
-        length = (parse_integer(command[2]) or 0) + len(command[3])
-    elif name == b"BITFIELD":
-        length = written_length(command)
-    else:
-        return inflated_bytes(command[3])
-    return length if 0 < length <= VALUE_BYTES_MAX else 0
+    spec = DATA_COMMANDS[command[0]]
+    length = 0 if spec.expands_to is None else max(0, spec.expands_to(command))
+    is_rejected = length > VALUE_BYTES_MAX and spec.group in ("string", "bitmap")
+    return 0 if is_rejected else length
 
 
 def take_destination(name: bytes, keys: list[bytes]) -> bytes:
     """Remove the destination from the two or more keys of one of COPYING, and return it."""
-    return keys.pop(-1 if name in _SOURCE_FIRST else 0)
+    return keys.pop(-1 if DATA_COMMANDS[name].access is Access.READ_FIRST else 0)
 
 
 class Growth:
@@ -87,7 +76,7 @@ class Growth:
                 self._grow(database, target, self._copied_bytes(command, keys))
                 if name == b"COPY" and len(command) > 4:  # to another database
                     self._counted[database, target] = (0, 0)
-        elif name in (b"DEL", b"UNLINK"):
+        elif name in _DELETING:
             for key in keys:
                 self._total_bytes -= self._counted.pop((database, key), (0, 0))[1]
         elif keys:
@@ -96,7 +85,7 @@ class Growth:
                 self._sizes[key] = self._size(key) + share
                 if name in _MOVING:
                     self._counted[database, key] = (0, 0)
-            if name in (b"RENAME", b"RENAMENX"):
+            if name in _RENAMING:
                 self._sizes[keys[1]] = max(self._size(keys[0]), self._size(keys[1]))
 
     def _size(self, key: bytes) -> int:
@@ -117,13 +106,14 @@ class Growth:
         self._sizes[key] = max(size_bytes, self._size(key))
 
     def _copied_bytes(self, command: Arguments, sources: list[bytes]) -> int:
-        name, sizes = command[0], [self._size(key) for key in dict.fromkeys(sources)]
-        if name in _UNIONS:
+        stores = DATA_COMMANDS[command[0]].stores
+        sizes = [self._size(key) for key in dict.fromkeys(sources)]
+        if stores is Stores.UNION:
             return sum(sizes)
-        if name in (b"BITOP", b"COPY"):
+        if stores is Stores.LARGEST:
             return max(sizes)
         # The others often store a small part of a large value, so they do not count all of it.
-        size_bytes = min(min(sizes) if name in _INTERSECTIONS else sizes[0], VALUE_BYTES_MAX)
+        size_bytes = min(min(sizes) if stores is Stores.INTERSECTION else sizes[0], VALUE_BYTES_MAX)
         count = _selected_count(command)
         return min(size_bytes, count * _SELECTED_MEMBER_BYTES) if count > 0 else size_bytes
 

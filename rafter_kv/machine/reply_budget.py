@@ -8,11 +8,9 @@ from bisect import bisect_left
 from typing import Final
 
 from rafter_core.sessions.session import kept_bytes
-from rafter_kv.data_commands.table import DATA_COMMANDS, READ_OPERATIONS
-from rafter_kv.results import (
-    LongResult,
-    Result,
-)
+from rafter_kv.command_spec import Routing, Trait
+from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
+from rafter_kv.results import LongResult, Result
 
 REPLY_BYTES_MAX: Final = 256 << 20
 """Part of the state machine. The reply that crosses it is still returned."""
@@ -22,10 +20,11 @@ REPLY_DROPPED: Final = (
 )
 
 _SHORT_BYTES: Final = 1024
-_BOUNDED: Final = frozenset(
-    [name for name in READ_OPERATIONS if name != b"MGET" and DATA_COMMANDS[name].division is None]
-    + b"GEORADIUS GEORADIUSBYMEMBER GETEX SORT XAUTOCLAIM XCLAIM XREADGROUP".split()
-)
+_BOUNDED: Final = names_with(Trait.DROPPABLE_REPLY) | {
+    name
+    for name, spec in DATA_COMMANDS.items()
+    if not spec.is_write and spec.division is None and spec.routing is not Routing.SPLIT_ARRAY
+}
 """Not pops, whose reply is the only copy, nor reads such as MGET, with one value per argument."""
 
 

@@ -7,8 +7,8 @@ every replica measures it. Sizes are those of unpacked values, which depend only
 from collections.abc import Generator, Sequence
 from typing import Final
 
-from rafter_kv.command_spec import Operation
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.command_spec import Operation, Trait
+from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.machine.growth import COPYING, take_destination
 from rafter_kv.results import Arguments, LongCommand, Result
 from rafter_kv.state.databases import Databases
@@ -21,7 +21,7 @@ TOO_MUCH_STORED: Final = (
     "send fewer at a time"
 )
 
-_FREEING: Final = frozenset((b"DEL", b"UNLINK", b"RENAME"))
+_FREEING: Final = names_with(Trait.DELETES) | {b"RENAME"}
 """These usually remove a temporary result again."""
 _SMALL_BYTES: Final = 16 << 10
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.command_spec import Routing
-from rafter_kv.data_commands.waiting import POPS
+from rafter_kv.command_spec import Routing, Trait
+from rafter_kv.data_commands.table import names_with
 from rafter_kv.migration.chunks import SET_FIELDS
 from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.list_value import ListValue
@@ -15,10 +15,10 @@ if TYPE_CHECKING:
     from rafter_kv.results import Arguments
     from rafter_kv.values.collection import Collection
 
-_LIST_MOVES: Final = frozenset((b"LMOVE", b"BLMOVE", b"RPOPLPUSH", b"BRPOPLPUSH"))
+_POPS: Final = names_with(Trait.MULTI_POP)
 _FIELD_BYTES: Final = 128
 _FIELDS_BYTES_MAX: Final = 1 << 20
-_DIVISIBLE: Final = POPS | _LIST_MOVES | {b"SMOVE", b"XREADGROUP"}
+_DIVISIBLE: Final = _POPS | names_with(Trait.LIST_MOVE | Trait.STREAM_READ) | {b"SMOVE"}
 
 
 def narrowed(
@@ -41,7 +41,7 @@ def narrowed(
         return command
     if not is_changed:
         return ()
-    if name in POPS:
+    if name in _POPS:
         positions = {*spec.key_positions(command)}
         return [key if at in positions else word for at, word in enumerate(command)]
     if name == b"SMOVE":
@@ -49,7 +49,7 @@ def narrowed(
     if name == b"XREADGROUP":
         ids = [text for each, text in zip(keys, command[-len(keys) :], strict=True) if each == key]
         return [*command[: -2 * len(keys)], *[key] * len(ids), *ids]
-    assert isinstance(value, ListValue), "it was changed by one of the _LIST_MOVES"
+    assert isinstance(value, ListValue), "it was changed by a list move"
     return _half_of_move(command, key, value)
 
 

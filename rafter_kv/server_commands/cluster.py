@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.data_commands.rows import VARIES
+from rafter_kv.data_commands.declare import VARIES
 from rafter_kv.front_end.scan_walks import Slots, joined
 from rafter_kv.front_end.topology import Topology, shard_identity
 from rafter_kv.resp.marked_values import Verbatim

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.command_spec import CommandSpec
-from rafter_kv.data_commands.rows import VARIES_IN_ORDER
+from rafter_kv.data_commands.declare import VARIES_IN_ORDER
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import SYNTAX_ERROR
 from rafter_kv.server_commands.local_command import container, local

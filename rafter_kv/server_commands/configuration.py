@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, get_args
 
 from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.rows import ALL_SUCCEEDED
+from rafter_kv.data_commands.declare import ALL_SUCCEEDED
 from rafter_kv.front_end.cluster_settings import (
     LFU_SETTING_MAX,
     EvictionPolicy,

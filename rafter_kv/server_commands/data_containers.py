@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 from rafter_kv.command_spec import CommandSpec
-from rafter_kv.data_commands import inspection, stream_groups, stream_info
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.data_commands import inspection
+from rafter_kv.data_commands.table import DATA_COMMANDS, DATA_SPECS
 from rafter_kv.server_commands import memory
 from rafter_kv.server_commands.local_command import container
 
@@ -37,25 +37,9 @@ SPECS: Final[tuple[CommandSpec, ...]] = (
         group="server",
         others=memory.SPECS,
     ),
-    _container(
-        "OBJECT",
-        "Returns how values are kept.",
-        inspection.OBJECT_HELP,
-        since="2.2.3",
-        group="generic",
-    ),
-    _container(
-        "XGROUP",
-        "Creates, changes and removes consumer groups.",
-        stream_groups.GROUP_HELP,
-        since="5.0.0",
-        group="stream",
-    ),
-    _container(
-        "XINFO",
-        "Returns information about streams and consumer groups.",
-        stream_info.HELP,
-        since="5.0.0",
-        group="stream",
+    *(
+        _container(spec.name.decode(), spec.summary, spec.help, spec.since, spec.group)
+        for spec in DATA_SPECS
+        if spec.help
     ),
 )

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.compilation import is_compiled
-from rafter_kv.data_commands.rows import EVERY_SHARD, VARIES, VARIES_IN_ORDER
+from rafter_kv.data_commands.declare import EVERY_SHARD, VARIES, VARIES_IN_ORDER
 from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.front_end.topology import own_groups
 from rafter_kv.resp.marked_values import Verbatim

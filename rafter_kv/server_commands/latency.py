@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_kv.data_commands.rows import ALL_SUCCEEDED, VARIES
+from rafter_kv.data_commands.declare import ALL_SUCCEEDED, VARIES
 from rafter_kv.front_end.client_statistics import BUCKETS_AT, CALLS, bucket_end
 from rafter_kv.front_end.command_watch import FORGET_LATENCIES, LATENCIES
 from rafter_kv.front_end.latency_history import SAMPLES_MAX

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.data_commands.rows import ALL_SUCCEEDED, EVERY_SHARD, VARIES
+from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_SHARD, VARIES
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.results import OK
 from rafter_kv.server_commands.local_command import local

@@ -162,7 +162,7 @@ def _begin(connection: ClientConnection, command: list[bytes]) -> Result:
 SPECS: Final = (
     CommandSpec(
         name=b"MIGRATE", arity=-6, flags=("write", "noscript", "no_multi", "movablekeys"),
-        first_key=3, last_key=3, key_step=1, find_keys=_find_keys, handler=_begin,
+        positions=(3, 3, 1), find_keys=_find_keys, handler=_begin,
         summary="Moves keys to another server.", since="2.6.0", group="generic", level=1,
         complexity="That of DUMP and DEL for each key.", tips=("nondeterministic_output",),
         categories=("keyspace", "dangerous"),

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_kv.data_commands.rows import VARIES
+from rafter_kv.data_commands.declare import VARIES
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.dialogues import POLL_SECONDS, asyncio, is_connected, run_as_task

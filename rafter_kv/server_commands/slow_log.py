@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.rows import ALL_SUCCEEDED, SUMMED, VARIES
+from rafter_kv.data_commands.declare import ALL_SUCCEEDED, SUMMED, VARIES
 from rafter_kv.front_end.command_watch import (
     FORGET_SLOW_COMMANDS,
     SLOW_COMMANDS,

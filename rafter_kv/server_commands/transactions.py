@@ -64,7 +64,7 @@ SPECS: Final[tuple[CommandSpec, ...]] = (
           group=_GROUP, flags=_FLAGS,
           complexity="O(N), when N is the number of queued commands"),
     CommandSpec(
-        name=b"WATCH", arity=-2, flags=_FLAGS, first_key=1, last_key=-1, key_step=1,
+        name=b"WATCH", arity=-2, flags=_FLAGS, positions=(1, -1, 1),
         handler=_watch, summary="Lets the next transaction fail if one of the keys changes.",
         since="2.2.0", group=_GROUP, complexity="O(1) for every key.", level=TRANSACTIONS_LEVEL,
         differs="Another leader of the key counts as a change, and so does a change of what is "

@@ -24,8 +24,5 @@ def test_arity_counts_the_name(arity: int, accepted: list[int], refused: list[in
     ],
 )
 def test_keys_are_found_by_position(positions: tuple[int, int, int], keys: list[bytes]) -> None:
-    first_key, last_key, key_step = positions
-    spec = CommandSpec(
-        name=b"X", arity=-2, first_key=first_key, last_key=last_key, key_step=key_step
-    )
+    spec = CommandSpec(b"X", -2, positions=positions)
     assert spec.keys([b"X", b"a", b"1", b"b", b"2"]) == keys

@@ -16,7 +16,7 @@ from rafter_kv.command_spec import CommandSpec, Operation
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.hashes import hscan, paired_options
 from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
-from rafter_kv.data_commands.shared_members import MEMBER_POSITIONS, make_copies
+from rafter_kv.data_commands.shared_members import make_copies
 from rafter_kv.data_commands.stream_reading import find_keys, xread
 from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS
 from rafter_kv.results import (
@@ -94,14 +94,13 @@ class ScriptEnded(Exception):
 class Call:
     """A command as scripts call it."""
 
-    __slots__ = ("grows", "is_write", "least", "may_copy", "most", "name", "operation", "spec")
+    __slots__ = ("grows", "is_write", "least", "most", "name", "operation", "spec")
 
     def __init__(self, spec: CommandSpec, operation: Operation) -> None:
         self.spec = spec
         self.operation = operation
         self.name = spec.name
         self.is_write = spec.is_write
-        self.may_copy = spec.name in MEMBER_POSITIONS
         self.grows = "denyoom" in spec.flags
         # How many words it has, with its name.
         self.least = abs(spec.arity)
@@ -421,8 +420,8 @@ class RedisLibrary:
             refusal = _refuse_keys(found.spec, command, context.owns_slot)
             if refusal is not None:
                 return refusal
-        if found.may_copy and self._keeps_results:
-            self._copy_first(keyspace, command, context.now_ms)
+        if found.spec.members is not None and self._keeps_results:
+            self._copy_first(keyspace, command, found.spec.members, context.now_ms)
         result = self._executed(operation, keyspace, command, context.now_ms)
         self._count_written(found, command)
         return self._whole(result)
@@ -442,10 +441,12 @@ class RedisLibrary:
             size = max(0, size - before)
         self._written_bytes += size
 
-    def _copy_first(self, keyspace: KeySpace, command: Arguments, now_ms: int) -> None:
+    def _copy_first(
+        self, keyspace: KeySpace, command: Arguments, members: slice, now_ms: int
+    ) -> None:
         """Make the copies that a write of a short script needs; too many end the script."""
         if keyspace.has_more_members(command[1], MEMBERS_AT_ONCE_MAX):
-            for steps in make_copies(keyspace, command, now_ms):
+            for steps in make_copies(keyspace, command, members, now_ms):
                 self.steps += _STEP_OF_COPY * steps
                 if self.steps > self.steps_max:
                     raise ScriptEnded(self.too_long())

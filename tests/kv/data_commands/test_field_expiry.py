@@ -5,7 +5,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from rafter_kv.data_commands.field_expiry import ROWS
+from rafter_kv.data_commands import field_expiry
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.user import READ
 from rafter_kv.resp.reply_encoding import encode
@@ -75,7 +75,7 @@ def test_replies_and_events_are_those_of_redis(tmp_path: Path) -> None:
 
 
 def test_arity_flags_and_key_access_are_those_of_redis(tmp_path: Path) -> None:
-    specs = [DATA_COMMANDS[row.name.encode()] for row in ROWS]
+    specs = field_expiry.command.specs
     with running_redis(tmp_path, program=need_tool("redis-server")) as oracle:
         replies: Any = oracle.run([[b"COMMAND", b"INFO", spec.name] for spec in specs])
     for spec, (reply,) in zip(specs, replies, strict=True):

@@ -10,7 +10,7 @@ from rafter_kv.data_commands.scripts import LOW_MEMORY
 from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS, READ_OPERATIONS
 from tests.kv.redis_comparison import MISSING, MISSING_REASON, running_redis
 
-SINCE_8 = {b"DELEX", b"DELIFEQ", b"DIGEST", *(row.name.encode() for row in field_expiry.ROWS)}
+SINCE_8 = {b"DELEX", b"DELIFEQ", b"DIGEST", *(spec.name for spec in field_expiry.command.specs)}
 ARITY_SINCE_7_2 = {b"ZRANK": -3, b"ZREVRANK": -3}
 """What the server that is compared with may be too old for."""
 

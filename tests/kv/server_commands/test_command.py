@@ -59,7 +59,7 @@ def test_an_entry_has_the_form_that_clients_expect() -> None:
 
 
 SINCE_7_2 = {
-    *(row.name.encode() for row in field_expiry.ROWS),
+    *(spec.name for spec in field_expiry.command.specs),
     b"DELEX",
     b"DELIFEQ",
     b"DIGEST",

@@ -1,22 +1,32 @@
 import pytest
 
 from rafter_kv.command_spec import Routing
-from rafter_kv.data_commands.rows import (
+from rafter_kv.data_commands.declare import (
+    EACH,
     LEVEL_0_COMMANDS,
     READ,
-    Row,
+    WRITE,
     counted_keys,
     counted_keys_and_destination,
+    data_commands,
 )
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.results import OK
 
 
-def test_a_row_says_all_that_is_told_of_a_command() -> None:
-    row = Row("SUNION", -2, READ, lambda *_: OK, "1.0.0", "Joins.", routing=Routing.TOGETHER)
-    spec = row.declare("set")
-    assert (spec.name, spec.group, spec.is_write) == (b"SUNION", "set", False)
-    assert spec.keys([b"SUNION", b"a", b"b"]) == [b"a"]
+def test_the_decorator_applies_defaults_and_does_not_wrap_the_handler() -> None:
+    def handler(*_: object) -> str:
+        return OK
+
+    command = data_commands(group="set")
+    assert command(b"ONE", 2, READ)(handler) is handler
+    command(b"MANY", -2, WRITE, positions=EACH, group="list")(handler)
+    assert [
+        (each.group, each.is_write, each.routing, each.operation) for each in command.specs
+    ] == [
+        ("set", False, Routing.KEY, handler),
+        ("list", True, Routing.TOGETHER, handler),
+    ]
 
 
 def test_a_command_that_old_nodes_cannot_apply_needs_a_feature_level() -> None:
