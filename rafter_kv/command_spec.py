@@ -174,6 +174,8 @@ class Trait(Flag):
     ENDS_MULTI = auto()
     LOGS_IN = auto()
     SETS_PROTOCOL = auto()
+    CLUSTER_MODE = auto()  # refused in standalone mode
+    SUBSCRIBES = auto()  # implies WHILE_SUBSCRIBED
     WHILE_SUBSCRIBED = auto()  # allowed on a RESP2 connection that has subscriptions
 
 

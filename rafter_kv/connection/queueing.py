@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.connection.refusals import (
-    level_refusal,
-    needed_level,
-    refuse_forbidden,
-)
+from rafter_kv.command_spec import Trait
+from rafter_kv.connection.refusals import level_refusal, refuse_forbidden
 from rafter_kv.connection.routes import ROUTES, find_route
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.results import wrong_arity
 from rafter_kv.server_commands.local_command import find_subcommand
+from rafter_kv.server_commands.table import commands_with
 from rafter_kv.server_commands.transactions import TRANSACTIONS_LEVEL
 from rafter_kv.version import FEATURE_LEVEL
 
@@ -20,7 +18,7 @@ if TYPE_CHECKING:
     from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
 
-_ENDS: Final = frozenset((b"EXEC", b"DISCARD", b"RESET", b"QUIT"))
+_ENDS: Final = commands_with(Trait.ENDS_MULTI)
 _QUEUED: Final = RefusedCommand("+QUEUED")
 _NOT_INSIDE: Final = {
     b"MULTI": RefusedCommand("-ERR MULTI calls can not be nested"),
@@ -82,5 +80,5 @@ def _check(front_end: FrontEnd, spec: CommandSpec, command: list[bytes]) -> str 
         return found
     if "no_multi" in found.flags:
         return "-ERR Command not allowed inside a transaction"
-    level = max(TRANSACTIONS_LEVEL, needed_level(command, spec))
+    level = max(TRANSACTIONS_LEVEL, spec.needed_level(command))
     return level_refusal(command, level, front_end) if level > front_end.feature_level else None

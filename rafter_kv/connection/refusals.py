@@ -8,32 +8,25 @@ from __future__ import annotations
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.command_spec import Trait
 from rafter_kv.connection.routes import Route, find_route
-from rafter_kv.data_commands.arguments import VALUE_CONDITIONS, parse_set_options
-from rafter_kv.data_commands.hashes import paired_options
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
-from rafter_kv.rdb.payload import level_of
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.client_line import log_refusal
 from rafter_kv.server_commands.local_command import unknown_command
 from rafter_kv.server_commands.permissions import why_forbidden
+from rafter_kv.server_commands.table import commands_with
 
 if TYPE_CHECKING:
     from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.client_pause import ClientPause
     from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
 
-DATABASES_LEVEL: Final = 1
-"""The feature level that other databases than 0 need."""
-CONDITIONS_LEVEL: Final = 1
-"""The one that SET with a condition on the value needs."""
-READ_OPTIONS_LEVEL: Final = 2
-"""For HSCAN NOVALUES and XREAD with `+`: transactions log their reads and keep the results."""
 
 _HTTP_NAMES: Final = frozenset((b"POST", b"HOST:"))
-_TRANSACTION_MARKS: Final = frozenset((b"MULTI", b"EXEC", b"DISCARD", b"RESET", b"QUIT"))
-_LOGINS: Final = frozenset((b"AUTH", b"HELLO"))
+_TRANSACTION_MARKS: Final = commands_with(Trait.ENDS_MULTI) | {b"MULTI"}
+_LOGINS: Final = commands_with(Trait.LOGS_IN)
 _NO_LOGIN: Final = RefusedCommand("-NOPERM This user cannot log in within a transaction")
 _NO_SCRIPTS: Final = RefusedCommand(
     f"-NOPERM Scripts of restricted users need feature level {EFFECTS_LEVEL}: upgrade and start "
@@ -45,8 +38,7 @@ _SHUT_OUT: Final = RefusedCommand(
 _NO_USERS: Final = RefusedCommand(
     "-CLUSTERDOWN No Raft leader has sent this node the cluster's users; nothing was executed"
 )
-_REPLICATED: Final = frozenset((b"EXEC", b"PFCOUNT", b"PUBLISH", b"SPUBLISH"))
-"""Commands that a pause of writes keeps back besides these, as in Redis."""
+_REPLICATED: Final = commands_with(Trait.MAY_REPLICATE)
 
 
 def answer_unroutable(command: list[bytes]) -> str | None:
@@ -102,7 +94,7 @@ def refuse_above_level(
                 return _take_from(commands, position)
             commands[position] = _SHUT_OUT if clients.is_shut_out else _NO_USERS
             continue
-        level = 0 if route is None else needed_level(command, route[5])
+        level = 0 if route is None else route[5].needed_level(command)
         if level <= front_end.feature_level:
             continue
         if may_wait and not front_end.nodes_below(level):
@@ -130,7 +122,7 @@ def _take_from(commands: list[list[bytes]], position: int) -> list[list[bytes]]:
 
 def _needs_cluster(spec: CommandSpec) -> bool:
     """Whether a command would wait for the cluster, and might run once the node is admitted."""
-    return spec.handler is None or spec.name in (b"ACL", b"CONFIG", b"FUNCTION", b"SCRIPT")
+    return spec.handler is None or Trait.NEEDS_CLUSTER in spec.traits
 
 
 def level_refusal(command: list[bytes], level: int, front_end: FrontEnd) -> str:
@@ -184,24 +176,6 @@ def take_paused(commands: list[list[bytes]], pause: ClientPause) -> list[list[by
         ):
             return _take_from(commands, position)
     return []
-
-
-def needed_level(command: list[bytes], spec: CommandSpec) -> int:
-    """Return the feature level that a command needs, whose number of arguments is right."""
-    if spec.name == b"SET" and len(command) > 4:
-        options = parse_set_options([b"SET", *command[1:]], 3)
-        is_conditional = options is not None and options.condition in VALUE_CONDITIONS
-        return CONDITIONS_LEVEL if is_conditional else 0
-    if spec.name in (b"RESTORE", b"RESTORE-ASKING"):
-        return level_of(command[3])
-    if spec.name == b"FUNCTION" and len(command) > 2 and command[1].upper() == b"RESTORE":
-        return level_of(command[2])
-    if spec.name == b"HSCAN" and len(paired_options(command)) != len(command) - 3:
-        return READ_OPTIONS_LEVEL
-    if spec.name == b"XREAD" and b"+" in command[len(command) - len(spec.keys(command)) :]:
-        return READ_OPTIONS_LEVEL
-    is_other_database = spec.name == b"SELECT" and command[1].strip(b"0") != b""
-    return DATABASES_LEVEL if is_other_database else spec.level
 
 
 def _valid_route(command: list[bytes]) -> Route | None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from rafter_kv.command_spec import CommandSpec, Routing
+from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.server_commands.local_command import find_subcommand
-from rafter_kv.server_commands.table import COMMANDS
+from rafter_kv.server_commands.table import COMMANDS, commands_with
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
@@ -38,8 +38,6 @@ ROUTES: Final[dict[bytes, Route]] = {
 
 # -- before a client has logged in
 
-_COMMANDS_BEFORE_LOGIN: Final = frozenset((b"AUTH", b"HELLO", b"QUIT", b"RESET"))
-
 
 def _refuse(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return "-NOAUTH Authentication required."
@@ -47,7 +45,7 @@ def _refuse(_connection: ClientConnection, _command: list[bytes]) -> Result:
 
 _REFUSAL: Final = CommandSpec(name=b"", arity=-1, handler=_refuse)
 _ROUTES_BEFORE_LOGIN: Final[dict[bytes, Route]] = {
-    name: route if name in _COMMANDS_BEFORE_LOGIN else (name, *route[1:3], 0, False, _REFUSAL)
+    name: route if "no_auth" in route[5].flags else (name, *route[1:3], 0, False, _REFUSAL)
     for name, route in ((name, ROUTES[name]) for name in COMMANDS)
 }
 
@@ -62,13 +60,7 @@ def find_route_before_login(name: bytes) -> Route | None:
 
 # -- while a client of version 2 has subscriptions: it could not tell a reply from a message
 
-_COMMANDS_WHILE_SUBSCRIBED: Final = frozenset(
-    (
-        b"SUBSCRIBE", b"PSUBSCRIBE", b"SSUBSCRIBE",
-        b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE",
-        b"PING", b"QUIT", b"RESET",
-    )
-)  # fmt: skip
+_COMMANDS_WHILE_SUBSCRIBED: Final = commands_with(Trait.SUBSCRIBES | Trait.WHILE_SUBSCRIBED)
 
 
 def _refuse_subscribed(_connection: ClientConnection, command: list[bytes]) -> Result:

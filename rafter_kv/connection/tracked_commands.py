@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.command_spec import Trait
 from rafter_kv.connection.routes import find_route
 from rafter_kv.resp.marked_values import RefusedCommand
+from rafter_kv.server_commands.table import commands_with
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
 
-_ENDS: Final = frozenset((b"EXEC", b"DISCARD", b"RESET"))
+_ENDS: Final = commands_with(Trait.ENDS_MULTI)
 
 
 def track(

@@ -13,7 +13,15 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final, Generic, ParamSpec, TypeVar
 
-from rafter_kv.command_spec import CommandSpec, Division, FindKeys, Joining, Operation, Routing
+from rafter_kv.command_spec import (
+    CommandSpec,
+    Division,
+    FindKeys,
+    Joining,
+    Operation,
+    Routing,
+    Trait,
+)
 from rafter_kv.results import Arguments
 
 # Flags, as COMMAND reports them.
@@ -38,6 +46,7 @@ VARIES: Final = ("nondeterministic_output",)
 VARIES_IN_ORDER: Final = ("nondeterministic_output_order",)
 BY_SHARD: Final = ("request_policy:multi_shard",)
 EVERY_SHARD: Final = ("request_policy:all_shards",)
+EVERY_NODE: Final = ("request_policy:all_nodes",)
 ALL_SUCCEEDED: Final = ("response_policy:all_succeeded",)
 SUMMED: Final = ("response_policy:agg_sum",)
 
@@ -101,10 +110,19 @@ class Declarations(Generic[_Fields, _Function]):
 
         return register
 
-    def container(self, name: bytes, since: str, topic: str, help_lines: tuple[str, ...]) -> None:
-        """Declare a command that only dispatches to the subcommands named `name|...`."""
+    def container(
+        self,
+        name: bytes,
+        since: str,
+        topic: str,
+        lines: tuple[str, ...],
+        traits: Trait = Trait.NONE,
+    ) -> None:
+        """Declare a command that dispatches to those named `name|...`. HELP returns `lines`."""
         summary, group = f"A container for {topic} commands.", str(self._defaults["group"])
-        self.specs.append(CommandSpec(name, -2, (), since, summary, group=group, help=help_lines))
+        self.specs.append(
+            CommandSpec(name, -2, (), since, summary, group=group, help=lines, traits=traits)
+        )
 
 
 def _bind_operation(spec: CommandSpec, operation: Operation) -> CommandSpec:

@@ -10,10 +10,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
+from rafter_kv.command_spec import Trait
 from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, User
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.client_line import log_refusal
+from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
@@ -28,6 +30,8 @@ _NOT_CONFIGURED: Final = (
     "Are you sure your configuration is correct?"
 )
 
+local: Final = server_commands(group="connection")
+
 
 def user_without_login(front_end: FrontEnd) -> User | None:
     """Return the user of a new connection, or None if it has to log in."""
@@ -37,6 +41,10 @@ def user_without_login(front_end: FrontEnd) -> User | None:
     return user if user.is_on and user.needs_no_password else None
 
 
+@local(b"AUTH", -2, (*NO_SCRIPT, "fast", "no_auth", "allow_busy"), "1.0.0",
+       "Authenticates the connection.", traits=Trait.LOGS_IN,
+       differs="Failed logins of an unauthenticated client are delayed by 0.1 s, doubling up to "
+               "3.2 s.")  # fmt: skip
 def answer_auth(connection: ClientConnection, command: list[bytes]) -> Result:
     """Answer AUTH [user] password."""
     if len(command) > 3:

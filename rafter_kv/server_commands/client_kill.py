@@ -9,14 +9,18 @@ from rafter_kv.front_end.user import DEFAULT_USER
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.client_questions import CLIENT_TYPES, KILL_CLIENTS
 from rafter_kv.server_commands.every_shard import ask_shards
-from rafter_kv.server_commands.local_command import local, quoted
+from rafter_kv.server_commands.local_command import ADMIN, quoted, server_commands
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
+local: Final = server_commands(group="connection")
 
+
+@local(b"CLIENT|KILL", -3, ADMIN, "2.4.0", "Closes connections.",
+       "O(N) where N is the number of client connections.",
+       differs="Commands that were already received are still answered.")  # fmt: skip
 def _client_kill(connection: ClientConnection, command: list[bytes]) -> Result:
     """CLIENT KILL address, or CLIENT KILL with filters, all of which must fit."""
     if len(command) == 3:
@@ -65,19 +69,6 @@ def refuse_type(value: bytes) -> str | None:
     return None if value.lower() in CLIENT_TYPES else f"-ERR Unknown client type '{quoted(value)}'"
 
 
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    local(
-        "CLIENT|KILL",
-        -3,
-        _client_kill,
-        "Closes connections.",
-        since="2.4.0",
-        group="connection",
-        flags=("admin", "noscript", "loading", "stale"),
-        complexity="O(N) where N is the number of client connections.",
-        differs="What they asked before is still answered.",
-    ),
-)
 HELP: Final = (
     "KILL <ip:port>",
     "    Kill connection made from <ip:port>.",

@@ -9,14 +9,17 @@ from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.front_end.command_watch import PAUSE, UNPAUSE
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.every_shard import ask_shards
-from rafter_kv.server_commands.local_command import local
+from rafter_kv.server_commands.local_command import ADMIN, server_commands
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
+local: Final = server_commands(group="connection")
 
+
+@local(b"CLIENT|PAUSE", -3, ADMIN, "2.9.50", "Suspends command processing.",
+       differs="Pauses only this node's clients. Other nodes keep serving all keys.")  # fmt: skip
 def _pause(connection: ClientConnection, command: list[bytes]) -> Result:
     if len(command) > 4:
         return SYNTAX_ERROR
@@ -36,6 +39,8 @@ def _pause(connection: ClientConnection, command: list[bytes]) -> Result:
     return ask_shards(connection, question, lambda _answers: OK)
 
 
+@local(b"CLIENT|UNPAUSE", 2, ADMIN, "6.2.0", "Resumes command processing.",
+       "O(N) where N is the number of paused clients")  # fmt: skip
 def _unpause(connection: ClientConnection, _command: list[bytes]) -> Result:
     return ask_shards(connection, [UNPAUSE], lambda _answers: OK)
 
@@ -46,13 +51,3 @@ HELP: Final = (
     "UNPAUSE",
     "    Stop the current client pause, resuming traffic.",
 )
-_FLAGS: Final = ("admin", "noscript", "loading", "stale")
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    local("CLIENT|PAUSE", -3, _pause, "Has the commands of clients wait.",
-          since="2.9.50", group="connection", flags=_FLAGS,
-          differs="Holds the clients of one node. Others go on, with all keys."),
-    local("CLIENT|UNPAUSE", 2, _unpause, "Ends the pause of clients.",
-          since="6.2.0", group="connection", flags=_FLAGS,
-          complexity="O(N) where N is the number of paused clients"),
-)  # fmt: skip

@@ -8,14 +8,16 @@ from rafter_kv.front_end.front_end import ALL_COMMANDS
 from rafter_kv.front_end.reply_slot import SilentSlot
 from rafter_kv.resp.marked_values import encoded
 from rafter_kv.results import OK, SYNTAX_ERROR
-from rafter_kv.server_commands.local_command import local
+from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
+local: Final = server_commands(group="connection")
 
+
+@local(b"CLIENT|REPLY", 3, NO_SCRIPT, "3.2.0", "Turns replies on or off.")
 def _reply(connection: ClientConnection, command: list[bytes]) -> Result:
     mode = command[2].upper()
     if mode == b"ON":
@@ -43,8 +45,3 @@ HELP: Final = (
     "REPLY (ON|OFF|SKIP)",
     "    Control the replies sent to the current connection.",
 )
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    local("CLIENT|REPLY", 3, _reply, "Tells whether the client wants replies.",
-          since="3.2.0", group="connection", flags=("noscript", "loading", "stale")),
-)  # fmt: skip

@@ -10,21 +10,26 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.declare import VARIES
 from rafter_kv.front_end.scan_walks import Slots, joined
 from rafter_kv.front_end.topology import Topology, shard_identity
 from rafter_kv.resp.marked_values import Verbatim
-from rafter_kv.server_commands.local_command import container, local, quoted
-from rafter_kv.server_commands.slot_keys import count_keys, list_keys
+from rafter_kv.server_commands.local_command import quoted, server_commands
 from rafter_kv.slots import SLOT_COUNT, slot_of
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec, Handler
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.front_end.topology import GroupView, ShardAddress
 from rafter_kv.results import Result
 
 _TERM_BITS: Final = 20
+
+local: Final = server_commands(
+    group="cluster",
+    complexity="O(N) where N is the total number of groups and nodes",
+    traits=Trait.CLUSTER_MODE,
+)
 
 
 def _slot_ranges(groups: list[GroupView]) -> Slots:
@@ -41,6 +46,7 @@ def _slot_count(groups: Iterable[GroupView]) -> int:
     return sum(group.slot_last - group.slot_first + 1 for group in groups)
 
 
+@local(b"CLUSTER|SLOTS", 2, ("stale",), "3.0.0", "Returns the slots and their nodes.", tips=VARIES)
 def _slots(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.note_topology()
     topology = Topology(connection.front_end.cluster_view())
@@ -57,6 +63,7 @@ def _slots(connection: ClientConnection, _command: list[bytes]) -> Result:
     return reply
 
 
+@local(b"CLUSTER|NODES", 2, ("stale",), "3.0.0", "Returns the nodes and their slots.", tips=VARIES)
 def _nodes(connection: ClientConnection, _command: list[bytes]) -> Result:
     topology = Topology(connection.front_end.cluster_view())
     text = b"".join(line + b"\n" for _, line in _lines(connection, topology))
@@ -80,6 +87,10 @@ def _shared_port_line(topology: Topology) -> bytes | None:
     return b"%b %b myself,slave %b 0 0 0 connected\n" % (identity, address, own.identity)
 
 
+@local(b"CLUSTER|REPLICAS", 3, ("admin", "stale"), "5.0.0", "Returns the replicas of a node.",
+       tips=VARIES)  # fmt: skip
+@local(b"CLUSTER|SLAVES", 3, ("admin", "stale"), "3.0.0", "Deprecated alias of CLUSTER REPLICAS.",
+       tips=VARIES)  # fmt: skip
 def _replicas(connection: ClientConnection, command: list[bytes]) -> Result:
     topology = Topology(connection.front_end.cluster_view())
     identity = command[2].lower()
@@ -120,6 +131,7 @@ def _lines(
         yield shard, b" ".join(fields)
 
 
+@local(b"CLUSTER|SHARDS", 2, ("stale",), "7.0.0", "Returns the slots and their nodes.", tips=VARIES)
 def _shards(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.note_topology()
     topology = Topology(connection.front_end.cluster_view())
@@ -147,6 +159,8 @@ def _shards(connection: ClientConnection, _command: list[bytes]) -> Result:
     return reply
 
 
+@local(b"CLUSTER|INFO", 2, ("stale",), "3.0.0",
+       "Returns information about the state of the cluster.", tips=VARIES)  # fmt: skip
 def _info(connection: ClientConnection, _command: list[bytes]) -> Result:
     topology = Topology(connection.front_end.cluster_view())
     view = topology.view
@@ -173,11 +187,13 @@ def _info(connection: ClientConnection, _command: list[bytes]) -> Result:
     return Verbatim("".join(f"{name}:{value}\r\n" for name, value in fields).encode())
 
 
+@local(b"CLUSTER|MYID", 2, ("stale",), "3.0.0", "Returns the ID of the shard.")
 def _my_id(connection: ClientConnection, _command: list[bytes]) -> Result:
     view = connection.front_end.cluster_view()
     return shard_identity(view.cluster_id, view.node, view.shard)
 
 
+@local(b"CLUSTER|MYSHARDID", 2, ("stale",), "7.2.0", "Returns the ID of the primary.")
 def _my_shard_id(connection: ClientConnection, _command: list[bytes]) -> Result:
     """CLUSTER MYSHARDID: what a primary and its replicas have in common, the ID of the primary."""
     topology = Topology(connection.front_end.cluster_view())
@@ -187,14 +203,18 @@ def _my_shard_id(connection: ClientConnection, _command: list[bytes]) -> Result:
     return followed.get(own, own)
 
 
+@local(b"CLUSTER|LINKS", 2, ("stale",), "7.0.0", "Returns an empty list.", tips=VARIES)
 def _links(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return []
 
 
+@local(b"CLUSTER|COUNT-FAILURE-REPORTS", 3, ("admin", "stale"), "3.0.0", "Always returns 0.",
+       tips=VARIES)  # fmt: skip
 def _failure_reports(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return 0
 
 
+@local(b"CLUSTER|KEYSLOT", 3, ("stale",), "3.0.0", "Returns the hash slot for a key.")
 def _key_slot(_connection: ClientConnection, command: list[bytes]) -> Result:
     return slot_of(command[2])
 
@@ -229,55 +249,4 @@ _HELP: Final = (
 )
 
 
-_OF_ADMINS: Final = ("COUNT-FAILURE-REPORTS", "REPLICAS", "SLAVES")
-_OF_KEYS: Final = ("COUNTKEYSINSLOT", "GETKEYSINSLOT")
-
-
-def _part(name: str, arity: int, handler: Handler, summary: str, since: str) -> CommandSpec:
-    def answer(connection: ClientConnection, command: list[bytes]) -> Result:
-        if connection.front_end.limits.announced_mode != "cluster":
-            return "-ERR This instance has cluster support disabled"
-        return handler(connection, command)
-
-    return local(
-        f"CLUSTER|{name}",
-        arity,
-        answer,
-        summary,
-        since=since,
-        group="cluster",
-        flags=("admin", "stale") if name in _OF_ADMINS else ("stale",),
-        tips=() if name in ("COUNTKEYSINSLOT", "KEYSLOT", "MYID", "MYSHARDID") else VARIES,
-        complexity="O(N) where N is the number of keys in the slot's group"
-        if name in _OF_KEYS
-        else "O(N) where N is the total number of groups and nodes",
-        differs="Takes as long as `KEYS` for one group." if name in _OF_KEYS else "",
-    )
-
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    container(
-        "CLUSTER",
-        "A container for Redis Cluster commands.",
-        _HELP,
-        (
-            _part(
-                "COUNT-FAILURE-REPORTS", 3, _failure_reports, "Returns 0: there are none.", "3.0.0"
-            ),
-            _part("COUNTKEYSINSLOT", 3, count_keys, "Counts the keys in a slot.", "3.0.0"),
-            _part("GETKEYSINSLOT", 4, list_keys, "Returns keys of a slot.", "3.0.0"),
-            _part("INFO", 2, _info, "Returns information about the state of the cluster.", "3.0.0"),
-            _part("KEYSLOT", 3, _key_slot, "Returns the hash slot for a key.", "3.0.0"),
-            _part("LINKS", 2, _links, "Returns an empty list.", "7.0.0"),
-            _part("MYID", 2, _my_id, "Returns the ID of the shard.", "3.0.0"),
-            _part("MYSHARDID", 2, _my_shard_id, "Returns the ID of the primary.", "7.2.0"),
-            _part("NODES", 2, _nodes, "Returns the nodes and their slots.", "3.0.0"),
-            _part("REPLICAS", 3, _replicas, "Returns the replicas of a node.", "5.0.0"),
-            _part("SHARDS", 2, _shards, "Returns the slots and their nodes.", "7.0.0"),
-            _part("SLAVES", 3, _replicas, "Does as CLUSTER REPLICAS.", "3.0.0"),
-            _part("SLOTS", 2, _slots, "Returns the slots and their nodes.", "3.0.0"),
-        ),
-        since="3.0.0",
-        group="cluster",
-    ),
-)
+local.container(b"CLUSTER", "3.0.0", "Redis Cluster", _HELP)

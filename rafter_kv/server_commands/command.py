@@ -10,7 +10,7 @@ from rafter_kv.command_spec import CommandSpec
 from rafter_kv.data_commands.declare import VARIES_IN_ORDER
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import SYNTAX_ERROR
-from rafter_kv.server_commands.local_command import container, local
+from rafter_kv.server_commands.local_command import ANYTIME, REGISTRY, server_commands
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
@@ -39,6 +39,28 @@ _CATEGORIES_OF_FLAGS: Final = {
     "admin": ("admin", "dangerous"),
     "blocking": ("blocking",),
 }
+_HELP: Final = (
+    "(no subcommand)",
+    "    Return details about all commands.",
+    "COUNT",
+    "    Return the total number of commands in this server.",
+    "LIST [FILTERBY (MODULE <name>|ACLCAT <category>|PATTERN <pattern>)]",
+    "    Return a list of all commands in this server.",
+    "INFO [<command-name> ...]",
+    "    Return details about multiple commands.",
+    "    If no command names are given, details for all commands are returned.",
+    "DOCS [<command-name> ...]",
+    "    Return documentation details about multiple commands.",
+    "    If no command names are given, documentation details for all",
+    "    commands are returned.",
+    "GETKEYS <full-command>",
+    "    Return the keys from a full command.",
+    "GETKEYSANDFLAGS <full-command>",
+    "    Return the keys and the access flags from a full command.",
+)
+_PER_COMMAND: Final = "O(N) where N is the number of commands."
+
+local: Final = server_commands(group="server", categories=("connection",))
 
 
 def find(commands: Commands, name: bytes) -> CommandSpec | None:
@@ -118,177 +140,84 @@ def _access(spec: CommandSpec) -> tuple[str, str]:
     return ("+RW", "+update") if spec.is_write or "write" in spec.flags else ("+RO", "+access")
 
 
-class _Answers:
-    """Answers COMMAND and its subcommands from a table of commands."""
+@local(b"COMMAND", -1, ANYTIME, "2.8.13", "Returns detailed information about all commands.",
+       tips=VARIES_IN_ORDER, help=_HELP)  # fmt: skip
+def _all(_connection: ClientConnection, _command: list[bytes]) -> Result:
+    return [describe(spec) for spec in REGISTRY.values()]
 
-    def __init__(self, commands: Commands) -> None:
-        self._commands = commands
 
-    def all(self, _connection: ClientConnection, _command: list[bytes]) -> Result:
-        return [describe(spec) for spec in self._commands.values()]
+@local(b"COMMAND|COUNT", 2, ANYTIME, "2.8.13", "Returns a count of commands.")
+def _count(_connection: ClientConnection, _command: list[bytes]) -> Result:
+    return len(REGISTRY)
 
-    def count(self, _connection: ClientConnection, _command: list[bytes]) -> Result:
-        return len(self._commands)
 
-    def info(self, connection: ClientConnection, command: list[bytes]) -> Result:
-        if len(command) == 2:
-            return self.all(connection, command)
-        found = (find(self._commands, name) for name in command[2:])
-        return [describe(spec) if spec is not None else None for spec in found]
+@local(b"COMMAND|INFO", -2, ANYTIME, "2.8.13", "Returns information about commands.", _PER_COMMAND,
+       tips=VARIES_IN_ORDER)  # fmt: skip
+def _info(connection: ClientConnection, command: list[bytes]) -> Result:
+    if len(command) == 2:
+        return _all(connection, command)
+    found = (find(REGISTRY, name) for name in command[2:])
+    return [describe(spec) if spec is not None else None for spec in found]
 
-    def docs(self, _connection: ClientConnection, command: list[bytes]) -> Result:
-        if len(command) == 2:
-            return {_name(spec): document(spec) for spec in self._commands.values()}
-        found = (find(self._commands, name) for name in command[2:])
-        return {_name(spec): document(spec) for spec in found if spec is not None}
 
-    def list_names(self, _connection: ClientConnection, command: list[bytes]) -> Result:
-        specs = [*self._commands.values()]
-        specs += [part for spec in specs for part in spec.subcommands]
-        if len(command) == 2:
-            return [_name(spec) for spec in specs]
-        if len(command) != 5 or command[2].upper() != b"FILTERBY":
-            return SYNTAX_ERROR
-        kind, value = command[3].upper(), command[4]
-        if kind == b"MODULE":
-            return []
-        if kind == b"ACLCAT":
-            category = value.lower().decode("utf-8", "replace")
-            return [_name(spec) for spec in specs if category in categories_of(spec)]
-        if kind == b"PATTERN":
-            matches = compile_pattern(value.lower())
-            return [_name(spec) for spec in specs if matches(_name(spec))]
+@local(b"COMMAND|DOCS", -2, ANYTIME, "7.0.0", "Returns documentary information about commands.",
+       _PER_COMMAND, tips=VARIES_IN_ORDER)  # fmt: skip
+def _docs(_connection: ClientConnection, command: list[bytes]) -> Result:
+    if len(command) == 2:
+        return {_name(spec): document(spec) for spec in REGISTRY.values()}
+    found = (find(REGISTRY, name) for name in command[2:])
+    return {_name(spec): document(spec) for spec in found if spec is not None}
+
+
+@local(b"COMMAND|LIST", -2, ANYTIME, "7.0.0", "Returns a list of command names.", _PER_COMMAND,
+       tips=VARIES_IN_ORDER)  # fmt: skip
+def _list_names(_connection: ClientConnection, command: list[bytes]) -> Result:
+    specs = [*REGISTRY.values()]
+    specs += [part for spec in specs for part in spec.subcommands]
+    if len(command) == 2:
+        return [_name(spec) for spec in specs]
+    if len(command) != 5 or command[2].upper() != b"FILTERBY":
         return SYNTAX_ERROR
-
-    def get_keys(self, _connection: ClientConnection, command: list[bytes]) -> Result:
-        inner = command[2:]
-        spec = None if b"|" in inner[0] else find(self._commands, inner[0])
-        if spec is not None and spec.subcommands and len(inner) > 1:
-            spec = find(self._commands, spec.name + b"|" + inner[1])
-        if spec is None:
-            return "-ERR Invalid command specified"
-        if spec.handler is not None or not (spec.first_key or spec.find_keys):
-            return "-ERR The command has no key arguments"
-        if not spec.accepts(len(inner)):
-            return "-ERR Invalid number of arguments specified for command"
-        return [*spec.keys(inner)] or "-ERR Invalid arguments specified for command"
-
-    def get_keys_and_flags(self, connection: ClientConnection, command: list[bytes]) -> Result:
-        keys = self.get_keys(connection, command)
-        if not isinstance(keys, list):
-            return keys
-        spec = find(self._commands, command[2])
-        assert spec is not None, "it has keys"
-        if spec.subcommands:
-            spec = find(self._commands, spec.name + b"|" + command[3]) or spec
-        flags = SetReply(_access(spec))
-        return [[key, flags] for key in keys]
+    kind, value = command[3].upper(), command[4]
+    if kind == b"MODULE":
+        return []
+    if kind == b"ACLCAT":
+        category = value.lower().decode("utf-8", "replace")
+        return [_name(spec) for spec in specs if category in categories_of(spec)]
+    if kind == b"PATTERN":
+        matches = compile_pattern(value.lower())
+        return [_name(spec) for spec in specs if matches(_name(spec))]
+    return SYNTAX_ERROR
 
 
-_HELP: Final = (
-    "(no subcommand)",
-    "    Return details about all commands.",
-    "COUNT",
-    "    Return the total number of commands in this server.",
-    "LIST [FILTERBY (MODULE <name>|ACLCAT <category>|PATTERN <pattern>)]",
-    "    Return a list of all commands in this server.",
-    "INFO [<command-name> ...]",
-    "    Return details about multiple commands.",
-    "    If no command names are given, details for all commands are returned.",
-    "DOCS [<command-name> ...]",
-    "    Return documentation details about multiple commands.",
-    "    If no command names are given, documentation details for all",
-    "    commands are returned.",
-    "GETKEYS <full-command>",
-    "    Return the keys from a full command.",
-    "GETKEYSANDFLAGS <full-command>",
-    "    Return the keys and the access flags from a full command.",
-)
-_FLAGS: Final = ("loading", "stale")
-_CONNECTION: Final = ("connection",)
-_PER_COMMAND: Final = "O(N) where N is the number of commands."
+@local(b"COMMAND|GETKEYS", -3, ANYTIME, "2.8.13",
+       "Extracts the key names from an arbitrary command.",
+       "O(N) where N is the number of arguments to the command")  # fmt: skip
+def _get_keys(_connection: ClientConnection, command: list[bytes]) -> Result:
+    inner = command[2:]
+    spec = None if b"|" in inner[0] else find(REGISTRY, inner[0])
+    if spec is not None and spec.subcommands and len(inner) > 1:
+        spec = find(REGISTRY, spec.name + b"|" + inner[1])
+    if spec is None:
+        return "-ERR Invalid command specified"
+    if spec.handler is not None or not (spec.first_key or spec.find_keys):
+        return "-ERR The command has no key arguments"
+    if not spec.accepts(len(inner)):
+        return "-ERR Invalid number of arguments specified for command"
+    return [*spec.keys(inner)] or "-ERR Invalid arguments specified for command"
 
 
-def _about_keys(answers: _Answers) -> tuple[CommandSpec, CommandSpec]:
-    return (
-        local(
-            "COMMAND|GETKEYS",
-            -3,
-            answers.get_keys,
-            "Extracts the key names from an arbitrary command.",
-            since="2.8.13",
-            flags=_FLAGS,
-            complexity="O(N) where N is the number of arguments to the command",
-            categories=_CONNECTION,
-        ),
-        local(
-            "COMMAND|GETKEYSANDFLAGS",
-            -3,
-            answers.get_keys_and_flags,
-            "Extracts the key names from an arbitrary command, and how it uses them.",
-            since="7.0.0",
-            flags=_FLAGS,
-            complexity="O(N) where N is the number of arguments to the command",
-            categories=_CONNECTION,
-            differs="Tells whether the command reads or writes, for all keys alike.",
-        ),
-    )
-
-
-def declare_command(commands: Commands) -> CommandSpec:
-    """Declare COMMAND. It describes `commands`, to which others may be added later."""
-    answers = _Answers(commands)
-    return container(
-        "COMMAND",
-        "Returns detailed information about all commands.",
-        _HELP,
-        (
-            local(
-                "COMMAND|COUNT",
-                2,
-                answers.count,
-                "Returns a count of commands.",
-                since="2.8.13",
-                flags=_FLAGS,
-                categories=_CONNECTION,
-            ),
-            local(
-                "COMMAND|DOCS",
-                -2,
-                answers.docs,
-                "Returns documentary information about commands.",
-                since="7.0.0",
-                flags=_FLAGS,
-                complexity=_PER_COMMAND,
-                tips=VARIES_IN_ORDER,
-                categories=_CONNECTION,
-            ),
-            *_about_keys(answers),
-            local(
-                "COMMAND|INFO",
-                -2,
-                answers.info,
-                "Returns information about commands.",
-                since="2.8.13",
-                flags=_FLAGS,
-                complexity=_PER_COMMAND,
-                tips=VARIES_IN_ORDER,
-                categories=_CONNECTION,
-            ),
-            local(
-                "COMMAND|LIST",
-                -2,
-                answers.list_names,
-                "Returns a list of command names.",
-                since="7.0.0",
-                flags=_FLAGS,
-                complexity=_PER_COMMAND,
-                tips=VARIES_IN_ORDER,
-                categories=_CONNECTION,
-            ),
-        ),
-        since="2.8.13",
-        handler=answers.all,
-        tips=VARIES_IN_ORDER,
-        categories=_CONNECTION,
-    )
+@local(b"COMMAND|GETKEYSANDFLAGS", -3, ANYTIME, "7.0.0",
+       "Extracts the key names and access flags from a command.",
+       "O(N) where N is the number of arguments to the command",
+       differs="Reports the same flags for all keys.")  # fmt: skip
+def _get_keys_and_flags(connection: ClientConnection, command: list[bytes]) -> Result:
+    keys = _get_keys(connection, command)
+    if not isinstance(keys, list):
+        return keys
+    spec = find(REGISTRY, command[2])
+    assert spec is not None, "it has keys"
+    if spec.subcommands:
+        spec = find(REGISTRY, spec.name + b"|" + command[3]) or spec
+    flags = SetReply(_access(spec))
+    return [[key, flags] for key in keys]

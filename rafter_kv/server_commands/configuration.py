@@ -7,8 +7,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, get_args
 
 from rafter_kv.algorithms.patterns import compile_pattern
+from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.declare import ALL_SUCCEEDED
+from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_NODE
 from rafter_kv.front_end.cluster_settings import (
     LFU_SETTING_MAX,
     EvictionPolicy,
@@ -22,13 +23,12 @@ from rafter_kv.front_end.user import DEFAULT_USER, digest_of
 from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.ignored_parameters import IGNORED_DEFAULTS, OLD_NAMES, parse_ignored
-from rafter_kv.server_commands.local_command import container, local, quoted
+from rafter_kv.server_commands.local_command import ADMIN, quoted, server_commands
 from rafter_kv.state.databases import DATABASES
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
@@ -58,7 +58,11 @@ _CHANGEABLE: Final = frozenset((*_RANGES, *_CHOICES, "notify-keyspace-events", "
 _SIZE: Final = re.compile(rb"([0-9]{1,19})([kmg]?)(b?)")
 _EVENTS: Final = re.compile(rb"[KEAg$lshzxetd]*")
 
+local: Final = server_commands(group="server")
 
+
+@local(b"CONFIG|GET", -3, ADMIN, "2.0.0", "Returns parameters.",
+       differs="Never returns the password.")  # fmt: skip
 def _config_get(connection: ClientConnection, command: list[bytes]) -> Result:
     front_end = connection.front_end
     limits = front_end.limits
@@ -99,11 +103,16 @@ def _output_buffer_limit(subscriber_bytes_max: int) -> str:
     return f"normal 0 0 0 slave 0 0 0 pubsub {subscriber_bytes_max} {slow_bytes} {SLOW_SECONDS_MAX}"
 
 
+@local(b"CONFIG|RESETSTAT", 2, ADMIN, "2.0.0", "Resets counters.",
+       differs="Resets what `INFO` shows, not the metrics.")  # fmt: skip
 def _config_resetstat(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.front_end.reset_statistics()
     return OK
 
 
+@local(b"CONFIG|SET", -4, ADMIN, "2.0.0", "Changes parameters.", tips=(*EVERY_NODE, *ALL_SUCCEEDED),
+       differs="Is durable, and applies to all nodes. Changes only [some "
+               "settings](users.md#settings).")  # fmt: skip
 def _config_set(connection: ClientConnection, command: list[bytes]) -> Result:
     """CONFIG SET name value …: changes all of them on all nodes, or none of them."""
     if len(command) % 2:
@@ -181,6 +190,7 @@ def _refusal(name: bytes, reason: str) -> str:
     return f"-ERR CONFIG SET failed (possibly related to argument '{quoted(name)}') - {reason}"
 
 
+@local(b"CONFIG|REWRITE", 2, ADMIN, "2.8.0", "Refused.")
 def _config_rewrite(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return "-ERR The server never writes its configuration file"
 
@@ -195,45 +205,4 @@ _CONFIG_HELP: Final = (
     "SET <directive> <value>",
     "    Set the configuration <directive> to <value>, durably and on all nodes.",
 )
-_ADMIN: Final = ("admin", "noscript", "loading", "stale")
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    container(
-        "CONFIG",
-        "A container for server configuration commands.",
-        _CONFIG_HELP,
-        (
-            local(
-                "CONFIG|GET",
-                -3,
-                _config_get,
-                "Returns parameters.",
-                since="2.0.0",
-                flags=_ADMIN,
-                differs="Shows what applies, but never the password.",
-            ),
-            local(
-                "CONFIG|SET",
-                -4,
-                _config_set,
-                "Changes parameters.",
-                since="2.0.0",
-                flags=_ADMIN,
-                tips=("request_policy:all_nodes", *ALL_SUCCEEDED),
-                differs="Is durable, and applies to all nodes. Changes only "
-                "[some settings](users.md#settings).",
-            ),
-            local(
-                "CONFIG|RESETSTAT",
-                2,
-                _config_resetstat,
-                "Resets counters.",
-                since="2.0.0",
-                flags=_ADMIN,
-                differs="Resets what `INFO` shows, not the metrics.",
-            ),
-            local("CONFIG|REWRITE", 2, _config_rewrite, "Refused.", since="2.8.0", flags=_ADMIN),
-        ),
-        since="2.0.0",
-    ),
-)
+local.container(b"CONFIG", "2.0.0", "server configuration", _CONFIG_HELP, Trait.NEEDS_CLUSTER)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_SHARD, VARIES
 from rafter_kv.data_commands.relocation import parse_database
@@ -12,15 +13,14 @@ from rafter_kv.front_end.user import EVERYTHING
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server_commands import client_kill, client_pause, client_reply, tracking
-from rafter_kv.server_commands.authentication import answer_auth, log_in, user_without_login
+from rafter_kv.server_commands.authentication import log_in, user_without_login
 from rafter_kv.server_commands.client_line import client_line
 from rafter_kv.server_commands.client_questions import LIST_CLIENTS, UNBLOCK_CLIENT
 from rafter_kv.server_commands.every_shard import ask_shards
-from rafter_kv.server_commands.local_command import container, local, quoted
+from rafter_kv.server_commands.local_command import ADMIN, FAST, NO_SCRIPT, quoted, server_commands
 from rafter_kv.version import REDIS_VERSION
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec, Handler
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
@@ -33,8 +33,13 @@ _BAD_NAME: Final = "-ERR Client names cannot contain spaces, newlines or special
 _NAME_BYTES_MAX: Final = 1024
 _LONG_NAME: Final = f"-ERR Client names cannot be longer than {_NAME_BYTES_MAX} bytes"
 _BAD_ID: Final = "-ERR Invalid client ID"
+_ALWAYS: Final = ("noscript", "loading", "stale", "fast", "no_auth", "allow_busy")
+
+local: Final = server_commands(group="connection")
 
 
+@local(b"PING", -1, ("fast",), "1.0.0", "Returns the server's liveliness response.",
+       tips=(*EVERY_SHARD, *ALL_SUCCEEDED), traits=Trait.WHILE_SUBSCRIBED)  # fmt: skip
 def _ping(connection: ClientConnection, command: list[bytes]) -> Result:
     if len(command) > 2:
         return "-ERR wrong number of arguments for 'ping' command"
@@ -44,15 +49,20 @@ def _ping(connection: ClientConnection, command: list[bytes]) -> Result:
     return command[1] if len(command) == 2 else "+PONG"
 
 
+@local(b"ECHO", 2, FAST, "1.0.0", "Returns the given string.")
 def _echo(_connection: ClientConnection, command: list[bytes]) -> Result:
     return command[1]
 
 
+@local(b"QUIT", -1, _ALWAYS, "1.0.0", "Closes the connection.",
+       traits=Trait.ENDS_MULTI | Trait.WHILE_SUBSCRIBED)  # fmt: skip
 def _quit(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.quit()
     return OK
 
 
+@local(b"RESET", 1, _ALWAYS, "6.2.0", "Resets the connection.",
+       traits=Trait.ENDS_MULTI | Trait.SETS_PROTOCOL | Trait.WHILE_SUBSCRIBED)  # fmt: skip
 def _reset(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.protocol = 2
     connection.select(0)
@@ -73,6 +83,8 @@ def _reset(connection: ClientConnection, _command: list[bytes]) -> Result:
     return "+RESET"
 
 
+@local(b"HELLO", -1, _ALWAYS, "6.0.0", "Handshakes with the server.",
+       traits=Trait.LOGS_IN | Trait.SETS_PROTOCOL)  # fmt: skip
 def _hello(connection: ClientConnection, command: list[bytes]) -> Result:
     protocol = connection.protocol
     if len(command) > 1:
@@ -117,6 +129,8 @@ def _hello(connection: ClientConnection, command: list[bytes]) -> Result:
     }
 
 
+@local(b"SELECT", 2, FAST, "1.0.0", "Changes the selected database.",
+       find_level=lambda command: 1 if command[1].strip(b"0") else 0)  # fmt: skip
 def _select(connection: ClientConnection, command: list[bytes]) -> Result:
     try:
         number = parse_database(command[1])
@@ -126,15 +140,22 @@ def _select(connection: ClientConnection, command: list[bytes]) -> Result:
     return OK
 
 
+@local(b"ASKING", 1, ("fast",), "3.0.0", "Accepted for compatibility.", group="cluster",
+       categories=("connection",))  # fmt: skip
 def _ok(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return OK
 
 
+@local(b"READONLY", 1, FAST, "3.0.0", "Allows reads from replicas.", group="cluster",
+       categories=("connection",),
+       differs="Remembered, and shown in `CLIENT LIST`; reads stay linearizable.")  # fmt: skip
 def _readonly(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.readonly = True
     return OK
 
 
+@local(b"READWRITE", 1, FAST, "3.0.0", "Undoes READONLY.", group="cluster",
+       categories=("connection",))  # fmt: skip
 def _readwrite(connection: ClientConnection, _command: list[bytes]) -> Result:
     connection.readonly = False
     return OK
@@ -149,14 +170,17 @@ def _refuse_name(name: bytes) -> str | None:
     return _LONG_NAME if len(name) > _NAME_BYTES_MAX else None
 
 
+@local(b"CLIENT|ID", 2, NO_SCRIPT, "5.0.0", "Returns the ID of the connection.")
 def _client_id(connection: ClientConnection, _command: list[bytes]) -> Result:
     return connection.client_id
 
 
+@local(b"CLIENT|GETNAME", 2, NO_SCRIPT, "2.6.9", "Returns the name of the connection.")
 def _client_getname(connection: ClientConnection, _command: list[bytes]) -> Result:
     return connection.name or None
 
 
+@local(b"CLIENT|SETNAME", 3, NO_SCRIPT, "2.6.9", "Sets the connection name.")
 def _client_setname(connection: ClientConnection, command: list[bytes]) -> Result:
     refusal = _refuse_name(command[2])
     if refusal is None:
@@ -165,6 +189,7 @@ def _client_setname(connection: ClientConnection, command: list[bytes]) -> Resul
     return refusal
 
 
+@local(b"CLIENT|SETINFO", 4, NO_SCRIPT, "7.2.0", "Sets library name or version.")
 def _client_setinfo(connection: ClientConnection, command: list[bytes]) -> Result:
     option, value = command[2].lower(), command[3]
     if option not in (b"lib-name", b"lib-ver"):
@@ -181,6 +206,7 @@ def _client_setinfo(connection: ClientConnection, command: list[bytes]) -> Resul
     return OK
 
 
+@local(b"CLIENT|UNBLOCK", -3, ADMIN, "5.0.0", "Unblocks a client that is in a blocking command.")
 def _client_unblock(connection: ClientConnection, command: list[bytes]) -> Result:
     if len(command) > 4:
         return SYNTAX_ERROR
@@ -193,15 +219,20 @@ def _client_unblock(connection: ClientConnection, command: list[bytes]) -> Resul
     return ask_shards(connection, [UNBLOCK_CLIENT, number, reason == b"ERROR"], sum)
 
 
+@local(b"CLIENT|NO-EVICT", 3, ADMIN, "7.0.0", "Accepted for compatibility.")
+@local(b"CLIENT|NO-TOUCH", 3, NO_SCRIPT, "7.2.0", "Accepted for compatibility.")
 def _client_switch(_connection: ClientConnection, command: list[bytes]) -> Result:
     """CLIENT NO-EVICT and NO-TOUCH: accepted without effect."""
     return OK if command[2].lower() in (b"on", b"off") else SYNTAX_ERROR
 
 
+@local(b"CLIENT|INFO", 2, NO_SCRIPT, "6.2.0", "Returns information about the connection.",
+       tips=VARIES)  # fmt: skip
 def _client_info(connection: ClientConnection, _command: list[bytes]) -> Result:
     return Verbatim(client_line(connection, monotonic(), b"client|info"))
 
 
+@local(b"CLIENT|LIST", -2, ADMIN, "2.4.0", "Lists open connections.", tips=VARIES)
 def _client_list(connection: ClientConnection, command: list[bytes]) -> Result:
     filters = []
     if len(command) > 2:
@@ -247,137 +278,10 @@ _CLIENT_HELP: Final = (
     "    Unblock the specified blocked client.",
 )
 
-_CONNECTION: Final = "connection"
 
-
-_ABOUT_CLIENTS: Final = ("noscript", "loading", "stale")
-_OF_ADMINS: Final = ("admin", *_ABOUT_CLIENTS)
-_QUICK: Final = ("loading", "stale", "fast")
-_ALWAYS: Final = ("noscript", "loading", "stale", "fast", "no_auth", "allow_busy")
-
-
-def _link(
-    name: str,
-    arity: int,
-    handler: Handler,
-    summary: str,
-    since: str,
-    flags: tuple[str, ...] = _ABOUT_CLIENTS,
-    tips: tuple[str, ...] = (),
-    differs: str = "",
-) -> CommandSpec:
-    return local(
-        name, arity, handler, summary,
-        since=since, group=_CONNECTION, flags=flags, tips=tips, differs=differs,
-    )  # fmt: skip
-
-
-_CLIENT: Final = container(
-    "CLIENT",
-    "A container for client connection commands.",
-    (
-        *_CLIENT_HELP,
-        *client_kill.HELP,
-        *client_pause.HELP,
-        *client_reply.HELP,
-        *tracking.HELP,
-    ),
-    (
-        *client_kill.SPECS,
-        *client_pause.SPECS,
-        *client_reply.SPECS,
-        *tracking.SPECS,
-        _link("CLIENT|GETNAME", 2, _client_getname, "Returns the name of the connection.", "2.6.9"),
-        _link("CLIENT|ID", 2, _client_id, "Returns the ID of the connection.", "5.0.0"),
-        _link(
-            "CLIENT|INFO",
-            2,
-            _client_info,
-            "Returns information about the connection.",
-            "6.2.0",
-            tips=VARIES,
-        ),
-        _link(
-            "CLIENT|LIST",
-            -2,
-            _client_list,
-            "Lists open connections.",
-            "2.4.0",
-            _OF_ADMINS,
-            VARIES,
-        ),
-        _link(
-            "CLIENT|NO-EVICT", 3, _client_switch, "Accepted for compatibility.", "7.0.0", _OF_ADMINS
-        ),
-        _link("CLIENT|NO-TOUCH", 3, _client_switch, "Accepted for compatibility.", "7.2.0"),
-        _link("CLIENT|SETINFO", 4, _client_setinfo, "Sets library name or version.", "7.2.0"),
-        _link("CLIENT|SETNAME", 3, _client_setname, "Sets the connection name.", "2.6.9"),
-        _link(
-            "CLIENT|UNBLOCK",
-            -3,
-            _client_unblock,
-            "Ends the command for which a client waits.",
-            "5.0.0",
-            _OF_ADMINS,
-        ),
-    ),
-    since="2.4.0",
-    group=_CONNECTION,
-)
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    _link(
-        "PING",
-        -1,
-        _ping,
-        "Returns the server's liveliness response.",
-        "1.0.0",
-        ("fast",),
-        (*EVERY_SHARD, *ALL_SUCCEEDED),
-    ),
-    _link("ECHO", 2, _echo, "Returns the given string.", "1.0.0", _QUICK),
-    _link("QUIT", -1, _quit, "Closes the connection.", "1.0.0", _ALWAYS),
-    _link("RESET", 1, _reset, "Resets the connection.", "6.2.0", _ALWAYS),
-    _link("HELLO", -1, _hello, "Handshakes with the server.", "6.0.0", _ALWAYS),
-    _link(
-        "AUTH",
-        -2,
-        answer_auth,
-        "Authenticates the connection.",
-        "1.0.0",
-        _ALWAYS,
-        differs="Wrong passwords of a client that has not logged in yet are answered later "
-        "and later: after 0.1 s, 0.2 s, up to 3.2 s.",
-    ),
-    _link("SELECT", 2, _select, "Changes the selected database.", "1.0.0", _QUICK),
-    local(
-        "READONLY",
-        1,
-        _readonly,
-        "Allows reads from replicas.",
-        since="3.0.0",
-        group="cluster",
-        categories=(_CONNECTION,),
-        differs="Remembered, and shown in `CLIENT LIST`; reads stay linearizable.",
-    ),
-    local(
-        "READWRITE",
-        1,
-        _readwrite,
-        "Undoes READONLY.",
-        since="3.0.0",
-        group="cluster",
-        categories=(_CONNECTION,),
-    ),
-    local(
-        "ASKING",
-        1,
-        _ok,
-        "Accepted: no slot is ever half moved.",
-        since="3.0.0",
-        group="cluster",
-        flags=("fast",),
-        categories=(_CONNECTION,),
-    ),
-    _CLIENT,
+local.container(
+    b"CLIENT",
+    "2.4.0",
+    "client connection",
+    (*_CLIENT_HELP, *client_kill.HELP, *client_pause.HELP, *client_reply.HELP, *tracking.HELP),
 )

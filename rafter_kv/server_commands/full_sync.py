@@ -26,10 +26,9 @@ from rafter_kv.server_commands.dialogues import (
     is_connected,
     run_as_task,
 )
-from rafter_kv.server_commands.local_command import local, quoted
+from rafter_kv.server_commands.local_command import ADMIN, quoted, server_commands
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
@@ -39,6 +38,9 @@ _PROCESS_SECONDS: Final = 3600.0
 """How long the child may be silent: it reads a whole value before it writes any of it."""
 _EXIT_SECONDS: Final = 10.0
 _OPTIONS: Final = (b"capa", b"rdb-only", b"listening-port", b"ip-address", b"version")
+_FLAGS: Final = ("admin", "noscript", "no_async_loading", "no_multi")
+
+local: Final = server_commands(group="server")
 
 
 @cache
@@ -46,6 +48,10 @@ def _exporting() -> asyncio.Lock:
     return asyncio.Lock()
 
 
+@local(b"SYNC", 1, _FLAGS, "1.0.0", "Sends an RDB file of the whole cluster.",
+       "O(N) where N is the size of the data.",
+       differs="For [`redis-cli --rdb`](migrating.md#moving-out): no commands follow the "
+               "file.")  # fmt: skip
 def _sync(connection: ClientConnection, _command: list[bytes]) -> Result:
     if connection.user.matches_key is not None:
         return "-NOPERM An export has all keys, and so is for users with the rule allkeys"
@@ -123,6 +129,7 @@ def _reap(process: subprocess.Popen[bytes]) -> None:
         process.wait()
 
 
+@local(b"REPLCONF", -1, (*ADMIN, "allow_busy"), "3.0.0", "Accepts the options that precede SYNC.")
 def _configure(_connection: ClientConnection, command: list[bytes]) -> Result:
     if not len(command) % 2:
         return SYNTAX_ERROR
@@ -132,21 +139,9 @@ def _configure(_connection: ClientConnection, command: list[bytes]) -> Result:
     return OK
 
 
+@local(b"PSYNC", -3, _FLAGS, "2.8.0", "Refused: there is no replication stream.")
 def _refuse_replica(_connection: ClientConnection, _command: list[bytes]) -> Result:
     # After other error codes a replica falls back to SYNC, and would load exports in a loop.
     return (
         "-NOMASTERLINK rafter has no replication stream; use redis-cli --rdb or rafter-cli export"
     )
-
-
-_FLAGS: Final = ("admin", "noscript", "no_async_loading", "no_multi")
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    local("SYNC", 1, _sync, "Sends an RDB file of the whole cluster.", flags=_FLAGS,
-          complexity="O(N) where N is the size of the data.",
-          differs="For [`redis-cli --rdb`](migrating.md#moving-out): no commands follow the file."),
-    local("PSYNC", -3, _refuse_replica, "Refused: there is no replication stream.",
-          since="2.8.0", flags=_FLAGS),
-    local("REPLCONF", -1, _configure, "Accepts the options that precede SYNC.", since="3.0.0",
-          flags=("admin", "noscript", "loading", "stale", "allow_busy")),
-)  # fmt: skip

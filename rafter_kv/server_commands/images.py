@@ -23,12 +23,13 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.results import NOT_AN_INTEGER
-from rafter_kv.server_commands.local_command import local
+from rafter_kv.server_commands.local_command import server_commands
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
+
+local: Final = server_commands(group="server", categories=("dangerous",))
 
 
 def _ask(connection: ClientConnection, kind: str, names: list[bytes], words: list[bytes]) -> Result:
@@ -48,62 +49,33 @@ def _ask(connection: ClientConnection, kind: str, names: list[bytes], words: lis
     return PENDING
 
 
+@local(b"RAFTER.IMAGEPART", 5, ("admin", "noscript"), "7.2.4",
+       "Returns a chunk of a group's backup snapshot.",
+       differs="See [backup](backup.md).")  # fmt: skip
 def _read_image(connection: ClientConnection, command: list[bytes]) -> Result:
     """RAFTER.IMAGEPART name group node offset."""
     return _ask(connection, "image", command[1:2], command[2:])
 
 
+@local(b"RAFTER.LOGPART", 6, ("admin", "noscript"), "7.2.4",
+       "Returns committed entries of a group's log, from a node that has a replica.",
+       differs="See [backup](backup.md).")  # fmt: skip
 def _read_log(connection: ClientConnection, command: list[bytes]) -> Result:
     """RAFTER.LOGPART group node index term last."""
     return _ask(connection, "log", [], command[1:])
 
 
+@local(b"RAFTER.SNAPSHOTPART", 5, ("admin", "noscript"), "7.2.4",
+       "Returns a chunk of a group's Raft snapshot, taking one if needed.",
+       differs="See [backup](backup.md).")  # fmt: skip
 def _read_snapshot(connection: ClientConnection, command: list[bytes]) -> Result:
     """RAFTER.SNAPSHOTPART group node least chunk."""
     return _ask(connection, "snapshot", [], command[1:])
 
 
+@local(b"RAFTER.CHECK", 4, ("admin", "noscript"), "7.2.4",
+       "Starts an integrity check of a group at its leader, or returns the result.",
+       differs="See [checks](integrity.md).")  # fmt: skip
 def _check(connection: ClientConnection, command: list[bytes]) -> Result:
     """RAFTER.CHECK group node start."""
     return _ask(connection, "check", [], command[1:])
-
-
-SPECS: Final[tuple[CommandSpec, ...]] = tuple(
-    local(
-        name,
-        arity,
-        handler,
-        summary,
-        since="7.2.4",
-        flags=("admin", "noscript"),
-        complexity="O(1)",
-        categories=("dangerous",),
-        differs="See [checks](integrity.md)." if handler is _check else "See [backup](backup.md).",
-    )
-    for name, arity, handler, summary in (
-        (
-            "RAFTER.CHECK",
-            4,
-            _check,
-            "Starts an integrity check of a group at its leader, or returns the result.",
-        ),
-        (
-            "RAFTER.IMAGEPART",
-            5,
-            _read_image,
-            "Returns a part of the image that a node keeps of a group for a backup.",
-        ),
-        (
-            "RAFTER.LOGPART",
-            6,
-            _read_log,
-            "Returns committed entries of a group's log, from a node that has a replica.",
-        ),
-        (
-            "RAFTER.SNAPSHOTPART",
-            5,
-            _read_snapshot,
-            "Returns a part of a group's snapshot, which is taken if there is none.",
-        ),
-    )
-)

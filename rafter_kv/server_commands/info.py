@@ -16,11 +16,10 @@ from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.front_end.topology import own_groups
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.results import wrong_arity
-from rafter_kv.server_commands.local_command import container, local
+from rafter_kv.server_commands.local_command import ADMIN, ANYTIME, FAST, server_commands
 from rafter_kv.version import RAFTER_VERSION, REDIS_VERSION
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
     from rafter_kv.results import Result
 
@@ -40,7 +39,13 @@ _PERSISTENCE: Final = {
     "aof_rewrite_in_progress": 0,
 }
 
+local: Final = server_commands(group="server")
 
+
+@local(b"INFO", -1, ANYTIME, "1.0.0", "Returns information about the server.",
+       tips=(*VARIES, *EVERY_SHARD, "response_policy:special"), categories=("dangerous",),
+       differs="Sums over the node's shards: see "
+               "[protocol](protocol.md#different-from-redis).")  # fmt: skip
 def _info(connection: ClientConnection, command: list[bytes]) -> Result:
     front_end = connection.front_end
     groups = own_groups(front_end.cluster_view()) if connection.answers_for_shard else None
@@ -144,29 +149,40 @@ def _processor_seconds() -> dict[str, object]:
     }
 
 
+@local(b"TIME", 1, FAST, "2.6.0", "Returns the server time.", tips=VARIES)
 def _time(_connection: ClientConnection, _command: list[bytes]) -> Result:
     seconds, microseconds = divmod(time.time_ns() // 1000, 1_000_000)
     return [b"%d" % seconds, b"%d" % microseconds]
 
 
+@local(b"MODULE|LIST", 2, ("admin", "noscript"), "4.0.0", "Returns the loaded modules: none.",
+       tips=VARIES_IN_ORDER)  # fmt: skip
 def _module_list(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return []
 
 
+@local(b"LOLWUT", -1, ("readonly", "fast"), "5.0.0", "Returns the version.")
 def _lolwut(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return Verbatim(f"Redis ver. {REDIS_VERSION}, rafter ver. {RAFTER_VERSION}\n".encode())
 
 
+@local(b"DEBUG", -2, ADMIN, "1.0.0", "Refused: not for production.")
 def _debug(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return "-ERR DEBUG command not allowed."
 
 
+@local(b"RAFTER.STATUS", 1, ANYTIME, "7.2.4",
+       "Returns the nodes, shards and groups of the cluster.",
+       "O(N) where N is the number of groups and nodes.")  # fmt: skip
 def _status(connection: ClientConnection, _command: list[bytes]) -> Result:
     slot = connection.own_slot()
     connection.front_end.request_status(slot, connection.current_position)
     return PENDING
 
 
+@local(b"RAFTER.REPLACE", -2, ADMIN, "7.2.4",
+       "Declares a node lost, so that an empty node can take over its ID.",
+       "O(N) where N is the number of groups.")  # fmt: skip
 def _replace(connection: ClientConnection, command: list[bytes]) -> Result:
     number = command[1]
     if not number.isdigit() or len(number) > 5:
@@ -186,6 +202,7 @@ def _replace(connection: ClientConnection, command: list[bytes]) -> Result:
     return PENDING
 
 
+@local(b"RAFTER.LEAD", 3, ADMIN, "7.2.4", "Transfers the leadership of a group to a node.")
 def _lead(connection: ClientConnection, command: list[bytes]) -> Result:
     group, node = command[1:]
     if not (group.isdigit() and node.isdigit() and len(group) <= 5 and len(node) <= 5):
@@ -200,65 +217,4 @@ _MODULE_HELP: Final = (
     "LIST",
     "    Return a list of loaded modules. There are none.",
 )
-_ADMIN: Final = ("admin", "noscript", "loading", "stale")
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    local(
-        "INFO",
-        -1,
-        _info,
-        "Returns information about the server.",
-        flags=("loading", "stale"),
-        tips=(*VARIES, *EVERY_SHARD, "response_policy:special"),
-        categories=("dangerous",),
-        differs="Has sums over the shards of the node: see "
-        "[protocol](protocol.md#different-from-redis).",
-    ),
-    local("TIME", 1, _time, "Returns the server time.", since="2.6.0", tips=VARIES),
-    local("DEBUG", -2, _debug, "Refused: not for production.", flags=_ADMIN),
-    local(
-        "RAFTER.STATUS",
-        1,
-        _status,
-        "Returns the nodes, shards and groups of the cluster.",
-        since="7.2.4",
-        flags=("loading", "stale"),
-        complexity="O(N) where N is the number of groups and nodes.",
-    ),
-    local(
-        "RAFTER.REPLACE",
-        -2,
-        _replace,
-        "Gives up a lost node, so that an empty one can take its place under its id.",
-        since="7.2.4",
-        flags=_ADMIN,
-        complexity="O(N) where N is the number of groups.",
-    ),
-    local(
-        "RAFTER.LEAD",
-        3,
-        _lead,
-        "Lets a node lead a group.",
-        since="7.2.4",
-        flags=_ADMIN,
-        complexity="O(1)",
-    ),
-    local("LOLWUT", -1, _lolwut, "Returns the version.", since="5.0.0", flags=("readonly", "fast")),
-    container(
-        "MODULE",
-        "A container for module commands; there are no modules.",
-        _MODULE_HELP,
-        (
-            local(
-                "MODULE|LIST",
-                2,
-                _module_list,
-                "Returns the loaded modules: none.",
-                since="4.0.0",
-                flags=("admin", "noscript"),
-                tips=VARIES_IN_ORDER,
-            ),
-        ),
-        since="4.0.0",
-    ),
-)
+local.container(b"MODULE", "4.0.0", "module", _MODULE_HELP)

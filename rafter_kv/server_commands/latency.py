@@ -5,19 +5,18 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_kv.data_commands.declare import ALL_SUCCEEDED, VARIES
+from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_NODE, VARIES
 from rafter_kv.front_end.client_statistics import BUCKETS_AT, CALLS, bucket_end
 from rafter_kv.front_end.command_watch import FORGET_LATENCIES, LATENCIES
 from rafter_kv.front_end.latency_history import SAMPLES_MAX
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.server_commands.every_shard import ask_shards
-from rafter_kv.server_commands.local_command import container, local, quoted
+from rafter_kv.server_commands.local_command import ADMIN, quoted, server_commands
 from rafter_kv.server_commands.sparkline import sparkline
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from rafter_kv.command_spec import CommandSpec, Handler
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
@@ -37,6 +36,9 @@ _ABOUT: Final = (
     "- LATENCY HISTOGRAM tells how long the commands of each kind take.\n"
     "- /metrics tells how long the disk takes for a sync, and how far event loops are behind.\n"
 )
+_TIPS: Final = (*VARIES, *EVERY_NODE, "response_policy:special")
+
+local: Final = server_commands(group="server")
 
 
 def _ask(connection: ClientConnection, tell: Callable[[Events], Result]) -> Result:
@@ -59,6 +61,8 @@ def _ask(connection: ClientConnection, tell: Callable[[Events], Result]) -> Resu
     return ask_shards(connection, [LATENCIES], join)
 
 
+@local(b"LATENCY|LATEST", 2, ADMIN, "2.8.13", "Returns the latest sample of each event.",
+       tips=_TIPS, differs="The events are `command` and `fast-command`.")  # fmt: skip
 def _latest(connection: ClientConnection, _command: list[bytes]) -> Result:
     return _ask(
         connection,
@@ -68,6 +72,8 @@ def _latest(connection: ClientConnection, _command: list[bytes]) -> Result:
     )
 
 
+@local(b"LATENCY|HISTORY", 3, ADMIN, "2.8.13", "Returns the latency samples of an event.",
+       tips=_TIPS)  # fmt: skip
 def _history(connection: ClientConnection, command: list[bytes]) -> Result:
     return _ask(
         connection,
@@ -75,6 +81,7 @@ def _history(connection: ClientConnection, command: list[bytes]) -> Result:
     )
 
 
+@local(b"LATENCY|GRAPH", 3, ADMIN, "2.8.13", "Returns a latency graph for an event.", tips=_TIPS)
 def _graph(connection: ClientConnection, command: list[bytes]) -> Result:
     event = command[2]
 
@@ -100,6 +107,8 @@ def _age(seconds: int) -> str:
     return next((f"{seconds // unit}{name}" for unit, name in _AGES if seconds >= unit), "0s")
 
 
+@local(b"LATENCY|RESET", -2, ADMIN, "2.8.13", "Deletes the latency samples of events.",
+       tips=(*EVERY_NODE, *ALL_SUCCEEDED))  # fmt: skip
 def _reset(connection: ClientConnection, command: list[bytes]) -> Result:
     return ask_shards(
         connection,
@@ -108,6 +117,8 @@ def _reset(connection: ClientConnection, command: list[bytes]) -> Result:
     )
 
 
+@local(b"LATENCY|DOCTOR", 2, ADMIN, "2.8.13", "Returns a human-readable latency report.",
+       tips=_TIPS)  # fmt: skip
 def _doctor(connection: ClientConnection, _command: list[bytes]) -> Result:
     threshold = connection.front_end.clients.watch.settings.latency_milliseconds
 
@@ -127,6 +138,8 @@ def _doctor(connection: ClientConnection, _command: list[bytes]) -> Result:
     return _ask(connection, tell)
 
 
+@local(b"LATENCY|HISTOGRAM", -2, ADMIN, "7.0.0", "Returns the latency distribution of commands.",
+       tips=_TIPS, differs="Bucket bounds are powers of two.")  # fmt: skip
 def _histogram(connection: ClientConnection, command: list[bytes]) -> Result:
     """LATENCY HISTOGRAM [command …]: how many calls took up to 1, 2, 4, … microseconds."""
     rows = connection.front_end.command_rows()
@@ -177,57 +190,4 @@ _HELP: Final = (
     _HISTOGRAM_HELP,
     "    If no commands are specified then all histograms are replied.",
 )
-_EVERY_NODE: Final = "request_policy:all_nodes"
-_TIPS: Final = (*VARIES, _EVERY_NODE, "response_policy:special")
-
-
-def _part(
-    name: str,
-    arity: int,
-    handler: Handler,
-    summary: str,
-    since: str = "2.8.13",
-    tips: tuple[str, ...] = _TIPS,
-    differs: str = "",
-) -> CommandSpec:
-    return local(
-        f"LATENCY|{name}", arity, handler, summary,
-        since=since, flags=("admin", "noscript", "loading", "stale"), tips=tips, differs=differs,
-    )  # fmt: skip
-
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    container(
-        "LATENCY",
-        "A container for latency diagnostics commands.",
-        _HELP,
-        (
-            _part("DOCTOR", 2, _doctor, "Returns a report for people."),
-            _part("GRAPH", 3, _graph, "Returns a latency graph for an event."),
-            _part(
-                "HISTOGRAM",
-                -2,
-                _histogram,
-                "Returns how long commands take.",
-                "7.0.0",
-                differs="The limits are powers of two.",
-            ),
-            _part("HISTORY", 3, _history, "Returns the times of an event."),
-            _part(
-                "LATEST",
-                2,
-                _latest,
-                "Returns the latest time of each event.",
-                differs="The events are `command` and `fast-command`.",
-            ),
-            _part(
-                "RESET",
-                -2,
-                _reset,
-                "Resets the times of events.",
-                tips=(_EVERY_NODE, *ALL_SUCCEEDED),
-            ),
-        ),
-        since="2.8.13",
-    ),
-)
+local.container(b"LATENCY", "2.8.13", "latency diagnostics", _HELP)

@@ -1,14 +1,16 @@
-"""Declare commands that the connection answers itself, and make their errors.
+"""The decorator for server commands, which the connection answers itself, and subcommand dispatch.
 
-Commands with subcommands are among them: some subcommands go on to the group of their key.
+It works like the one for data commands; see `rafter_kv.data_commands.declare`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.command_spec import CommandSpec, Handler
+from rafter_kv.command_spec import CommandSpec, Handler, Trait
+from rafter_kv.data_commands.declare import Declarations
 from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.resp.reply_encoding import error_text
 from rafter_kv.results import Arguments, wrong_arity
@@ -20,78 +22,50 @@ if TYPE_CHECKING:
 
 QUOTED_BYTES_MAX: Final = 128
 
+# Flags, as COMMAND reports them.
+ANYTIME: Final = ("loading", "stale")
+FAST: Final = (*ANYTIME, "fast")
+NO_SCRIPT: Final = ("noscript", *ANYTIME)
+ADMIN: Final = ("admin", *NO_SCRIPT)
 
-def local(
-    name: str,
-    arity: int,
-    handler: Handler,
-    summary: str,
-    *,
-    since: str = "1.0.0",
-    group: str = "server",
-    flags: tuple[str, ...] = ("loading", "stale", "fast"),
-    complexity: str = "O(1)",
-    tips: tuple[str, ...] = (),
-    categories: tuple[str, ...] = (),
-    differs: str = "",
-) -> CommandSpec:
-    """Declare one command, or with a name such as "CLIENT|ID" one subcommand."""
-    return CommandSpec(
-        name=name.encode(),
-        arity=arity,
-        flags=flags,
-        handler=handler,
-        summary=summary,
-        since=since,
-        group=group,
-        complexity=complexity,
-        tips=tips,
-        categories=categories,
-        differs=differs,
-    )
+REGISTRY: Final[dict[bytes, CommandSpec]] = {}
+"""`table.COMMANDS`, for the handlers of COMMAND and ACL, which that module imports."""
 
 
-def container(
-    name: str,
-    summary: str,
-    help_lines: tuple[str, ...],
-    subcommands: tuple[CommandSpec, ...],
-    *,
-    since: str = "1.0.0",
-    group: str = "server",
-    handler: Handler | None = None,
-    tips: tuple[str, ...] = (),
-    categories: tuple[str, ...] = (),
-) -> CommandSpec:
-    """Declare a command that has subcommands. HELP comes of itself, from `help_lines`.
+def _bind_handler(spec: CommandSpec, handler: Handler) -> CommandSpec:
+    def in_cluster_mode(connection: ClientConnection, command: list[bytes]) -> Result:
+        if connection.front_end.limits.announced_mode != "cluster":
+            return "-ERR This instance has cluster support disabled"
+        return handler(connection, command)
 
-    A subcommand without a handler has one key, and is executed by its group.
-    `handler` answers the bare command; without one it has too few arguments.
+    return replace(spec, handler=in_cluster_mode if Trait.CLUSTER_MODE in spec.traits else handler)
+
+
+server_commands = Declarations(CommandSpec, _bind_handler).with_defaults
+"""Returns the decorator for a module of server commands."""
+
+
+def with_subcommands(container: CommandSpec, subcommands: Sequence[CommandSpec]) -> CommandSpec:
+    """Return a container that dispatches to these subcommands and to a generated HELP.
+
+    A subcommand without a handler has one key and is executed by that key's group.
+    The container's own handler, if any, answers the bare command.
     """
-    first = f"+{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
-    text = [first, *(f"+{line}" for line in help_lines), "+HELP", "+    Prints this help."]
-
-    def answer_help(_connection: ClientConnection, _command: list[bytes]) -> Result:
-        return list(text)
-
-    flags = ("loading", "stale")
-    help_spec = local(
-        f"{name}|HELP",
-        2,
-        answer_help,
-        "Returns helpful text about the different subcommands.",
-        since=max(since, "5.0.0"),
-        group=group,
-        flags=flags,
-        categories=categories,
-    )
+    name, handler = container.name.decode(), container.handler
+    first = f"{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
+    lines = (first, *container.help, "HELP", "    Prints this help.")
+    help_spec = CommandSpec(
+        container.name + b"|HELP", 2, ANYTIME, max(container.since, "5.0.0"),
+        "Returns helpful text about the different subcommands.", group=container.group,
+        categories=container.categories, handler=lambda *_: [f"+{line}" for line in lines],
+    )  # fmt: skip
     specs = (*subcommands, help_spec)
     by_name = {spec.name.partition(b"|")[2]: spec for spec in specs}
-    canonical = name.encode()
+    level = max(spec.level for spec in specs)
 
     def answer(connection: ClientConnection, command: list[bytes]) -> Result:
         if len(command) == 1:
-            return handler(connection, command) if handler else wrong_arity(canonical)
+            return handler(connection, command) if handler else wrong_arity(container.name)
         spec = by_name.get(command[1].upper())
         if spec is None:
             return unknown_subcommand(name, command[1])
@@ -101,24 +75,19 @@ def container(
             return _ask_group(connection, spec, command)
         return spec.handler(connection, command)
 
-    def find_keys(command: Arguments) -> Sequence[int]:
+    def find(command: Arguments) -> CommandSpec:
         spec = by_name.get(command[1].upper()) if len(command) > 1 else None
-        return () if spec is None or not spec.accepts(len(command)) else spec.key_positions(command)
+        return spec if spec is not None and spec.accepts(len(command)) else container
 
-    return CommandSpec(
-        name=canonical,
-        arity=-1 if handler else -2,
-        flags=flags if handler else (),
-        find_keys=find_keys if any(spec.first_key for spec in specs) else None,
-        handler=answer,
-        summary=summary,
-        since=since,
-        group=group,
+    has_keys = any(spec.first_key for spec in specs)
+    return replace(
+        container,
         complexity="Depends on subcommand.",
-        tips=tips,
-        categories=categories,
+        find_keys=(lambda command: find(command).key_positions(command)) if has_keys else None,
+        level=level,
+        find_level=lambda command: max(level, find(command).needed_level(command)),
+        handler=answer,
         subcommands=specs,
-        level=max(spec.level for spec in specs),
     )
 
 

@@ -6,14 +6,14 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_SHARD, VARIES
+from rafter_kv.data_commands.inspection import MEMORY_HELP
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.results import OK
-from rafter_kv.server_commands.local_command import local
+from rafter_kv.server_commands.local_command import server_commands
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
@@ -26,8 +26,13 @@ _NEVER: Final = (
 _FULL_PART: Final = 0.9
 _LOOSE_FACTOR: Final = 1.5
 _LOOSE_BYTES_MIN: Final = 256 << 20
+_TIPS: Final = (*VARIES, *EVERY_SHARD, "response_policy:special")
+
+local: Final = server_commands(group="server")
 
 
+@local(b"MEMORY|STATS", 2, (), "4.0.0", "Returns the memory that the node uses.", tips=_TIPS,
+       differs="Has no fields about hash tables and the allocator.")  # fmt: skip
 def _stats(connection: ClientConnection, _command: list[bytes]) -> Result:
     info = connection.front_end.server_info()
     used, peak, resident, _ = _sizes(info)
@@ -56,6 +61,8 @@ def _sizes(info: Mapping[str, Mapping[str, object]]) -> tuple[int, int, int, int
     return used, peak, resident, limit
 
 
+@local(b"MEMORY|DOCTOR", 2, (), "4.0.0", "Returns a report about the memory of the node.",
+       tips=_TIPS)  # fmt: skip
 def _doctor(connection: ClientConnection, _command: list[bytes]) -> Result:
     used, _, resident, limit = _sizes(connection.front_end.server_info())
     found = []
@@ -78,15 +85,19 @@ def _doctor(connection: ClientConnection, _command: list[bytes]) -> Result:
     return Verbatim(f"{text}\n".encode())
 
 
+@local(b"MEMORY|PURGE", 2, (), "4.0.0", "Accepted for compatibility.",
+       tips=(*EVERY_SHARD, *ALL_SUCCEEDED))  # fmt: skip
 def _purge(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return OK
 
 
+@local(b"MEMORY|MALLOC-STATS", 2, (), "4.0.0",
+       "Reports that allocator statistics are not available.", tips=_TIPS)  # fmt: skip
 def _malloc_stats(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return Verbatim(b"Stats not supported for the current allocator")
 
 
-HELP: Final = (
+_HELP: Final = (
     "DOCTOR",
     "    Return memory problems reports.",
     "MALLOC-STATS",
@@ -96,16 +107,4 @@ HELP: Final = (
     "STATS",
     "    Return information about the memory usage of the server.",
 )
-_TIPS: Final = (*VARIES, *EVERY_SHARD, "response_policy:special")
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    local("MEMORY|DOCTOR", 2, _doctor, "Returns a report about the memory of the node.",
-          since="4.0.0", flags=(), tips=_TIPS),
-    local("MEMORY|MALLOC-STATS", 2, _malloc_stats, "Returns that there are no such statistics.",
-          since="4.0.0", flags=(), tips=_TIPS),
-    local("MEMORY|PURGE", 2, _purge, "Accepted for compatibility.",
-          since="4.0.0", flags=(), tips=(*EVERY_SHARD, *ALL_SUCCEEDED)),
-    local("MEMORY|STATS", 2, _stats, "Returns the memory that the node uses.",
-          since="4.0.0", flags=(), tips=_TIPS,
-          differs="Has no fields about hash tables and the allocator."),
-)  # fmt: skip
+local.container(b"MEMORY", "4.0.0", "memory diagnostics", (*_HELP, *MEMORY_HELP))

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.command_spec import CommandSpec
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.declare import VARIES
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server_commands.dialogues import Dialogue, asyncio, connect_to_shard, run_as_task
-from rafter_kv.server_commands.local_command import quoted
+from rafter_kv.server_commands.local_command import quoted, server_commands
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
@@ -29,6 +29,8 @@ _LOGINS: Final = {b"AUTH": 1, b"AUTH2": 2}
 _NOT_EMPTY: Final = (
     "-ERR When using MIGRATE KEYS option, the key argument must be set to the empty string"
 )
+
+local: Final = server_commands(group="generic")
 
 
 @dataclass
@@ -155,18 +157,10 @@ async def _move(shard: Dialogue, target: _Target, key: bytes, options: _Options)
     )
 
 
+@local(b"MIGRATE", -6, ("write", "noscript", "no_multi", "movablekeys"), "2.6.0",
+       "Moves keys to another server.", "That of DUMP and DEL for each key.", positions=(3, 3, 1),
+       tips=VARIES, categories=("keyspace", "dangerous"), level=1, find_keys=_find_keys,
+       differs="Key by key, without TLS, and not in transactions or scripts: see "
+               "[migrating](migrating.md#single-keys).")  # fmt: skip
 def _begin(connection: ClientConnection, command: list[bytes]) -> Result:
     return run_as_task(connection, partial(_migrate, connection, command))
-
-
-SPECS: Final = (
-    CommandSpec(
-        name=b"MIGRATE", arity=-6, flags=("write", "noscript", "no_multi", "movablekeys"),
-        positions=(3, 3, 1), find_keys=_find_keys, handler=_begin,
-        summary="Moves keys to another server.", since="2.6.0", group="generic", level=1,
-        complexity="That of DUMP and DEL for each key.", tips=("nondeterministic_output",),
-        categories=("keyspace", "dangerous"),
-        differs="Key by key, without TLS, and not in transactions or scripts: see "
-        "[migrating](migrating.md#single-keys).",
-    ),
-)  # fmt: skip

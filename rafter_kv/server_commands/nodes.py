@@ -6,10 +6,9 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.results import SYNTAX_ERROR
-from rafter_kv.server_commands.local_command import container, local
+from rafter_kv.server_commands.local_command import ADMIN, server_commands
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
@@ -29,9 +28,20 @@ _HELP: Final = (
     "BACKUP <unix-time-milliseconds>",
     "    Record the time of a complete backup, for monitoring.",
 )
-_ADMIN: Final = ("admin", "noscript", "loading", "stale")
+
+local: Final = server_commands(group="server")
 
 
+@local(b"RAFTER.NODE|ADD", 3, ADMIN, "7.2.4",
+       "Admits a new node and returns its ID, join token and seed addresses.")  # fmt: skip
+@local(b"RAFTER.NODE|BACKUP", 3, ADMIN, "7.2.4",
+       "Records the time of a complete backup, for monitoring.")  # fmt: skip
+@local(b"RAFTER.NODE|DRAIN", -3, ADMIN, "7.2.4", "Moves all replicas of a node to others.")
+@local(b"RAFTER.NODE|SERVE", 3, ADMIN, "7.2.4", "Lets a drained node host replicas again.")
+@local(b"RAFTER.NODE|REMOVE", -3, ADMIN, "7.2.4", "Drains a node and removes it from the cluster.")
+@local(b"RAFTER.NODE|TOKEN", 3, ADMIN, "7.2.4",
+       "Returns a node's ID, join token and seed addresses.")  # fmt: skip
+@local(b"RAFTER.NODE|REPLICATION", -3, ADMIN, "7.2.4", "Sets the replication factor.")
 def _change(connection: ClientConnection, command: list[bytes]) -> Result:
     is_forced = len(command) == 4 and command[3].upper() == b"FORCE"
     if len(command) > 3 and not is_forced:
@@ -42,40 +52,13 @@ def _change(connection: ClientConnection, command: list[bytes]) -> Result:
     return PENDING
 
 
+@local(b"RAFTER.RESHARD", -2, ADMIN, "7.2.4",
+       "Moves slots between groups, or reports the progress.",
+       differs="See [resharding](resharding.md).")  # fmt: skip
 def _reshard(connection: ClientConnection, command: list[bytes]) -> Result:
     slot = connection.own_slot()
     connection.front_end.request_resharding(command[1:], slot, connection.current_position)
     return PENDING
 
 
-def _subcommand(name: str, summary: str) -> CommandSpec:
-    arity = -3 if name in ("DRAIN", "REMOVE", "REPLICATION") else 3
-    return local(f"RAFTER.NODE|{name}", arity, _change, summary, since="7.2.4", flags=_ADMIN)
-
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    container(
-        "RAFTER.NODE",
-        "A container for commands that change the nodes of the cluster.",
-        _HELP,
-        (
-            _subcommand("ADD", "Lets a new node join; returns its id, its token and whom to join."),
-            _subcommand("BACKUP", "Records the time of a complete backup, for monitoring."),
-            _subcommand("DRAIN", "Moves all replicas of a node to others."),
-            _subcommand("SERVE", "Lets a node that was drained have replicas again."),
-            _subcommand("REMOVE", "Drains a node, and takes it out of the cluster."),
-            _subcommand("TOKEN", "Returns the id of a node, its token and whom to join."),
-            _subcommand("REPLICATION", "Lets each group have this many replicas."),
-        ),
-        since="7.2.4",
-    ),
-    local(
-        "RAFTER.RESHARD",
-        -2,
-        _reshard,
-        "Moves slots between groups, or returns the progress of that.",
-        since="7.2.4",
-        flags=_ADMIN,
-        differs="See [operations](operations.md#resharding).",
-    ),
-)
+local.container(b"RAFTER.NODE", "7.2.4", "cluster membership", _HELP)

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from rafter_kv.command_spec import Access, Trait
+from rafter_kv.front_end.message_hub import CHANNEL_KINDS
+from rafter_kv.front_end.user import READ, READ_WRITE, WRITE
 from rafter_kv.resp.reply_encoding import error_text
-from rafter_kv.server_commands.key_access import key_access
 from rafter_kv.server_commands.local_command import find_subcommand
 
 if TYPE_CHECKING:
     from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.user import User
 
-_PUBLISH: Final = frozenset((b"PUBLISH", b"SPUBLISH"))
-_SUBSCRIBE: Final = frozenset((b"SUBSCRIBE", b"SSUBSCRIBE"))
+_PERMISSIONS: Final = {"": 0, "R": READ, "W": WRITE, "RW": READ_WRITE}
 
 
 class Forbidden(NamedTuple):
@@ -56,12 +57,19 @@ def _check(user: User, found: CommandSpec, command: list[bytes]) -> Forbidden | 
         )
         return Forbidden(b"command", name, text)
     if found.group == "pubsub":
-        channel = _forbidden_channel(user, found.name, command)
+        channel = _forbidden_channel(user, found, command)
         if channel is not None:
             return Forbidden(b"channel", channel, "No permissions to access a channel")
         return None
     key = _forbidden_key(user, found, command)
     return None if key is None else Forbidden(b"key", key, "No permissions to access a key")
+
+
+def key_access(spec: CommandSpec, command: list[bytes]) -> tuple[int, int]:
+    """Return the permissions that a command needs for its first key, and for the others."""
+    access = spec.access or (Access.READ if "readonly" in spec.flags else Access.READ_WRITE)
+    first, others = (access if isinstance(access, Access) else access(command)).value
+    return _PERMISSIONS[first], _PERMISSIONS[others]
 
 
 def _forbidden_key(user: User, spec: CommandSpec, command: list[bytes]) -> bytes | None:
@@ -80,13 +88,13 @@ def _forbidden_key(user: User, spec: CommandSpec, command: list[bytes]) -> bytes
     return None
 
 
-def _forbidden_channel(user: User, name: bytes, command: list[bytes]) -> bytes | None:
+def _forbidden_channel(user: User, spec: CommandSpec, command: list[bytes]) -> bytes | None:
     matches = user.matches_channel
     if matches is None:
         return None
-    if name == b"PSUBSCRIBE":
+    if spec.name == b"PSUBSCRIBE":
         return next((each for each in command[1:] if each not in user.channels), None)
-    if name in _PUBLISH:
+    if spec.name in CHANNEL_KINDS:
         return None if matches(command[1]) else command[1]
-    channels = command[1:] if name in _SUBSCRIBE else []
+    channels = command[1:] if Trait.SUBSCRIBES in spec.traits else []
     return next((each for each in channels if not matches(each)), None)

@@ -13,10 +13,9 @@ from rafter_kv.data_commands.declare import VARIES
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.dialogues import POLL_SECONDS, asyncio, is_connected, run_as_task
-from rafter_kv.server_commands.local_command import local
+from rafter_kv.server_commands.local_command import FAST, server_commands
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
@@ -27,6 +26,10 @@ _STARTED: Final = "+Background saving started"
 _IN_PROGRESS: Final = "-ERR Background save already in progress"
 _FAILED: Final = "-ERR a snapshot failed; see the log of the node"
 _LOOK_SECONDS: Final = 0.05
+_FLAGS: Final = ("admin", "noscript", "no_async_loading")
+_NO_FILE: Final = "Writes no dump.rdb: see [migrating](migrating.md#moving-out)."
+
+local: Final = server_commands(group="server")
 
 
 def _state(connection: ClientConnection) -> Mapping[str, Any]:
@@ -37,6 +40,7 @@ def _begin(connection: ClientConnection, slot: ReplySlot, position: int) -> Resu
     return connection.front_end.clients.watch.ask([BEGIN_SAVE], lambda _: _STARTED, slot, position)
 
 
+@local(b"BGSAVE", -1, _FLAGS, "1.0.0", "Starts snapshots of the node's replicas.", differs=_NO_FILE)
 def _save_in_background(connection: ClientConnection, command: list[bytes]) -> Result:
     options = [word.upper() for word in command[1:]]
     if options not in ([], [b"SCHEDULE"]):
@@ -46,6 +50,9 @@ def _save_in_background(connection: ClientConnection, command: list[bytes]) -> R
     return _begin(connection, connection.own_slot(), connection.current_position)
 
 
+@local(b"SAVE", 1, (*_FLAGS, "no_multi"), "1.0.0",
+       "Takes snapshots of the node's replicas without blocking other clients.",
+       differs=_NO_FILE)  # fmt: skip
 def _save(connection: ClientConnection, _command: list[bytes]) -> Result:
     return run_as_task(connection, partial(_save_and_wait, connection))
 
@@ -66,27 +73,16 @@ async def _save_and_wait(connection: ClientConnection) -> Result:
     return None
 
 
+@local(b"LASTSAVE", 1, FAST, "1.0.0",
+       "Returns when the last SAVE or BGSAVE succeeded, or else when the node started.",
+       tips=VARIES, categories=("admin", "dangerous"))  # fmt: skip
 def _last_save(connection: ClientConnection, _command: list[bytes]) -> Result:
     return int(_state(connection).get("rdb_last_save_time", 0))
 
 
+@local(b"BGREWRITEAOF", 1, _FLAGS, "1.0.0", "Refused: log compaction is automatic.")
 def _refuse(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return (
         "-ERR not supported: every write that was answered is on disk, and there is no dump.rdb to "
         "copy; use redis-cli --rdb"
     )
-
-
-_FLAGS: Final = ("admin", "noscript", "no_async_loading")
-_NO_FILE: Final = "Writes no dump.rdb: see [migrating](migrating.md#moving-out)."
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    local("BGREWRITEAOF", 1, _refuse, "Refused: logs are cut by themselves.", flags=_FLAGS),
-    local("BGSAVE", -1, _save_in_background, "Starts snapshots of the node's replicas.",
-          flags=_FLAGS, differs=_NO_FILE),
-    local("LASTSAVE", 1, _last_save,
-          "Returns when the last SAVE or BGSAVE succeeded, or else when the node started.",
-          tips=VARIES, categories=("admin", "dangerous")),
-    local("SAVE", 1, _save, "Takes snapshots of the node's replicas, while it serves others.",
-          flags=(*_FLAGS, "no_multi"), differs=_NO_FILE),
-)  # fmt: skip

@@ -9,11 +9,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.declare import EVERY_SHARD
 from rafter_kv.results import NOT_AN_INTEGER, NOT_POSITIVE
-from rafter_kv.server_commands.local_command import local
+from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
     from rafter_kv.results import Result
 
@@ -22,7 +22,13 @@ _AT_ONCE: Final = (
     "A write that was answered is on so many disks."
 )
 
+local: Final = server_commands(group="generic")
 
+
+@local(b"WAIT", 3, ("noscript",), "3.0.0",
+       "Returns the number of replicas that have the preceding writes.",
+       "O(N) where N is the number of groups.", tips=(*EVERY_SHARD, "response_policy:agg_min"),
+       categories=("connection",), differs=_AT_ONCE)  # fmt: skip
 def _wait(connection: ClientConnection, command: list[bytes]) -> Result:
     return wait_for_replicas(connection.front_end, command)
 
@@ -34,6 +40,10 @@ def wait_for_replicas(front_end: FrontEnd, command: list[bytes]) -> Result:
     return _refuse_timeout(command[2]) or _copies(front_end)
 
 
+@local(b"WAITAOF", 4, ("noscript",), "7.2.0",
+       "Returns the number of disks that have the preceding writes.",
+       "O(N) where N is the number of groups.", tips=(*EVERY_SHARD, "response_policy:agg_min"),
+       categories=("connection",), differs=_AT_ONCE)  # fmt: skip
 def _wait_aof(connection: ClientConnection, command: list[bytes]) -> Result:
     """WAITAOF local replicas timeout: the disks that surely have the writes before it, at once."""
     local_count, replica_count = map(parse_integer, command[1:3])
@@ -61,46 +71,10 @@ def _copies(front_end: FrontEnd) -> int:
     return min((len(group.replicas) // 2 for group in groups), default=0)
 
 
+@local(b"ROLE", 1, (*NO_SCRIPT, "fast"), "2.8.12", "Returns the role of the server: master.",
+       group="server", categories=("admin", "dangerous"),
+       differs="Always a master without replicas, because every node accepts every "
+               "command.")  # fmt: skip
 def _role(_connection: ClientConnection, _command: list[bytes]) -> Result:
     """ROLE: that of a master without replicas, as INFO tells it: any node takes any command."""
     return [b"master", 0, []]
-
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    local(
-        "WAIT",
-        3,
-        _wait,
-        "Returns the number of replicas that have the writes before it.",
-        since="3.0.0",
-        group="generic",
-        flags=("noscript",),
-        complexity="O(N) where N is the number of groups.",
-        tips=("request_policy:all_shards", "response_policy:agg_min"),
-        categories=("connection",),
-        differs=_AT_ONCE,
-    ),
-    local(
-        "WAITAOF",
-        4,
-        _wait_aof,
-        "Returns the number of disks that have the writes before it.",
-        since="7.2.0",
-        group="generic",
-        flags=("noscript",),
-        complexity="O(N) where N is the number of groups.",
-        tips=("request_policy:all_shards", "response_policy:agg_min"),
-        categories=("connection",),
-        differs=_AT_ONCE,
-    ),
-    local(
-        "ROLE",
-        1,
-        _role,
-        "Returns the role of the server: master.",
-        since="2.8.12",
-        flags=("noscript", "loading", "stale", "fast"),
-        categories=("admin", "dangerous"),
-        differs="Always that of a master without replicas: any node takes any command.",
-    ),
-)

@@ -7,7 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.command_spec import CommandSpec, Routing
+from rafter_kv.command_spec import CommandSpec, Routing, Trait
+from rafter_kv.data_commands.declare import EVERY_SHARD
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.reply_slot import (
     PENDING,
@@ -20,7 +21,7 @@ from rafter_kv.front_end.reply_slot import (
 from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.results import OK, Result
 from rafter_kv.script_requests import EFFECTS_LEVEL, FUNCTION_KIND, KILL, RUN, SCRIPT_KIND
-from rafter_kv.server_commands.local_command import container, local
+from rafter_kv.server_commands.local_command import server_commands
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -64,6 +65,12 @@ _FUNCTION_HELP: Final = (
 )
 _NOT_BUSY: Final = "-NOTBUSY No scripts in execution right now."
 
+local: Final = server_commands(
+    group="scripting",
+    tips=(*EVERY_SHARD, "response_policy:one_succeeded"),
+    differs="Works on all nodes, and also after writes, which are undone.",
+)
+
 
 def _any_true(results: list[Result]) -> Result:
     """Join arrays of 0 and 1."""
@@ -78,8 +85,8 @@ COMBINES: Final[dict[Routing, Combine]] = {
 }
 
 
-def _asking(spec: CommandSpec) -> CommandSpec:
-    """Return a subcommand that its groups execute, as one that a connection can."""
+def with_handler(spec: CommandSpec) -> CommandSpec:
+    """Give a subcommand of SCRIPT or FUNCTION a handler that sends it to the groups."""
 
     def ask(connection: ClientConnection, command: list[bytes]) -> Result:
         slot, position = connection.own_slot(), connection.current_position
@@ -112,6 +119,10 @@ def _ask_groups(
         groups.submit(group, [*command], spec.is_write, gather, part)
 
 
+@local(b"SCRIPT|KILL", 2, ("noscript", "allow_busy"), "2.6.0",
+       "Stops the scripts that have run for more than 0.1 s.")  # fmt: skip
+@local(b"FUNCTION|KILL", 2, ("noscript", "allow_busy"), "7.0.0",
+       "Stops the functions that have run for more than 0.1 s.")  # fmt: skip
 def _kill(connection: ClientConnection, command: list[bytes]) -> Result:
     """SCRIPT KILL and FUNCTION KILL: ask all leaders, past the requests that wait there."""
     front_end = connection.front_end
@@ -137,27 +148,5 @@ def _kill(connection: ClientConnection, command: list[bytes]) -> Result:
     return PENDING
 
 
-def _container(name: str, summary: str, help_lines: tuple[str, ...], since: str) -> CommandSpec:
-    prefix = f"{name}|".encode()
-    kill = local(
-        f"{name}|KILL",
-        2,
-        _kill,
-        f"Stops the {name.lower()}s that have run for more than 0.1 s.",
-        since=since,
-        group="scripting",
-        flags=("noscript", "allow_busy"),
-        tips=("request_policy:all_shards", "response_policy:one_succeeded"),
-        differs="Works on all nodes, and also after writes, which are undone.",
-    )
-    subcommands = (
-        *(_asking(spec) for spec in DATA_COMMANDS.values() if spec.name.startswith(prefix)),
-        kill,
-    )
-    return container(name, summary, help_lines, subcommands, since=since, group="scripting")
-
-
-SPECS: Final = (
-    _container("SCRIPT", "Keeps scripts.", _SCRIPT_HELP, "2.6.0"),
-    _container("FUNCTION", "Keeps libraries of functions.", _FUNCTION_HELP, "7.0.0"),
-)
+local.container(b"SCRIPT", "2.6.0", "script cache", _SCRIPT_HELP, Trait.NEEDS_CLUSTER)
+local.container(b"FUNCTION", "7.0.0", "function library", _FUNCTION_HELP, Trait.NEEDS_CLUSTER)

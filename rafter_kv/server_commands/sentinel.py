@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.results import NO_ARRAY
-from rafter_kv.server_commands.local_command import container, local
+from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -14,21 +14,7 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.sentinel_view import SentinelNode, SentinelView
     from rafter_kv.results import Result
 
-_SUBCOMMANDS: Final = (
-    ("CKQUORUM", 3, "Checks that a majority of the nodes is ready."),
-    ("GET-MASTER-ADDR-BY-NAME", 3, "Returns the address that clients should connect to."),
-    ("MASTER", 3, "Returns the state of the master."),
-    ("MASTERS", 2, "Returns a list with the state of the master."),
-    ("MYID", 2, "Returns the ID of this node."),
-    ("REPLICAS", 3, "Returns an empty list: every node accepts writes."),
-    ("SENTINELS", 3, "Returns the other nodes that are ready."),
-    ("SLAVES", 3, "An alias of SENTINEL REPLICAS."),
-)
-HELP: Final = tuple(
-    line
-    for name, arity, summary in _SUBCOMMANDS
-    for line in (f"{name} <master-name>" if arity == 3 else name, f"    {summary}")
-)
+local: Final = server_commands(group="server", categories=("connection",))
 
 
 def sentinel_reply(view: SentinelView, command: list[bytes], *, is_dedicated: bool) -> Result:
@@ -95,25 +81,26 @@ def _check_quorum(view: SentinelView) -> str:
     )
 
 
+@local(b"SENTINEL|CKQUORUM", 3, NO_SCRIPT, "2.8.4", "Checks that a majority of the nodes is ready.")
+@local(b"SENTINEL|GET-MASTER-ADDR-BY-NAME", 3, NO_SCRIPT, "2.8.4",
+       "Returns the address that clients should connect to.")  # fmt: skip
+@local(b"SENTINEL|MASTER", 3, NO_SCRIPT, "2.8.4", "Returns the state of the master.")
+@local(b"SENTINEL|MASTERS", 2, NO_SCRIPT, "2.8.4", "Returns a list with the state of the master.")
+@local(b"SENTINEL|MYID", 2, NO_SCRIPT, "2.8.4", "Returns the ID of this node.")
+@local(b"SENTINEL|REPLICAS", 3, NO_SCRIPT, "2.8.4",
+       "Returns an empty list: every node accepts writes.")  # fmt: skip
+@local(b"SENTINEL|SENTINELS", 3, NO_SCRIPT, "2.8.4", "Returns the other nodes that are ready.")
+@local(b"SENTINEL|SLAVES", 3, NO_SCRIPT, "2.8.4", "Deprecated alias of SENTINEL REPLICAS.")
 def _answer(connection: ClientConnection, command: list[bytes]) -> Result:
     return sentinel_reply(connection.front_end.clients.sentinel, command, is_dedicated=False)
 
 
-SENTINEL: Final = container(
-    "SENTINEL",
-    "A container for Redis Sentinel commands.",
-    HELP,
-    tuple(
-        local(
-            f"SENTINEL|{name}",
-            arity,
-            _answer,
-            summary,
-            since="2.8.4",
-            flags=("noscript", "loading", "stale"),
-            categories=("connection",),
-        )
-        for name, arity, summary in _SUBCOMMANDS
-    ),
-    since="2.8.4",
+HELP: Final = tuple(
+    line
+    for spec in reversed(local.specs)
+    for line in (
+        spec.name.decode().partition("|")[2] + (" <master-name>" if spec.arity == 3 else ""),
+        f"    {spec.summary}",
+    )
 )
+local.container(b"SENTINEL", "2.8.4", "Redis Sentinel", HELP)

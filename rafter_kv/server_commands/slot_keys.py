@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
+from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import parse_integer
+from rafter_kv.data_commands.declare import VARIES
 from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.results import NOT_AN_INTEGER
+from rafter_kv.server_commands.local_command import server_commands
 from rafter_kv.server_commands.slot_walk import SlotWalk
 from rafter_kv.slots import SLOT_COUNT
 
@@ -15,7 +18,15 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
+local: Final = server_commands(
+    group="cluster",
+    complexity="O(N) where N is the number of keys in the slot's group",
+    traits=Trait.CLUSTER_MODE,
+    differs="Takes as long as `KEYS` for one group.",
+)
 
+
+@local(b"CLUSTER|COUNTKEYSINSLOT", 3, ("stale",), "3.0.0", "Counts the keys in a slot.")
 def count_keys(connection: ClientConnection, command: list[bytes]) -> Result:
     """CLUSTER COUNTKEYSINSLOT slot."""
     number = parse_integer(command[2])
@@ -26,6 +37,7 @@ def count_keys(connection: ClientConnection, command: list[bytes]) -> Result:
     return _Search(connection, number, None).begin()
 
 
+@local(b"CLUSTER|GETKEYSINSLOT", 4, ("stale",), "3.0.0", "Returns keys of a slot.", tips=VARIES)
 def list_keys(connection: ClientConnection, command: list[bytes]) -> Result:
     """CLUSTER GETKEYSINSLOT slot count."""
     number, count = parse_integer(command[2]), parse_integer(command[3])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.declare import ALL_SUCCEEDED, SUMMED, VARIES
+from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_NODE, SUMMED, VARIES
 from rafter_kv.front_end.command_watch import (
     FORGET_SLOW_COMMANDS,
     SLOW_COMMANDS,
@@ -14,17 +14,23 @@ from rafter_kv.front_end.command_watch import (
 from rafter_kv.front_end.slow_log import SlowCommand
 from rafter_kv.results import OK, unfit_subcommand
 from rafter_kv.server_commands.every_shard import ask_shards
-from rafter_kv.server_commands.local_command import container, local
+from rafter_kv.server_commands.local_command import server_commands
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
 
 _ENTRIES: Final = 10
 """What SLOWLOG GET returns if it is not told how many."""
+_FLAGS: Final = ("admin", "loading", "stale")
+
+local: Final = server_commands(group="server")
 
 
+@local(b"SLOWLOG|GET", -2, _FLAGS, "2.2.12", "Returns the slow log's entries.",
+       "O(N) where N is the number of entries returned", tips=(*EVERY_NODE, *VARIES),
+       differs="Covers one node, and times a command from arrival to reply: see "
+               "[monitoring](monitoring.md#slow-commands).")  # fmt: skip
 def _get(connection: ClientConnection, command: list[bytes]) -> Result:
     if len(command) > 3:
         return unfit_subcommand("SLOWLOG", command[1])
@@ -51,10 +57,15 @@ def _entry(entry: SlowCommand) -> Result:
     ]
 
 
+@local(b"SLOWLOG|LEN", 2, _FLAGS, "2.2.12", "Returns the number of entries in the slow log.",
+       tips=(*EVERY_NODE, *SUMMED, *VARIES))  # fmt: skip
 def _len(connection: ClientConnection, _command: list[bytes]) -> Result:
     return ask_shards(connection, [SLOW_COMMANDS_COUNT], sum)
 
 
+@local(b"SLOWLOG|RESET", 2, _FLAGS, "2.2.12", "Clears all entries from the slow log.",
+       "O(N) where N is the number of entries in the slowlog",
+       tips=(*EVERY_NODE, *ALL_SUCCEEDED))  # fmt: skip
 def _reset(connection: ClientConnection, _command: list[bytes]) -> Result:
     return ask_shards(connection, [FORGET_SLOW_COMMANDS], lambda _answers: OK)
 
@@ -70,47 +81,4 @@ _HELP: Final = (
     "RESET",
     "    Reset the slowlog.",
 )
-_FLAGS: Final = ("admin", "loading", "stale")
-_EVERY_NODE: Final = ("request_policy:all_nodes",)
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    container(
-        "SLOWLOG",
-        "A container for slow log commands.",
-        _HELP,
-        (
-            local(
-                "SLOWLOG|GET",
-                -2,
-                _get,
-                "Returns the slow log's entries.",
-                since="2.2.12",
-                flags=_FLAGS,
-                complexity="O(N) where N is the number of entries returned",
-                tips=(*_EVERY_NODE, *VARIES),
-                differs="Of the node that is asked. The time of a command is that from its arrival "
-                "to its reply: see [operations](operations.md#slow-commands).",
-            ),
-            local(
-                "SLOWLOG|LEN",
-                2,
-                _len,
-                "Returns the number of entries in the slow log.",
-                since="2.2.12",
-                flags=_FLAGS,
-                tips=(*_EVERY_NODE, *SUMMED, *VARIES),
-            ),
-            local(
-                "SLOWLOG|RESET",
-                2,
-                _reset,
-                "Clears all entries from the slow log.",
-                since="2.2.12",
-                flags=_FLAGS,
-                complexity="O(N) where N is the number of entries in the slowlog",
-                tips=(*_EVERY_NODE, *ALL_SUCCEEDED),
-            ),
-        ),
-        since="2.2.12",
-    ),
-)
+local.container(b"SLOWLOG", "2.2.12", "slow log", _HELP)

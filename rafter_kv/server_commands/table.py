@@ -1,20 +1,23 @@
-"""The tables of commands by name: all, and those that a connection answers itself."""
+"""All commands that clients can send, collected from their declarations."""
 
 from typing import Final
 
-from rafter_kv.command_spec import CommandSpec
-from rafter_kv.data_commands.event_scope import EVENTS
-from rafter_kv.data_commands.evicting import EVICT
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.command_spec import CommandSpec, Trait
+from rafter_kv.data_commands.table import DATA_SPECS
 from rafter_kv.server_commands import (
+    authentication,
+    client_kill,
+    client_pause,
+    client_reply,
     cluster,
+    command,
     configuration,
     connection,
-    data_containers,
     full_sync,
     images,
     info,
     latency,
+    memory,
     migrate,
     monitor,
     nodes,
@@ -23,41 +26,43 @@ from rafter_kv.server_commands import (
     replication,
     scripts,
     sentinel,
+    slot_keys,
     slow_log,
+    tracking,
     transactions,
+    user_changes,
+    users,
 )
-from rafter_kv.server_commands.command import declare_command
-from rafter_kv.server_commands.users import declare_users
+from rafter_kv.server_commands.local_command import REGISTRY, with_subcommands
 
-COMMANDS: Final[dict[bytes, CommandSpec]] = {
-    name: spec
-    for name, spec in DATA_COMMANDS.items()
-    if b"|" not in name and name not in (EVENTS, EVICT)
-}
+_MODULES: Final = (
+    authentication, client_kill, client_pause, client_reply, cluster, command, configuration,
+    connection, full_sync, images, info, latency, memory, migrate, monitor, nodes, persistence,
+    pubsub, replication, scripts, sentinel, slot_keys, slow_log, tracking, transactions,
+    user_changes, users,
+)  # fmt: skip
+_SPECS: Final[list[CommandSpec]] = sorted(
+    [*DATA_SPECS, *(spec for each in _MODULES for spec in each.local.specs)],
+    key=lambda spec: spec.name,
+)
 
-SERVER_COMMANDS: Final[dict[bytes, CommandSpec]] = {
-    spec.name: spec
-    for spec in (
-        *connection.SPECS,
-        *data_containers.SPECS,
-        *info.SPECS,
-        *images.SPECS,
-        *configuration.SPECS,
-        *cluster.SPECS,
-        declare_command(COMMANDS),
-        *transactions.SPECS,
-        *pubsub.SPECS,
-        *replication.SPECS,
-        *scripts.SPECS,
-        declare_users(COMMANDS),
-        *slow_log.SPECS,
-        *persistence.SPECS,
-        *full_sync.SPECS,
-        *migrate.SPECS,
-        *latency.SPECS,
-        *monitor.SPECS,
-        *nodes.SPECS,
-        sentinel.SENTINEL,
-    )
-}
-COMMANDS.update(SERVER_COMMANDS)
+
+def _subcommands(container: CommandSpec) -> list[CommandSpec]:
+    return [
+        scripts.with_handler(spec) if spec.routing in scripts.COMBINES else spec
+        for spec in _SPECS
+        if spec.name.startswith(container.name + b"|")
+    ]
+
+
+COMMANDS: Final = REGISTRY
+COMMANDS.update(
+    (spec.name, with_subcommands(spec, _subcommands(spec)) if spec.help else spec)
+    for spec in _SPECS
+    if b"|" not in spec.name and Trait.INTERNAL not in spec.traits
+)
+
+
+def commands_with(traits: Trait) -> frozenset[bytes]:
+    """Return the names of the commands that have any of the traits."""
+    return frozenset(name for name, spec in COMMANDS.items() if spec.traits & traits)

@@ -10,10 +10,9 @@ from rafter_kv.front_end.cluster_settings import reply_later
 from rafter_kv.front_end.redirect import LocalRedirect, Redirect
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR
-from rafter_kv.server_commands.local_command import local, quoted
+from rafter_kv.server_commands.local_command import NO_SCRIPT, quoted, server_commands
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.front_end.user_list import Finish
     from rafter_kv.results import Result
@@ -26,7 +25,11 @@ _NO_REPLICAS: Final = (
     "-ERR tracking needs a node that has a replica of every group, and this one has not"
 )
 
+local: Final = server_commands(group="connection")
 
+
+@local(b"CLIENT|TRACKING", -3, NO_SCRIPT, "6.0.0", "Turns client-side caching on or off.",
+       differs="The target of `REDIRECT` must be connected to the same node.")  # fmt: skip
 def _tracking(connection: ClientConnection, command: list[bytes]) -> Result:
     switch = command[2].lower()
     if switch not in (b"on", b"off"):
@@ -131,6 +134,8 @@ def _refuse(present: ClientTracking | None, wanted: ClientTracking) -> str | Non
     return None
 
 
+@local(b"CLIENT|CACHING", 3, NO_SCRIPT, "6.0.0",
+       "Sets whether the next command's keys are tracked.")  # fmt: skip
 def _caching(connection: ClientConnection, command: list[bytes]) -> Result:
     tracking = connection.tracking
     if tracking is None or not tracking.mode:
@@ -150,10 +155,12 @@ def _caching(connection: ClientConnection, command: list[bytes]) -> Result:
     return OK
 
 
+@local(b"CLIENT|GETREDIR", 2, NO_SCRIPT, "6.0.0", "Returns the target of invalidations.")
 def _getredir(connection: ClientConnection, _command: list[bytes]) -> Result:
     return -1 if connection.tracking is None else connection.tracking.redirect_id
 
 
+@local(b"CLIENT|TRACKINGINFO", 2, NO_SCRIPT, "6.2.0", "Returns the client-side caching settings.")
 def _trackinginfo(connection: ClientConnection, command: list[bytes]) -> Result:
     tracking = connection.tracking
     flags: list[Result] = []
@@ -186,17 +193,3 @@ HELP: Final = (
     "TRACKINGINFO",
     "    Report tracking status for the current connection.",
 )
-_GROUP: Final = "connection"
-_FLAGS: Final = ("noscript", "loading", "stale")
-
-SPECS: Final[tuple[CommandSpec, ...]] = (
-    local("CLIENT|CACHING", 3, _caching, "Tells whether the next command's keys are tracked.",
-          since="6.0.0", group=_GROUP, flags=_FLAGS),
-    local("CLIENT|GETREDIR", 2, _getredir, "Returns the target of invalidations.",
-          since="6.0.0", group=_GROUP, flags=_FLAGS),
-    local("CLIENT|TRACKING", -3, _tracking, "Has the client told when keys change.",
-          since="6.0.0", group=_GROUP, flags=_FLAGS,
-        differs="The target of `REDIRECT` must be connected to the same node."),
-    local("CLIENT|TRACKINGINFO", 2, _trackinginfo, "Returns how keys are tracked.",
-          since="6.2.0", group=_GROUP, flags=_FLAGS),
-)  # fmt: skip

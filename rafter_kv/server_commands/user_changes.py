@@ -6,20 +6,15 @@ Below feature level 2 they change those of one node, on all its shards.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.front_end.cluster_settings import replicated_settings, reply_later
 from rafter_kv.front_end.command_watch import LOAD_USERS, SAVE_USERS, USE_USERS
 from rafter_kv.front_end.user import DEFAULT_USER
 from rafter_kv.front_end.user_list import EditUsers
 from rafter_kv.results import OK, CommandError
-from rafter_kv.server_commands.local_command import quoted
-from rafter_kv.server_commands.user_rules import (
-    RulesError,
-    edited_line,
-    lines_of,
-    parse_users,
-)
+from rafter_kv.server_commands.local_command import ADMIN, REGISTRY, quoted, server_commands
+from rafter_kv.server_commands.user_rules import RulesError, edited_line, lines_of, parse_users
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -28,36 +23,36 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
     from rafter_kv.server_commands.command import Commands
 
+local: Final = server_commands(group="server")
 
-class UserChanges:
-    """Answers the commands that change users, whose rules are about `commands`."""
 
-    def __init__(self, commands: Commands) -> None:
-        self._commands = commands
+@local(b"ACL|SETUSER", -3, ADMIN, "6.0.0", "Creates or modifies a user.",
+       differs="Is durable, and applies to all nodes: see [users](users.md).")  # fmt: skip
+def _set_user(connection: ClientConnection, command: list[bytes]) -> Result:
+    """ACL SETUSER name [rule …]: change a user, or make one who may do nothing else."""
+    name, rules = command[2], command[3:]
+    if name == DEFAULT_USER and replicated_settings(connection) is None:
+        return "-ERR The 'default' user may do everything, with the password of the server"
+    if not name or name.split() != [name] or b"\0" in name:
+        return "-ERR Usernames can't contain spaces or null characters"
 
-    def set_user(self, connection: ClientConnection, command: list[bytes]) -> Result:
-        """ACL SETUSER name [rule …]: change a user, or make one who may do nothing else."""
-        name, rules = command[2], command[3:]
-        if name == DEFAULT_USER and replicated_settings(connection) is None:
-            return "-ERR The 'default' user may do everything, with the password of the server"
-        if not name or name.split() != [name] or b"\0" in name:
-            return "-ERR Usernames can't contain spaces or null characters"
+    def edit(users: Mapping[bytes, bytes]) -> tuple[dict[bytes, bytes], Result]:
+        try:
+            return {name: edited_line(name, users.get(name, b""), rules, REGISTRY)}, OK
+        except RulesError as error:
+            raise CommandError(_refusal(error)) from None
 
-        def edit(users: Mapping[bytes, bytes]) -> tuple[dict[bytes, bytes], Result]:
-            try:
-                return {name: edited_line(name, users.get(name, b""), rules, self._commands)}, OK
-            except RulesError as error:
-                raise CommandError(_refusal(error)) from None
+    return _change(connection, edit)
 
-        return _change(connection, edit)
 
-    def delete_users(self, connection: ClientConnection, command: list[bytes]) -> Result:
-        """ACL DELUSER name …: remove users, and close their connections."""
-        names = command[2:]
-        if DEFAULT_USER in names:
-            return "-ERR The 'default' user cannot be removed"
-        deleted = dict.fromkeys(names, b"")
-        return _change(connection, lambda users: (deleted, len(users.keys() & deleted)))
+@local(b"ACL|DELUSER", -3, ADMIN, "6.0.0", "Removes users, and closes their connections.")
+def _delete_users(connection: ClientConnection, command: list[bytes]) -> Result:
+    """ACL DELUSER name …: remove users, and close their connections."""
+    names = command[2:]
+    if DEFAULT_USER in names:
+        return "-ERR The 'default' user cannot be removed"
+    deleted = dict.fromkeys(names, b"")
+    return _change(connection, lambda users: (deleted, len(users.keys() & deleted)))
 
 
 def _refusal(error: RulesError) -> str:
@@ -89,6 +84,7 @@ def use_list(clients: ClientRegistry, commands: Commands, *, keeps_changed: bool
     clients.use_users(parse_users(clients.user_list.read(), commands), keeps_changed)
 
 
+@local(b"ACL|LOAD", 2, ADMIN, "6.0.0", "Replaces all users with those in this node's ACL file.")
 def load_users(connection: ClientConnection, _command: list[bytes]) -> Result:
     """ACL LOAD: read the file again, and close the connections of users that it changes."""
     if cluster := replicated_settings(connection):
@@ -97,6 +93,7 @@ def load_users(connection: ClientConnection, _command: list[bytes]) -> Result:
     return _use(connection, OK, keeps_changed=False) if error is None else f"-ERR {error}"
 
 
+@local(b"ACL|SAVE", 2, ADMIN, "6.0.0", "Writes the users to this node's ACL file.")
 def save_users(connection: ClientConnection, _command: list[bytes]) -> Result:
     """ACL SAVE: write the users into their file."""
     if cluster := replicated_settings(connection):

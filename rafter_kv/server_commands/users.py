@@ -6,6 +6,7 @@ import time
 from secrets import token_hex
 from typing import TYPE_CHECKING, Any, Final
 
+from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.front_end.command_watch import FORGET_REFUSALS, REFUSALS
 from rafter_kv.front_end.refusal_log import Refusal
@@ -16,27 +17,29 @@ from rafter_kv.server_commands.command import CATEGORIES, categories_of, find
 from rafter_kv.server_commands.every_shard import ask_shards
 from rafter_kv.server_commands.listed_users import ListedUsers
 from rafter_kv.server_commands.local_command import (
-    container,
+    ADMIN,
+    NO_SCRIPT,
+    REGISTRY,
     find_subcommand,
-    local,
     quoted,
+    server_commands,
 )
 from rafter_kv.server_commands.permissions import why_forbidden
-from rafter_kv.server_commands.user_changes import UserChanges, load_users, save_users
 from rafter_kv.server_commands.user_rules import described, flags_of
 
 if TYPE_CHECKING:
-    from rafter_kv.command_spec import CommandSpec, Handler
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.results import Result
-    from rafter_kv.server_commands.command import Commands
 
 _LOG_ENTRIES: Final = 10
 """What ACL LOG returns if it is not told how many."""
 _SECRET_BITS: Final = 256
 _SECRET_BITS_MAX: Final = 4096
 
+local: Final = server_commands(group="server")
 
+
+@local(b"ACL|WHOAMI", 2, NO_SCRIPT, "6.0.0", "Returns the user of the connection.")
 def _whoami(connection: ClientConnection, _command: list[bytes]) -> Result:
     return connection.user.name
 
@@ -53,10 +56,13 @@ def _find(connection: ClientConnection, name: bytes) -> User | None:
     return _default(connection) if name == DEFAULT_USER else users.get(name)
 
 
+@local(b"ACL|USERS", 2, ADMIN, "6.0.0", "Lists all users.")
 def _users(connection: ClientConnection, _command: list[bytes]) -> Result:
     return [*sorted({*connection.front_end.clients.users, DEFAULT_USER})]
 
 
+@local(b"ACL|LIST", 2, ADMIN, "6.0.0", "Lists all users with their ACL rules.",
+       differs="Does not show the password of the default user.")  # fmt: skip
 def _list(connection: ClientConnection, _command: list[bytes]) -> Result:
     users = connection.front_end.clients.users
     if isinstance(users, ListedUsers):
@@ -67,6 +73,8 @@ def _list(connection: ClientConnection, _command: list[bytes]) -> Result:
     return [lines[name] for name in sorted(lines)]
 
 
+@local(b"ACL|GETUSER", 3, ADMIN, "6.0.0", "Returns the ACL rules of a user.",
+       differs="Does not show the password of the default user.")  # fmt: skip
 def _get_user(connection: ClientConnection, command: list[bytes]) -> Result:
     user = _find(connection, command[2])
     if user is None:
@@ -87,6 +95,7 @@ def _permissions(user: User) -> dict[Result, Result]:
     }
 
 
+@local(b"ACL|GENPASS", -2, NO_SCRIPT, "6.0.0", "Returns a random password.")
 def _generate_password(_connection: ClientConnection, command: list[bytes]) -> Result:
     if len(command) > 3:
         return unfit_subcommand("ACL", command[1])
@@ -102,6 +111,7 @@ def _generate_password(_connection: ClientConnection, command: list[bytes]) -> R
     return token_hex(digits)[:digits].encode()
 
 
+@local(b"ACL|LOG", -2, ADMIN, "6.0.0", "Returns recent ACL denials.")
 def _log(connection: ClientConnection, command: list[bytes]) -> Result:
     """ACL LOG [count | RESET]: what clients were refused, the last first."""
     if len(command) > 3:
@@ -136,39 +146,36 @@ def _entry(entry: Refusal, now_ms: int) -> Result:
     }
 
 
-class _Answers:
-    """Answers what is about the categories of commands."""
+@local(b"ACL|CAT", -2, NO_SCRIPT, "6.0.0", "Lists the categories, or commands of one.")
+def _list_categories(_connection: ClientConnection, command: list[bytes]) -> Result:
+    if len(command) > 3:
+        return unfit_subcommand("ACL", command[1])
+    if len(command) == 2:
+        return [category.encode() for category in CATEGORIES]
+    category = command[2].lower().decode("utf-8", "replace")
+    if category not in CATEGORIES:
+        return f"-ERR Unknown category '{quoted(command[2])}'"
+    specs = [part for spec in REGISTRY.values() for part in (spec, *spec.subcommands)]
+    return [spec.name.lower() for spec in specs if category in categories_of(spec)]
 
-    def __init__(self, commands: Commands) -> None:
-        self._commands = commands
 
-    def list_categories(self, _connection: ClientConnection, command: list[bytes]) -> Result:
-        if len(command) > 3:
-            return unfit_subcommand("ACL", command[1])
-        if len(command) == 2:
-            return [category.encode() for category in CATEGORIES]
-        category = command[2].lower().decode("utf-8", "replace")
-        if category not in CATEGORIES:
-            return f"-ERR Unknown category '{quoted(command[2])}'"
-        specs = [part for spec in self._commands.values() for part in (spec, *spec.subcommands)]
-        return [spec.name.lower() for spec in specs if category in categories_of(spec)]
-
-    def dry_run(self, connection: ClientConnection, command: list[bytes]) -> Result:
-        """ACL DRYRUN user command …: whether that would be allowed, and has a right form."""
-        user = _find(connection, command[2])
-        if user is None:
-            return f"-ERR User '{quoted(command[2])}' not found"
-        inner = command[3:]
-        spec = None if b"|" in inner[0] else find(self._commands, inner[0])
-        found = None if spec is None else find_subcommand(spec, inner)
-        if spec is None:
-            return f"-ERR Command '{quoted(inner[0])}' not found"
-        if isinstance(found, str):
-            return found
-        if not spec.accepts(len(inner)):
-            return wrong_arity(spec.name)
-        forbidden = why_forbidden(user, spec, inner)
-        return OK if forbidden is None else forbidden.text.encode("utf-8", "surrogateescape")
+@local(b"ACL|DRYRUN", -4, ADMIN, "7.0.0", "Checks whether a user may execute a command.")
+def _dry_run(connection: ClientConnection, command: list[bytes]) -> Result:
+    """ACL DRYRUN user command …: whether that would be allowed, and has a right form."""
+    user = _find(connection, command[2])
+    if user is None:
+        return f"-ERR User '{quoted(command[2])}' not found"
+    inner = command[3:]
+    spec = None if b"|" in inner[0] else find(REGISTRY, inner[0])
+    found = None if spec is None else find_subcommand(spec, inner)
+    if spec is None:
+        return f"-ERR Command '{quoted(inner[0])}' not found"
+    if isinstance(found, str):
+        return found
+    if not spec.accepts(len(inner)):
+        return wrong_arity(spec.name)
+    forbidden = why_forbidden(user, spec, inner)
+    return OK if forbidden is None else forbidden.text.encode("utf-8", "surrogateescape")
 
 
 _HELP: Final = (
@@ -199,51 +206,4 @@ _HELP: Final = (
     "WHOAMI",
     "    Return the current connection username.",
 )
-_SETUSER_DIFFERS: Final = "Is durable, and applies to all nodes: see [users](users.md)."
-_ANYBODY: Final = ("noscript", "loading", "stale")
-_ADMIN: Final = ("admin", *_ANYBODY)
-
-
-def _part(
-    name: str,
-    arity: int,
-    handler: Handler,
-    summary: str,
-    flags: tuple[str, ...] = _ADMIN,
-    since: str = "6.0.0",
-    differs: str = "",
-) -> CommandSpec:
-    return local(
-        f"ACL|{name}", arity, handler, summary, since=since, flags=flags, differs=differs
-    )  # fmt: skip
-
-
-def declare_users(commands: Commands) -> CommandSpec:
-    """Declare ACL. It knows `commands`, to which others may be added later."""
-    answers, changes = _Answers(commands), UserChanges(commands)
-    return container(
-        "ACL",
-        "A container for commands about users.",
-        _HELP,
-        (
-            _part("CAT", -2, answers.list_categories, "Lists the categories, or commands of one.",
-                  _ANYBODY),
-            _part("DELUSER", -3, changes.delete_users,
-                  "Removes users, and closes their connections."),
-            _part("DRYRUN", -4, answers.dry_run, "Tells whether a user may execute a command.",
-                  since="7.0.0"),
-            _part("GENPASS", -2, _generate_password, "Returns a random password.", _ANYBODY),
-            _part("GETUSER", 3, _get_user, "Returns what a user may do.",
-                  differs="Does not show the password of the default user."),
-            _part("LIST", 2, _list, "Lists all users with what they may do.",
-                  differs="Does not show the password of the default user."),
-            _part("LOAD", 2, load_users, "Replaces the users by those of this node's file."),
-            _part("LOG", -2, _log, "Returns what clients were refused."),
-            _part("SAVE", 2, save_users, "Writes the users into this node's file."),
-            _part("SETUSER", -3, changes.set_user, "Makes or changes a user.",
-                  differs=_SETUSER_DIFFERS),
-            _part("USERS", 2, _users, "Lists all users."),
-            _part("WHOAMI", 2, _whoami, "Returns the user of the connection.", _ANYBODY),
-        ),
-        since="6.0.0",
-    )  # fmt: skip
+local.container(b"ACL", "6.0.0", "access control", _HELP, Trait.NEEDS_CLUSTER)

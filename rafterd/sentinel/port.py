@@ -26,7 +26,7 @@ from rafter_kv.server_commands.local_command import (
     unknown_command,
     unknown_subcommand,
 )
-from rafter_kv.server_commands.sentinel import HELP, SENTINEL, sentinel_reply
+from rafter_kv.server_commands.sentinel import HELP, sentinel_reply
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.version import REDIS_VERSION
 
@@ -224,7 +224,7 @@ class _Connection(asyncio.Protocol):
         return Verbatim(text.encode())
 
     def sentinel(self, command: list[bytes]) -> Result:
-        spec = find_subcommand(SENTINEL, command)
+        spec = find_subcommand(COMMANDS[b"SENTINEL"], command)
         if isinstance(spec, str):
             return spec
         if spec.name == b"SENTINEL|HELP":

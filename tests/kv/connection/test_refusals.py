@@ -1,11 +1,6 @@
 """What a connection makes of refusals is in test_connection.py."""
 
-from rafter_kv.connection.refusals import (
-    answer_unroutable,
-    needed_level,
-    refuse_long_keys,
-    take_paused,
-)
+from rafter_kv.connection.refusals import answer_unroutable, refuse_long_keys, take_paused
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.client_pause import ClientPause
 from rafter_kv.resp.marked_values import RefusedCommand
@@ -22,7 +17,7 @@ def executable(commands: list[list[bytes]]) -> list[bytes]:
 def test_conditions_on_values_need_a_level_and_other_options_do_not() -> None:
     spec = DATA_COMMANDS[b"SET"]
     for options, level in (([], 0), ([b"NX"], 0), ([b"ifeq", b"a"], 1), ([b"EX", b"IFEQ"], 0)):
-        assert needed_level([b"set", b"key", b"value", *options], spec) == level
+        assert spec.needed_level([b"set", b"key", b"value", *options]) == level
 
 
 def test_keys_over_the_limit_are_refused_wherever_they_stand() -> None:

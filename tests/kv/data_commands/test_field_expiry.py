@@ -9,7 +9,7 @@ from rafter_kv.data_commands import field_expiry
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.user import READ
 from rafter_kv.resp.reply_encoding import encode
-from rafter_kv.server_commands.key_access import key_access
+from rafter_kv.server_commands.permissions import key_access
 from rafter_kv.state.event_sink import EventSink
 from tests.differential.replies import are_alike
 from tests.kv.migration.kit import Group

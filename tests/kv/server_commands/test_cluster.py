@@ -3,7 +3,7 @@ import redis
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.front_end.topology import ClusterView, GroupView, NodeView, shard_identity
 from rafter_kv.results import Result
-from rafter_kv.server_commands.table import SERVER_COMMANDS
+from rafter_kv.server_commands.table import COMMANDS
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 
 VIEW = ClusterView(
@@ -34,7 +34,7 @@ class FrontEnd(FakeFrontEnd):
 def ask(*arguments: bytes, view: ClusterView = VIEW, is_shared: bool = False) -> Result:
     front_end = FrontEnd()
     front_end.view = view
-    handler = SERVER_COMMANDS[b"CLUSTER"].handler
+    handler = COMMANDS[b"CLUSTER"].handler
     assert handler is not None
     return handler(RespConnection(front_end, not is_shared), [b"CLUSTER", *arguments])
 

@@ -8,13 +8,13 @@ from rafter_kv.connection.connection import RespConnection
 from rafter_kv.data_commands import field_expiry
 from rafter_kv.results import Result
 from rafter_kv.server_commands.command import describe, find
-from rafter_kv.server_commands.table import COMMANDS, SERVER_COMMANDS
+from rafter_kv.server_commands.table import COMMANDS
 from tests.kv.fake_front_end import FakeFrontEnd
 from tests.kv.redis_comparison import MISSING, MISSING_REASON, running_redis
 
 
 def ask(*arguments: bytes) -> Result:
-    handler = SERVER_COMMANDS[b"COMMAND"].handler
+    handler = COMMANDS[b"COMMAND"].handler
     assert handler is not None
     return handler(RespConnection(FakeFrontEnd()), [b"COMMAND", *arguments])
 

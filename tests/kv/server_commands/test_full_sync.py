@@ -1,13 +1,13 @@
 """Transfers from real clusters are in tests/cluster/test_moving.py."""
 
 from rafter_kv.server_commands.command import categories_of
-from rafter_kv.server_commands.full_sync import SPECS
+from rafter_kv.server_commands.full_sync import local
 from tests.kv.fake_front_end import serving
 from tests.kv.raw_client import RawClient
 
 
 def test_the_commands_have_the_acl_categories_of_redis() -> None:
-    assert [{*categories_of(spec)} for spec in SPECS] == [{"admin", "slow", "dangerous"}] * 3
+    assert [{*categories_of(spec)} for spec in local.specs] == [{"admin", "slow", "dangerous"}] * 3
 
 
 def test_replicas_and_filters_are_refused() -> None:

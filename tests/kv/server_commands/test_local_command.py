@@ -1,12 +1,12 @@
+from rafter_kv.command_spec import CommandSpec
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.front_end.front_end import ClientConnection
 from rafter_kv.results import Result
 from rafter_kv.server_commands.local_command import (
-    container,
-    local,
     quoted,
     unknown_command,
     unknown_subcommand,
+    with_subcommands,
 )
 from tests.kv.fake_front_end import FakeFrontEnd
 
@@ -15,8 +15,9 @@ def _answer(_connection: ClientConnection, command: list[bytes]) -> Result:
     return len(command)
 
 
-SPEC = container(
-    "BOX", "A box.", ("PART <x>", "    Does it."), (local("BOX|PART", 3, _answer, ""),)
+SPEC = with_subcommands(
+    CommandSpec(b"BOX", -2, help=("PART <x>", "    Does it.")),
+    [CommandSpec(b"BOX|PART", 3, handler=_answer)],
 )
 
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from rafter_kv.connection.shown_commands import without_secrets
 from rafter_kv.server_commands.command import categories_of
-from rafter_kv.server_commands.migrate import SPECS
+from rafter_kv.server_commands.migrate import local
 from tests.kv.fake_front_end import serving
 from tests.kv.raw_client import RawClient
 from tests.kv.rdb.test_payload import with_redis
@@ -13,9 +13,9 @@ from tests.kv.redis_comparison import running_redis_port
 
 def test_acls_and_logs_see_keys_and_no_passwords() -> None:
     command = b"MIGRATE host 1  0 5 AUTH2 keys secret KEYS a b".split(b" ")
-    assert SPECS[0].keys(command) == [b"a", b"b"]
+    assert local.specs[0].keys(command) == [b"a", b"b"]
     assert without_secrets(command)[7:10] == [b"(redacted)", b"(redacted)", b"KEYS"]
-    assert {*categories_of(SPECS[0])} == {"keyspace", "write", "slow", "dangerous"}
+    assert {*categories_of(local.specs[0])} == {"keyspace", "write", "slow", "dangerous"}
 
 
 @with_redis
