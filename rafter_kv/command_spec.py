@@ -73,17 +73,15 @@ NO_WAIT: Final = -1.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Blocking:
-    """How a command waits for its keys; see `rafter_kv.dispatch.blocking`.
+    """How a blocking command waits for its keys; see `rafter_kv.dispatch.blocking`.
 
-    `kind` is the type that the keys must have, as TYPE names it. `timeout_seconds` reads the
-    time-out of a command, None for ever or NO_WAIT, and raises CommandError. `restore` returns the
-    commands that put back what was taken: (arguments, result). `is_divisible` says that the command
-    may name keys of several groups; it then has them from position 1 on, and its time-out last.
+    `kind` is the type of the keys, as TYPE names it. `timeout_seconds` parses the timeout (None
+    for no limit, or NO_WAIT) and may raise CommandError. `restore(arguments, result)` returns the
+    commands that undo a pop. With `is_divisible` the keys may be in different groups; they start
+    at position 1, and the timeout is last. With `is_move` it waits only for its first key.
 
-    `is_move` says that it waits for its first key alone: the other is where the member goes.
-
-    `resume` is for streams. The command is then tried at once, and its empty answers tell the last
-    IDs that were there; from (arguments, IDs) it makes the command to be tried next.
+    Stream reads are tried immediately, and an empty result carries the streams' last IDs.
+    `resume(arguments, ids)` returns the command to retry.
     """
 
     kind: str

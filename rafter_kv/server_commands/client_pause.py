@@ -1,4 +1,4 @@
-"""CLIENT PAUSE and UNPAUSE: have the commands of clients wait."""
+"""CLIENT PAUSE and UNPAUSE: suspend and resume command processing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""CLIENT REPLY: leave out replies that the client does not want."""
+"""CLIENT REPLY: suppress replies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""COMMAND: the command table described by itself, in the form that clients learn it from."""
+"""COMMAND and its subcommands: introspection of the command table."""
 
 from __future__ import annotations
 

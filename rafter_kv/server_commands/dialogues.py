@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 else:
 
     class _LazyAsyncio:
-        """The supervisor reads the command table, and must load no event loop before it forks."""
+        """The supervisor checks ACL rules against the commands, and must not load asyncio."""
 
         def __getattr__(self, name: str) -> object:
             return getattr(importlib.import_module("asyncio"), name)
@@ -48,7 +48,7 @@ def run_as_task(connection: ClientConnection, work: Callable[[], Awaitable[Resul
     slot, position = connection.own_slot(), connection.current_position
 
     async def run() -> None:
-        result: Result = "-ERR the command was aborted; see the log of the node"
+        result: Result = "-ERR the command was aborted; see the node's log"
         try:
             while slot.waiting > 1 or connection.unanswered_commands > len(slot.replies):
                 if not is_connected(connection):

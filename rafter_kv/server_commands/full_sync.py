@@ -54,7 +54,7 @@ def _exporting() -> asyncio.Lock:
                "file.")  # fmt: skip
 def _sync(connection: ClientConnection, _command: list[bytes]) -> Result:
     if connection.user.matches_key is not None:
-        return "-NOPERM An export has all keys, and so is for users with the rule allkeys"
+        return "-NOPERM An export contains all keys, so it requires the ACL rule allkeys"
     if connection.current_position:
         return "-ERR SYNC and PSYNC are invalid with pending output"
     return run_as_task(connection, partial(_export, connection))

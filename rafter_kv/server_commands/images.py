@@ -1,4 +1,4 @@
-"""Parts of what the nodes have of groups: images for backups, logs and snapshots for archives.
+"""Chunked reads of a group's snapshots and log, for backups and archives.
 
 Each command names the node that is asked. What these questions and answers are:
 
@@ -35,7 +35,7 @@ local: Final = server_commands(group="server", categories=("dangerous",))
 def _ask(connection: ClientConnection, kind: str, names: list[bytes], words: list[bytes]) -> Result:
     """Ask for a part; `words` are the group, the node, and the numbers of the question."""
     if kind != "check" and connection.user.matches_key is not None:
-        return "-NOPERM A backup has all keys, and so is for users with the rule allkeys"
+        return "-NOPERM A backup contains all keys, so it requires the ACL rule allkeys"
     numbers: list[int] = []
     for word in words:
         number = parse_integer(word)

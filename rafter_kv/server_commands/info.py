@@ -45,7 +45,7 @@ local: Final = server_commands(group="server")
 @local(b"INFO", -1, ANYTIME, "1.0.0", "Returns information about the server.",
        tips=(*VARIES, *EVERY_SHARD, "response_policy:special"), categories=("dangerous",),
        differs="Sums over the node's shards: see "
-               "[protocol](protocol.md#different-from-redis).")  # fmt: skip
+               "[INFO](redis-differences.md#info).")  # fmt: skip
 def _info(connection: ClientConnection, command: list[bytes]) -> Result:
     front_end = connection.front_end
     groups = own_groups(front_end.cluster_view()) if connection.answers_for_shard else None

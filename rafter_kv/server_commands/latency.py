@@ -1,4 +1,4 @@
-"""LATENCY: when commands took long, and how long commands take, on all shards of the node."""
+"""LATENCY: latency spikes and histograms, over all shards of the node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The parts of MEMORY that are about the node: STATS, DOCTOR, PURGE and MALLOC-STATS."""
+"""MEMORY and its node-level subcommands: STATS, DOCTOR, PURGE and MALLOC-STATS."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ BEGIN_SAVE: Final = "begin-save"
 
 _STARTED: Final = "+Background saving started"
 _IN_PROGRESS: Final = "-ERR Background save already in progress"
-_FAILED: Final = "-ERR a snapshot failed; see the log of the node"
+_FAILED: Final = "-ERR a snapshot failed; see the node's log"
 _LOOK_SECONDS: Final = 0.05
 _FLAGS: Final = ("admin", "noscript", "no_async_loading")
 _NO_FILE: Final = "Writes no dump.rdb: see [migrating](migrating.md#moving-out)."
@@ -83,6 +83,6 @@ def _last_save(connection: ClientConnection, _command: list[bytes]) -> Result:
 @local(b"BGREWRITEAOF", 1, _FLAGS, "1.0.0", "Refused: log compaction is automatic.")
 def _refuse(_connection: ClientConnection, _command: list[bytes]) -> Result:
     return (
-        "-ERR not supported: every write that was answered is on disk, and there is no dump.rdb to "
+        "-ERR not supported: every acknowledged write is on disk, and there is no dump.rdb to "
         "copy; use redis-cli --rdb"
     )

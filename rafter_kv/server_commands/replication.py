@@ -1,7 +1,7 @@
-"""WAIT, WAITAOF and ROLE: what programs ask who fear for their last writes.
+"""WAIT, WAITAOF and ROLE: durability and replication status.
 
-A write that was answered is on the disks of a majority of its group, so there is nothing to wait
-for: the answers are what that majority has at least.
+An acknowledged write is already on disk on a majority of its group, so there is nothing to wait
+for: the replies are lower bounds that follow from the size of that majority.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
 
 _AT_ONCE: Final = (
-    "Answers at once, with what a majority of each group has besides one replica: 1 of three. "
-    "A write that was answered is on so many disks."
+    "Returns immediately with the size of a majority minus one (1 for three replicas), because "
+    "every acknowledged write is on disk on a majority."
 )
 
 local: Final = server_commands(group="generic")

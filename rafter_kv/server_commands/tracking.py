@@ -1,4 +1,4 @@
-"""CLIENT TRACKING and its relatives: caches in clients, which are told when a key changes."""
+"""CLIENT TRACKING and related commands: client-side caching with invalidation messages."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _OTHER_MODE: Final = (
 )
 _NO_TARGET: Final = "-ERR The client ID you want redirect to does not exist"
 _NO_REPLICAS: Final = (
-    "-ERR tracking needs a node that has a replica of every group, and this one has not"
+    "-ERR tracking needs a node that has a replica of every group; connect to another node"
 )
 
 local: Final = server_commands(group="connection")

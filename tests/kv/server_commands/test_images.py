@@ -21,4 +21,4 @@ def test_who_may_not_read_all_keys_gets_no_backup() -> None:
         server.call(lambda: server.front_end.clients.use_users(users))
         assert client.command(b"AUTH", b"some", b"any") == b"+OK\r\n"
         reply = client.command(b"RAFTER.IMAGEPART", b"name", b"2", b"3", b"0")
-        assert reply.startswith(b"-NOPERM A backup has all keys")
+        assert reply.startswith(b"-NOPERM A backup contains all keys")
