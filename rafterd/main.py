@@ -16,12 +16,13 @@ from rafterd import __version__, logs
 from rafterd.commands.cert import cert
 from rafterd.commands.snapshot import snapshot
 from rafterd.commands.wal import wal
-from rafterd.config.address import ADDRESS_FORM, Address
-from rafterd.config.describe import to_toml
+from rafterd.config.describe import help_text, to_toml
 from rafterd.config.loading import ConfigError, LoadedConfig, load_config
-from rafterd.config.schema import is_secret
+from rafterd.config.schema import SETTINGS, is_secret
 from rafterd.config.sources import ignored_variables
 from rafterd.config.warnings import config_warnings, password_warnings
+from rafterd.library.address import ADDRESS_FORM, Address
+from rafterd.library.declarations import Flag
 from rafterd.supervisor.founding import with_stored_groups
 
 EXIT_USAGE = 2
@@ -43,15 +44,24 @@ _SET_OPTION = click.option(
     help="Override any key, for example --set raft.tick_milliseconds=20. Repeatable.",
 )
 
-_KEYS_OF_FLAGS = {
-    "node_id": "node.id",
-    "data_dir": "node.data_dir",
-    "shards": "node.shards",
-    "client_listen": "client.listen",
-    "peer_listen": "peer.listen",
-    "http_listen": "http.listen",
-    "log_level": "log.level",
-}
+
+class _SettingOption(click.Option):
+    """The flag of one or more settings. Its help is read only when it is shown."""
+
+    def __init__(self, flag: Flag) -> None:
+        super().__init__(
+            [flag.name], metavar=flag.metavar or None, is_flag=not flag.metavar or None
+        )
+        self.keys = [key for key, setting in SETTINGS.items() if setting.flag == flag]
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        """Return the option with the first sentence of its setting's help."""
+        summary = help_text(SETTINGS[self.keys[0]]).partition(". ")[0].removesuffix(".")
+        self.help = f"{summary} ({', '.join(self.keys)})."
+        return super().get_help_record(ctx)
+
+
+_FLAGS = {each.flag.name: _SettingOption(each.flag) for each in SETTINGS.values() if each.flag}
 
 
 class _NodeGroup(PrintingGroup):
@@ -62,6 +72,7 @@ class _NodeGroup(PrintingGroup):
 
 @click.group(
     cls=_NodeGroup,
+    params=[*_FLAGS.values()],
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
@@ -70,19 +81,11 @@ class _NodeGroup(PrintingGroup):
 )
 @_CONFIG_OPTION
 @_SET_OPTION
-@click.option("--node-id", metavar="ID", help="node.id")
-@click.option("--data-dir", metavar="DIRECTORY", help="node.data_dir")
-@click.option("--shards", metavar="COUNT", help="node.shards; 0 is one for each CPU core")
-@click.option("--client-listen", metavar="HOST:PORT", help="client.listen")
-@click.option("--peer-listen", metavar="HOST:PORT", help="peer.listen")
-@click.option("--http-listen", metavar="HOST:PORT", help="http.listen")
-@click.option("--log-level", metavar="LEVEL", help="log.level: debug, info, warning or error")
 @click.option(
     "--join",
     metavar="HOST:PORT",
     help="Join the cluster at this client address; its password is read from RAFTERCLI_PASSWORD.",
 )
-@click.option("--insecure", is_flag=True, help="peer.insecure and client.insecure")
 @click.option(
     "--banner/--no-banner",
     default=None,
@@ -96,8 +99,7 @@ def main(
     assignments: tuple[str, ...],
     banner: bool | None,
     join: str | None,
-    insecure: bool,
-    **flags: str | None,
+    **flags: str | bool | None,
 ) -> None:
     """Run a node of rafter, a replicated key-value server that speaks the Redis protocol.
 
@@ -105,16 +107,12 @@ def main(
     order of precedence. Exit codes: 0 stopped in order, 1 failed, 2 wrong configuration.
     """
     if context.invoked_subcommand is not None:
-        if config_path is not None or assignments or join or insecure or any(flags.values()):
+        if config_path is not None or assignments or join or any(flags.values()):
             raise click.UsageError(
                 f"options belong behind the command: rafterd {context.invoked_subcommand} …"
             )
         return
-    overrides = {
-        _KEYS_OF_FLAGS[name]: value for name, value in flags.items() if value is not None
-    } | _parse_assignments(assignments)
-    if insecure:
-        overrides |= {"peer.insecure": "true", "client.insecure": "true"}
+    overrides = _overrides(assignments, flags)
     if join is not None:
         _join(join, config_path, overrides)
     loaded = _load(config_path, overrides)
@@ -133,10 +131,9 @@ main.add_command(wal)
 main.add_command(snapshot)
 
 
-@main.command("recover")
+@main.command("recover", params=[_FLAGS["--data-dir"]])
 @_CONFIG_OPTION
 @_SET_OPTION
-@click.option("--data-dir", metavar="DIRECTORY", help="node.data_dir")
 @click.option("--dry-run", "is_dry", is_flag=True, help="Tell what this node has, and stop.")
 @click.option("--yes", "is_agreed", is_flag=True, help="Do not ask; for scripts.")
 @click.option(
@@ -158,8 +155,7 @@ def recover(
     The node must be stopped. It tells what may be lost, and asks. The next start serves alone; the
     other nodes can join again, empty. Exit codes: 0 done, 1 failed or not wanted, 2 wrong usage.
     """
-    flags = {} if data_dir is None else {"node.data_dir": data_dir}
-    loaded = _load(config_path, flags | _parse_assignments(assignments))
+    loaded = _load(config_path, _overrides(assignments, {"data_dir": data_dir}))
     from rafterd.recovery.command import run_recovery
 
     sys.exit(run_recovery(loaded.config, is_dry=is_dry, is_agreed=is_agreed, is_forced=is_forced))
@@ -269,6 +265,14 @@ def _load(
             logs.print_error(printable(problem))
         sys.exit(EXIT_USAGE)
     return LoadedConfig(with_stored_groups(config), origins)
+
+
+def _overrides(assignments: tuple[str, ...], flags: dict[str, str | bool | None]) -> dict[str, str]:
+    """Return the settings of a command line. Switches override --set, which overrides flags."""
+    given = {key: flags.get(str(each.name)) for each in _FLAGS.values() for key in each.keys}
+    texts = {key: value for key, value in given.items() if isinstance(value, str)}
+    switches = {key: "true" for key, value in given.items() if value is True}
+    return texts | _parse_assignments(assignments) | switches
 
 
 def _parse_assignments(assignments: tuple[str, ...]) -> dict[str, str]:

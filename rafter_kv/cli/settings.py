@@ -22,7 +22,6 @@ from rafter_kv.command_line.file_names import FileName
 from rafter_kv.command_line.hidden_arguments import hide_argument
 from rafter_kv.command_line.output import Output
 from rafter_kv.command_line.password_file import PASSWORD_FILE_BYTES_MAX, password_in
-from rafter_kv.command_line.pem import pem_fault
 
 if TYPE_CHECKING:
     import ssl
@@ -123,6 +122,8 @@ class Settings:
 
 
 def _unusable(options: str, files: list[str], error: OSError | ValueError) -> click.UsageError:
+    from rafter_transport.pem import pem_fault  # slow, as it imports ssl
+
     reason = reason_of(error)
     if type(error).__module__ == "ssl" and (fault := pem_fault(files)):
         reason = f"{reason}; {fault}"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from rafter_kv.command_line.text_files import wide_encoding, without_mark
 from rafter_kv.password import PASSWORD_BYTES_MAX
+from rafter_transport.text_files import wide_encoding, without_mark
 
 PASSWORD_FILE_BYTES_MAX: Final = 2 * PASSWORD_BYTES_MAX + 8
 """What has to be read of a file to tell that it holds too much, or another encoding."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.front_end.reply_slot import PENDING
@@ -15,13 +15,6 @@ if TYPE_CHECKING:
 
 SETTINGS_LEVEL: Final = 2
 """Below this feature level each node has its own users and settings."""
-LFU_SETTING_MAX: Final = (1 << 31) - 1
-
-EvictionPolicy = Literal[
-    "volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",
-    "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction",
-]  # fmt: skip
-PipelineOrder = Literal["connection", "group"]
 
 
 def replicated_settings(connection: ClientConnection) -> ClusterSettings | None:

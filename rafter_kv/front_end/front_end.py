@@ -513,6 +513,9 @@ class FrontEnd(Groups, Protocol):
     def configuration(self) -> Mapping[str, str]:
         """Return the parameters that CONFIG GET shows, besides those it derives from `limits`."""
 
+    def parameter_parsers(self) -> Mapping[str, Callable[[bytes], str]]:
+        """Return a parser for each parameter of CONFIG SET. Parsers raise ValueError."""
+
     def reset_statistics(self) -> None:
         """Let the counters that `server_info` shows begin at zero again (CONFIG RESETSTAT)."""
 

@@ -25,7 +25,6 @@ from rafter_kv.front_end.scan_walks import ScanWalks
 from rafter_kv.front_end.topology import ClusterView, GroupView, NodeView
 from rafter_kv.front_end.tracked_keys import TrackedKeys
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
-from rafter_kv.machine.key_events import canonical_classes
 from rafter_kv.password import Password
 from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.server_commands.client_questions import client_answers
@@ -47,6 +46,7 @@ from rafterd.clients.quorum_guard import QuorumGuard
 from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
+from rafterd.config.parameters import PARSERS, parameter_values
 from rafterd.config.schema import Config
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.rerouter import Rerouter
@@ -161,8 +161,8 @@ class ClientFront:
         self._scheduler = router.scheduler
         self._schedule = router.scheduler.schedule
         self.node_users = NodeUsers(config, shared.user_text)
-        self.settings: dict[str, str] = {}
-        """The run-time settings by their names in CONFIG SET. Replaced when one changes."""
+        self.settings = parameter_values(config)
+        """The settings in force, by their names in CONFIG GET. Replaced when one changes."""
         self.watch = self._make_watch(links, call_later)
         self.client_number = 0
         self._places = places
@@ -173,10 +173,7 @@ class ClientFront:
 
     def use_settings(self, values: Mapping[str, str], replicated: Collection[str]) -> None:
         """Apply values of CONFIG SET. Those not `replicated` are from the node's configuration."""
-        self.settings = {name: text for name, text in values.items() if name not in WATCH_FIELDS}
-        self.settings["notify-keyspace-events"] = canonical_classes(
-            values["notify-keyspace-events"]
-        )
+        self.settings = {**self.settings, **values}
         is_ordered = values["pipeline-order"] == "connection"
         self.limits = self.limits._replace(orders_across_groups=is_ordered)
         self.coordinator.environment.cpu_seconds_max = int(values["busy-reply-threshold"]) / 1000
@@ -347,17 +344,13 @@ class ClientFront:
             "port": "0" if config.client.has_tls else str(config.client.port),
             "tls-port": str(config.client.port) if config.client.has_tls else "0",
             "bind": config.client.host,
-            "dir": config.node.data_dir,
-            "notify-keyspace-events": canonical_classes(config.client.notify_keyspace_events),
             "maxclients": str(config.client.connections_max * config.node.shards),
-            "maxmemory": str(config.node.maxmemory_bytes),
-            "unixsocket": config.client.unixsocket,
-            "unixsocketperm": config.client.unixsocketperm,
-            "rafter-groups": str(config.cluster.groups),
-            "rafter-replication": str(config.cluster.replication),
-            "rafter-shards": str(config.node.shards),
             **self.settings,
         }
+
+    def parameter_parsers(self) -> Mapping[str, Callable[[bytes], str]]:
+        """Return a parser for each parameter of CONFIG SET."""
+        return PARSERS
 
     def reset_statistics(self) -> None:
         """Reset the counts that INFO shows, for all shards of the node."""

@@ -14,9 +14,10 @@ from rafter_transport.addresses import format_address
 from rafterd.cluster_map.layout import AddNode, SetReplication, Stage, StageNode
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.requests import MapRequests
-from rafterd.config.address import ADDRESS_FORM, Address
 from rafterd.config.joining import JoinToken
-from rafterd.config.schema import NODES_MAX, Config
+from rafterd.config.schema import Config
+from rafterd.library.address import ADDRESS_FORM, Address
+from rafterd.library.settings import NODES_MAX
 
 _STAGES: Final = {"drain": Stage.DRAINING, "serve": Stage.SERVING, "remove": Stage.REMOVING}
 JOINED_MAX: Final = 3

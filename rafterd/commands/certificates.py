@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from rafter_kv.command_line.pem import pem_fault
+from rafter_transport.pem import pem_fault
 
 AUTHORITY_NAME = "ca"
 CLOCK_TOLERANCE = dt.timedelta(minutes=10)

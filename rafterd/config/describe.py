@@ -2,14 +2,36 @@
 
 from __future__ import annotations
 
+import ast
+import functools
 import json
 from collections.abc import Mapping
+from inspect import getsource
+from itertools import pairwise
 
-import msgspec
 from msgspec import inspect
 
 from rafter_kv.command_line.printing import printable
-from rafterd.config.schema import NOT_SHOWN, Config, is_secret
+from rafterd.config.schema import NOT_SHOWN, SECTIONS, SETTINGS, Config, is_secret
+from rafterd.library.declarations import Declaration, Section
+
+
+def help_text(setting: Declaration) -> str:
+    """Return the docstring of a setting's field, as one line. It is read from the source."""
+    texts = _docstrings(SECTIONS[setting.section])
+    return " ".join(texts[setting.name].split())
+
+
+@functools.cache
+def _docstrings(section: type) -> dict[str, str]:
+    return {
+        ast.unparse(field.target): ast.literal_eval(text.value)
+        for base in section.__mro__
+        if issubclass(base, Section)
+        for node in ast.iter_child_nodes(ast.parse(getsource(base)))
+        for field, text in pairwise(ast.iter_child_nodes(node))
+        if isinstance(field, ast.AnnAssign) and isinstance(text, ast.Expr)
+    }
 
 
 def describe_type(expected: object) -> str:
@@ -24,18 +46,15 @@ def to_toml(config: Config, origins: Mapping[str, str]) -> str:
     the file until the operator has put the password in.
     """
     lines: list[str] = []
-    for section in msgspec.structs.fields(Config):
-        lines.append(f"[{section.name}]")
-        content = getattr(config, section.name)
-        for field in msgspec.structs.fields(section.type):
-            key = f"{section.name}.{field.name}"
-            value = getattr(content, field.name)
+    for section, content in SECTIONS.items():
+        lines.append(f"[{section}]")
+        for name in content.__struct_fields__:
+            key = f"{section}.{name}"
+            value = SETTINGS[key].value(config)
             if key == "cluster.groups" and config.cluster.is_automatic:
                 value = 0
-            line = f"{field.name} = {_toml_value(NOT_SHOWN if value and is_secret(key) else value)}"
-            if key in origins:
-                line += f"  # {printable(origins[key])}"
-            lines.append(line)
+            line = f"{name} = {_toml_value(NOT_SHOWN if value and is_secret(key) else value)}"
+            lines.append(f"{line}  # {printable(origins[key])}" if key in origins else line)
         lines.append("")
     return "\n".join(lines)
 

@@ -37,10 +37,7 @@ def with_joined(
         problems.append(f"{path}: {error}; configure what `rafter-cli node token ID` prints")
         return dict(settings)
     fixed = {
-        "node.id": token.node,
-        "cluster.name": token.name,
-        "cluster.groups": token.groups,
-        "cluster.replication": token.replication,
+        **token.settings(),
         "cluster.raise_replication": "false",
         "cluster.initial": "",
         "cluster.join": ",".join(joined.join),

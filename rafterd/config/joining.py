@@ -35,6 +35,15 @@ class JoinToken(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
     replication: int
     founders: tuple[int, ...]
 
+    def settings(self) -> dict[str, object]:
+        """Return the settings that the token determines."""
+        return {
+            "node.id": self.node,
+            "cluster.name": self.name,
+            "cluster.groups": self.groups,
+            "cluster.replication": self.replication,
+        }
+
     def text(self) -> str:
         """Return the token as it stands in a configuration."""
         packed = msgspec.msgpack.encode((TOKEN_FORMAT, self))

@@ -11,25 +11,25 @@ import difflib
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
 from rafter_kv.command_line.file_names import at_home
-from rafterd.config.check import Problem, check_config
+from rafterd.config.check import check_config
 from rafterd.config.describe import describe_type
 from rafterd.config.joined import with_joined
 from rafterd.config.joining import read_token
-from rafterd.config.schema import FILE_KEYS, REPLICATION_DEFAULT, Config, OpenCluster
-from rafterd.config.sources import (
-    Setting,
-    key_types,
-    read_environment,
-    read_file,
-    section_hint,
-    section_types,
-    show_value,
+from rafterd.config.schema import (
+    REPLICATION_DEFAULT,
+    SECTIONS,
+    SETTINGS,
+    Config,
+    OpenCluster,
+    parse_size,
 )
+from rafterd.config.sources import Setting, read_environment, read_file, section_hint, show_value
+from rafterd.library.declarations import PATH
 
 
 class ConfigError(Exception):
@@ -66,13 +66,21 @@ def load_config(
     named = settings.get("node.data_dir")
     data_dir = at_home(str(named.value)) if named else Config().node.data_dir
     settings = with_joined(settings, data_dir, problems)
-    sections: dict[str, dict[str, object]] = {name: {} for name in section_types()}
+    values: dict[str, Any] = {}
     for key, setting in settings.items():
-        _convert(key, setting, sections, problems)
+        try:
+            values[key] = _convert(key, setting)
+        except ValueError as error:
+            problems.append(f"{setting.origin}: {key}: {error}")
     if problems:
         raise ConfigError(problems)
-    config = _build(sections)
-    problems = [_describe_problem(problem, settings, path) for problem in check_config(config)]
+    config = _build(values)
+    for key, allowed, reason, item in check_config(config):
+        source = settings.get(key)
+        origin = source.origin if source else f"{path} (default)" if path else "default"
+        found = show_value(key, SETTINGS[key].value(config) if item is None else item)
+        because = f": {reason}" if reason else ""
+        problems.append(f"{origin}: {key}: found {found}{because}; allowed: {allowed}")
     if problems:
         raise ConfigError(problems)
     return LoadedConfig(config, {key: setting.origin for key, setting in settings.items()})
@@ -83,73 +91,46 @@ def shard_count(configured: int) -> int:
     return configured or min(len(os.sched_getaffinity(0)), 64)
 
 
-def _convert(
-    key: str,
-    setting: Setting,
-    sections: dict[str, dict[str, object]],
-    problems: list[str],
-) -> None:
-    """Convert one value to the type of its key, and store it in `sections`."""
+def _convert(key: str, setting: Setting) -> object:
+    """Convert a value to the type of its key. Raises ValueError."""
     section, _, name = key.partition(".")
-    section_type = section_types().get(section)
-    if section_type is None:
-        problems.append(f"{setting.origin}: {key}: unknown section{section_hint(section)}")
-        return
-    types = key_types(section_type)
-    if name not in types:
-        near = difflib.get_close_matches(name, types, 1)
-        hint = f"did you mean {section}.{near[0]}?" if near else f"known: {', '.join(types)}"
-        problems.append(f"{setting.origin}: {key}: unknown key; {hint}")
-        return
-    expected, value = types[name], setting.value
-    if setting.is_text and isinstance(value, str) and _is_list(expected):
-        value = [item.strip() for item in value.split(",") if item.strip()]
-    if name in FILE_KEYS and isinstance(value, str):
-        value = at_home(value)
+    if section not in SECTIONS:
+        raise ValueError(f"unknown section{section_hint(section)}")
+    if key not in SETTINGS:
+        known = SECTIONS[section].__struct_fields__
+        near = difflib.get_close_matches(name, known, 1)
+        hint = f"did you mean {section}.{near[0]}?" if near else f"known: {', '.join(known)}"
+        raise ValueError(f"unknown key; {hint}")
+    declared, value = SETTINGS[key], setting.value
+    if isinstance(value, str):
+        if setting.is_text and isinstance(declared.value(Config()), list):
+            value = [item.strip() for item in value.split(",") if item.strip()]
+        elif declared.form is PATH:
+            value = at_home(value)
+        elif "bytes" in name:
+            with contextlib.suppress(ValueError):
+                value = parse_size(value)
     try:
-        sections[section][name] = msgspec.convert(value, expected, strict=not setting.is_text)
+        return msgspec.convert(value, declared.type, strict=not setting.is_text)
     except (msgspec.ValidationError, OverflowError):
-        problems.append(
-            f"{setting.origin}: {key}: found {show_value(key, setting.value)}; "
-            f"allowed: {describe_type(expected)}"
-        )
+        found, allowed = show_value(key, setting.value), describe_type(declared.type)
+        raise ValueError(f"found {found}; allowed: {allowed}") from None
 
 
-def _is_list(expected: object) -> bool:
-    """Whether the type of a key is a list, which flags and variables separate by commas."""
-    return isinstance(msgspec.inspect.type_info(expected), msgspec.inspect.ListType)
-
-
-def _build(sections: dict[str, dict[str, object]]) -> Config:
-    _take_token(sections["cluster"], sections["node"])
-    sections["cluster"].setdefault("raise_replication", "replication" not in sections["cluster"])
-    initial = sections["cluster"].get("initial")
-    if "replication" not in sections["cluster"] and isinstance(initial, list):
-        ids = {item.partition("@")[0] for item in initial}
-        sections["cluster"]["replication"] = max(1, min(REPLICATION_DEFAULT, len(ids)))
+def _build(values: dict[str, Any]) -> Config:
+    """Fill in the defaults that depend on other settings."""
+    with contextlib.suppress(ValueError):  # `check_config` reports a bad or contradicted token
+        for key, value in read_token(values.get("cluster.token", "")).settings().items():
+            values[key] = values.get(key) or value
+    ids = {item.partition("@")[0] for item in values.get("cluster.initial", [])}
+    values.setdefault("cluster.raise_replication", "cluster.replication" not in values)
+    values.setdefault("cluster.replication", max(1, min(REPLICATION_DEFAULT, len(ids))))
+    values["node.shards"] = shard_count(values.get("node.shards", 0))
+    sections: dict[str, dict[str, object]] = {name: {} for name in SECTIONS}
+    for key, value in values.items():
+        sections[SETTINGS[key].section][SETTINGS[key].name] = value
     config = msgspec.convert(sections, Config)
-    node = msgspec.structs.replace(config.node, shards=shard_count(config.node.shards))
-    cluster = config.cluster
-    if not cluster.groups:
-        cluster = msgspec.convert(sections["cluster"] | {"groups": 1}, OpenCluster)
-    return msgspec.structs.replace(config, node=node, cluster=cluster)
-
-
-def _take_token(cluster: dict[str, object], node: dict[str, object]) -> None:
-    """Complete the configuration of a node that joins; `check_config` finds what contradicts."""
-    text = cluster.get("token")
-    with contextlib.suppress(ValueError):
-        if isinstance(text, str) and text:
-            token = read_token(text)
-            node.setdefault("id", token.node)
-            cluster.setdefault("name", token.name)
-            cluster["groups"] = cluster.get("groups") or token.groups
-            cluster.setdefault("replication", token.replication)
-
-
-def _describe_problem(problem: Problem, settings: dict[str, Setting], path: Path | None) -> str:
-    setting = settings.get(problem.key)
-    origin = setting.origin if setting else f"{path} (default)" if path else "default"
-    found = show_value(problem.key, problem.found)
-    reason = f": {problem.reason}" if problem.reason else ""
-    return f"{origin}: {problem.key}: found {found}{reason}; allowed: {problem.allowed}"
+    if config.cluster.groups:
+        return config
+    cluster = msgspec.convert(sections["cluster"] | {"groups": 1}, OpenCluster)
+    return msgspec.structs.replace(config, cluster=cluster)

@@ -1,72 +1,56 @@
-"""The schema of the configuration: each section and key, with its default and its range.
+"""The server's settings. They extend `rafterd.library.settings`.
 
-The ranges are in the annotations (msgspec.Meta), which the checks and the error messages share.
-check.py has the rules that relate keys to each other. Addresses are kept as text. The properties
-that parse them raise no error after `check_config`.
+`rafterd.library.declarations` explains how to declare one; check.py has the rules between them.
 """
 
 from __future__ import annotations
 
 import re
 import socket
+from fractions import Fraction
 from typing import Annotated, Literal
 
 import msgspec
 import xxhash
 from msgspec import Meta
 
-from rafter_core.membership import MEMBERS_MAX
-from rafter_kv.front_end.cluster_settings import LFU_SETTING_MAX, EvictionPolicy, PipelineOrder
 from rafter_kv.front_end.slow_log import ENTRIES_MAX, TIME_MAX
+from rafter_kv.machine.key_events import canonical_classes
 from rafter_kv.password import PASSWORD_BYTES_MAX
-from rafter_storage.segment import SEGMENT_BYTES_MAX
-from rafter_transport.express.limits import ExpressLimits
-from rafter_transport.tls import NAME_PATTERN
-from rafterd.config.address import Address, parse_member
 from rafterd.config.joining import JoinToken, read_token
+from rafterd.library.address import Address, parse_member
+from rafterd.library.declarations import (
+    ADDRESS,
+    MEMBER,
+    Change,
+    Count,
+    Declaration,
+    File,
+    Flag,
+    Form,
+    Host,
+    Redis,
+    Seconds,
+    Section,
+)
 from rafterd.library.placement import group_members
+from rafterd.library.settings import (
+    EARLIER_GROUPS,
+    NODES_MAX,
+    HostClient,
+    HostCluster,
+    HostConfig,
+    HostNode,
+    Listener,
+    TlsListener,
+)
 
-SHARDS_MAX = 64
-GROUPS_MAX = 16383
-EARLIER_GROUPS = 8
-"""What earlier versions founded a cluster with when `cluster.groups` was not set."""
 REPLICATION_DEFAULT = 3
-NODES_MAX = MEMBERS_MAX
-"""Each node is a member of the system group."""
-
-Count = Annotated[int, Meta(ge=1, le=1 << 20)]
-Bytes = Annotated[int, Meta(ge=1024, le=1 << 40)]
-Seconds = Annotated[float, Meta(ge=0.01, le=86400)]
-Ticks = Annotated[int, Meta(ge=1, le=10_000)]
-NodeId = Annotated[int, Meta(ge=1, le=65535)]
-File = Annotated[str, Meta(max_length=1024)]
-
 SHARD_BYTES = 64 << 20
 """The memory of a shard process without data, with a reserve."""
 
-_SIZE = re.compile(r"([0-9]{1,15})(b|kb?|mb?|gb?)?")
-_UNITS = {
-    None: 1, "b": 1, "k": 1000, "kb": 1 << 10, "m": 10**6, "mb": 1 << 20, "g": 10**9, "gb": 1 << 30,
-}  # fmt: skip
-"""The units that the configuration of Redis has."""
+_SIZE = re.compile(r"([0-9]{1,19}(?:\.[0-9]{1,9}(?=[kmgt]))?)(?:([kmgt])(i?b?)|b?)")
 _PERCENTAGE = re.compile(r"([1-9][0-9]?|100)%")
-
-FILE_KEYS = frozenset(
-    {
-        "data_dir",
-        "tls_certificate",
-        "tls_key",
-        "tls_ca",
-        "requirepass_file",
-        "acl_file",
-        "sentinel_requirepass_file",
-        "unixsocket",
-    }
-)
-"""The keys, in any section, whose value is the path of a file or a directory."""
-
-PASSWORD_KEYS = ("requirepass", "sentinel_requirepass")
-"""The passwords in [client]. Each has a second key with the suffix `_file`."""
 
 NOT_SHOWN = "(not shown)"
 """Replaces a password in the output of `config show`. No node starts with it as its password."""
@@ -77,34 +61,67 @@ def is_secret(key: str) -> bool:
     return "pass" in key.lower() and not key.endswith("_file")
 
 
-class NodeSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """[node]: the id of this node, its data directory and its processes."""
+def parse_size(text: str) -> int:
+    """Return the bytes in a size: 1k is 1000; 1kb, 1Ki and 1KiB are 1024. Raises ValueError."""
+    size = _SIZE.fullmatch(text.lower())
+    if size is None:
+        raise ValueError("argument must be a memory value")
+    value = int(Fraction(size[1]) * (1024 if size[3] else 1000) ** " kmgt".index(size[2] or " "))
+    if value > 1 << 62:
+        raise ValueError(f"argument must be between 0 and {1 << 62} inclusive")
+    return value
 
-    id: NodeId = 1
-    data_dir: Annotated[str, Meta(min_length=1, max_length=1024)] = "data/rafterd"
+
+def _parse_maxmemory(text: str) -> int:
+    return 0 if text.lower() == "off" else parse_size(text)
+
+
+def _parse_events(text: str) -> str:
+    if text.strip("KEAg$lshzxetd"):
+        raise ValueError("Invalid event class character. Use 'Ag$lshzxeKEtd'.")
+    return canonical_classes(text)
+
+
+_MEMORY = Form(
+    '"off", a size such as "500mb" or "4gb", or a percentage such as "75%"',
+    lambda text: _PERCENTAGE.fullmatch(text) or _parse_maxmemory(text),
+)
+_Policy = Literal[
+    "volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",
+    "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction",
+]  # fmt: skip
+_Buffer = Annotated[int, Meta(ge=16384, le=1 << 30)]
+
+
+class NodeSection(HostNode, frozen=True):
+    """The node's identity, processes and memory."""
+
     zone: Annotated[str, Meta(max_length=64)] = ""
-    shards: Annotated[int, Meta(ge=0, le=SHARDS_MAX)] = 0
-    maxmemory: int | str = "off"
+    """Failure domain, such as a rack. The replicas of a group are spread across zones."""
+    maxmemory: Annotated[int | str, _MEMORY, Redis("maxmemory", parse=_parse_maxmemory)] = "off"
+    """Memory limit for the data of all shards. A percentage refers to the memory of the machine or
+    cgroup, less 64 MiB per shard."""
+    maxmemory_policy: Annotated[_Policy, Redis("maxmemory-policy")] = "noeviction"
+    """Eviction policy. With `noeviction`, writes that need memory fail with `OOM` at the limit."""
+    maxmemory_samples: Annotated[int, Meta(ge=1, le=64), Redis("maxmemory-samples")] = 5
+    """Keys sampled per eviction."""
+    lfu_log_factor: Annotated[int, Meta(ge=0, le=(1 << 31) - 1), Redis("lfu-log-factor")] = 10
+    """Higher values make LFU counters grow more slowly."""
+    lfu_decay_time: Annotated[int, Meta(ge=0, le=(1 << 31) - 1), Redis("lfu-decay-time")] = 1
+    """Idle minutes per decrement of an LFU counter; 0 disables decay."""
     shard_links: Literal["auto", "ring", "socket"] = "auto"
+    """Transport between shards: shared-memory rings (preferred; x86-64 only) or Unix sockets."""
     drain_seconds: Annotated[float, Meta(ge=0, le=3600)] = 10.0
+    """Time to finish requests and transfer leadership at shutdown, before shards are killed."""
     watchdog_seconds: Annotated[float, Meta(ge=1, le=3600)] = 10.0
+    """Restart a shard that makes no progress for this long."""
     start_seconds_max: Annotated[float, Meta(ge=1, le=86400)] = 300.0
-    maxmemory_policy: EvictionPolicy = "noeviction"
-    maxmemory_samples: Annotated[int, Meta(ge=1, le=64)] = 5
-    lfu_log_factor: Annotated[int, Meta(ge=0, le=LFU_SETTING_MAX)] = 10
-    lfu_decay_time: Annotated[int, Meta(ge=0, le=LFU_SETTING_MAX)] = 1
+    """Time limit for a shard to read its log at startup."""
 
     @property
     def maxmemory_bytes(self) -> int:
-        """The bound on the memory of the data; 0: no bound. Raises ValueError for other values.
-
-        Replace a percentage by its number of bytes first: see rafterd.config.maxmemory.
-        """
-        text = str(self.maxmemory).lower()
-        size = _SIZE.fullmatch(text)
-        if text != "off" and size is None:
-            raise ValueError(f"{text!r} is no size")
-        return int(size[1]) * _UNITS[size[2]] if size else 0
+        """The memory limit, or 0. Resolve a percentage first, with rafterd.config.maxmemory."""
+        return _parse_maxmemory(str(self.maxmemory))
 
     @property
     def maxmemory_percent(self) -> int | None:
@@ -113,66 +130,93 @@ class NodeSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return int(percentage[1]) if percentage else None
 
 
-class ClientSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """[client]: the listeners for clients, and the bounds for each client."""
+class ClientSection(TlsListener, HostClient, frozen=True):
+    """Client listeners, authentication and limits."""
 
-    listen: str = "127.0.0.1:7379"
-    insecure: bool = False
+    listen: Annotated[str, ADDRESS, Flag("--client-listen", "HOST:PORT")] = "127.0.0.1:7379"
+    """Listen address for clients. Shard i also listens on port + 1 + i, for cluster clients.
+    Without a password or `tls_ca`, anyone who reaches these ports can access all data."""
+    insecure: Annotated[bool, Flag("--insecure")] = False
+    """Allow a non-loopback listener without TLS. Use it only on a trusted network."""
     tls_certificate: File = ""
+    """Server certificate (PEM). If set, the ports accept only TLS. SIGHUP rereads the TLS files."""
     tls_key: File = ""
+    """Private key (PEM) with mode 0600, or 0640 if root owns it and another user runs the node."""
     tls_ca: File = ""
-    requirepass: Annotated[str, Meta(max_length=PASSWORD_BYTES_MAX)] = ""
-    requirepass_file: File = ""
+    """CA certificate (PEM). If set, clients need TLS 1.3 and a certificate signed by it."""
+    requirepass: Annotated[str, Meta(max_length=PASSWORD_BYTES_MAX), Change.RELOAD] = ""
+    """Password of the default user; prefer the file. `CONFIG SET requirepass` overrides it."""
+    requirepass_file: Annotated[File, Change.RELOAD] = ""
+    """File with mode 0600 whose only line is the password."""
     acl_file: File = ""
-    announce_host: Annotated[str, Meta(max_length=253)] = ""
-    connections_max: Count = 10_000
-    request_timeout_seconds: Seconds = 4.0
-    script_cpu_seconds: Seconds = 5.0
-    key_bytes_max: Annotated[int, Meta(ge=1, le=16 << 20)] = 64 << 10
-    value_bytes_max: Annotated[int, Meta(ge=1024, le=16 << 20)] = 8 << 20
-    query_buffer_bytes_max: Annotated[int, Meta(ge=16384, le=1 << 30)] = 32 << 20
-    output_buffer_bytes_max: Annotated[int, Meta(ge=16384, le=1 << 30)] = 64 << 20
-    subscriber_bytes_max: Annotated[int, Meta(ge=16384, le=1 << 30)] = 32 << 20
-    subscriptions_max: Count = 65_536
-    pipeline_commands_max: Count = 16_384
-    keepalive_seconds: Annotated[int, Meta(ge=0, le=32767)] = 300
-    idle_seconds: Annotated[int, Meta(ge=0, le=31_536_000)] = 0
-    slowlog_microseconds: Annotated[int, Meta(ge=-1, le=TIME_MAX)] = 100_000
-    slowlog_entries_max: Annotated[int, Meta(ge=0, le=ENTRIES_MAX)] = 128
-    latency_monitor_milliseconds: Annotated[int, Meta(ge=0, le=TIME_MAX)] = 0
-    notify_keyspace_events: Annotated[str, Meta(pattern=r"^[KEAg$lshzxetd]{0,32}$")] = ""
-    pipeline_order: PipelineOrder = "connection"
+    """Redis ACL file with mode 0600. SIGHUP and `ACL LOAD` reread it."""
+    announce_host: Host = ""
+    """Host advertised to clients; by default that of `listen` or, for a wildcard, the peer host."""
     announce_mode: Literal["cluster", "standalone"] = "cluster"
-    unixsocket: File = ""
-    unixsocketperm: Annotated[str, Meta(pattern=r"^0?[0-7]{3}$")] = "600"
+    """`standalone` hides cluster mode from clients that would refuse cross-slot commands."""
+    connections_max: Count = 10_000
+    """Connection limit per shard. `CONFIG GET maxclients` shows the node's total."""
+    script_cpu_seconds: Annotated[Seconds, Redis("busy-reply-threshold", scale=1000)] = 5.0
+    """Abort a script after this much CPU time, and discard its writes. The Redis parameter, also
+    named `lua-time-limit`, is in milliseconds."""
+    key_bytes_max: Annotated[int, Meta(ge=1, le=16 << 20), Redis("rafter-key-bytes-max", False)] = (
+        64 << 10
+    )
+    """Maximum key size."""
+    value_bytes_max: Annotated[
+        int, Meta(ge=1024, le=16 << 20), Redis("rafter-value-bytes-max", False)
+    ] = 8 << 20
+    """Maximum size of a value in a command."""
+    query_buffer_bytes_max: Annotated[_Buffer, Redis("client-query-buffer-limit", False)] = 32 << 20
+    """Limit on unparsed requests per connection; at least `value_bytes_max`."""
+    output_buffer_bytes_max: _Buffer = 64 << 20
+    """Limit on unread replies per connection. Results queued after them may take four times it."""
+    subscriber_bytes_max: _Buffer = 32 << 20
+    """Disconnect a subscriber whose backlog reaches this size, or a quarter of it for a minute."""
+    subscriptions_max: Count = 65_536
+    """Limit on channels and patterns per connection."""
+    pipeline_commands_max: Count = 16_384
+    """Limit on unanswered commands per connection."""
+    pipeline_order: Annotated[Literal["connection", "group"], Redis("pipeline-order")] = (
+        "connection"
+    )
+    """Scope in which pipelined commands take effect in order. `group` is faster for bulk loads."""
+    keepalive_seconds: Annotated[int, Meta(ge=0, le=32767), Redis("tcp-keepalive", False)] = 300
+    """TCP keepalive time; 0 disables it. A dead connection is closed after twice this time."""
+    idle_seconds: Annotated[int, Meta(ge=0, le=31_536_000), Redis("timeout")] = 0
+    """Close a connection that sends no command for this long; 0 disables this."""
+    slowlog_microseconds: Annotated[
+        int, Meta(ge=-1, le=TIME_MAX), Redis("slowlog-log-slower-than")
+    ] = 100_000
+    """Threshold of the slow log; -1 disables it."""
+    slowlog_entries_max: Annotated[int, Meta(ge=0, le=ENTRIES_MAX), Redis("slowlog-max-len")] = 128
+    """Slow log entries kept per shard."""
+    latency_monitor_milliseconds: Annotated[
+        int, Meta(ge=0, le=TIME_MAX), Redis("latency-monitor-threshold")
+    ] = 0
+    """Threshold of the `LATENCY` history; 0 disables it."""
+    notify_keyspace_events: Annotated[
+        str, Form("letters", _parse_events), Redis("notify-keyspace-events", parse=_parse_events)
+    ] = ""
+    """Keyspace notifications: `K` or `E` for the channels, plus `A` or any of `g$lshzxetd`."""
+    unixsocket: Annotated[File, Redis("unixsocket", False)] = ""
+    """Optional Unix socket for clients, without TLS."""
+    unixsocketperm: Annotated[
+        str, Meta(pattern=r"^0?[0-7]{3}$"), Redis("unixsocketperm", False)
+    ] = "600"
+    """Mode of the Unix socket, in octal."""
     sentinel_name: Annotated[str, Meta(pattern=r"^[A-Za-z0-9._:-]{1,128}$")] = "mymaster"
+    """Master name for Sentinel clients. The client port always answers `SENTINEL`."""
     sentinel_port: Annotated[int, Meta(ge=0, le=65535)] = 0
+    """Optional Sentinel port on the host of `listen`, usually 26379. It gives no access to data."""
     sentinel_requirepass: Annotated[str, Meta(max_length=PASSWORD_BYTES_MAX)] = ""
+    """Password of the Sentinel port, which otherwise needs none."""
     sentinel_requirepass_file: File = ""
-
-    @property
-    def address(self) -> Address:
-        """The listener of all shards. Shard i alone also listens on port + 1 + i."""
-        return Address.parse(self.listen)
-
-    @property
-    def host(self) -> str:
-        """The host of the listener of all shards."""
-        return self.address.host
-
-    @property
-    def port(self) -> int:
-        """The port of the listener of all shards."""
-        return self.address.port
+    """File with mode 0600 whose only line is the Sentinel password."""
 
     def shard_port(self, shard: int) -> int:
         """Return the port on which one shard alone listens for clients."""
         return self.port + 1 + shard
-
-    @property
-    def has_tls(self) -> bool:
-        """Whether the listeners require TLS."""
-        return bool(self.tls_certificate)
 
     @property
     def has_password(self) -> bool:
@@ -184,89 +228,31 @@ class ClientSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return f"ClientSection(listen={self.listen!r}, …)"
 
 
-class PeerSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """[peer]: the listeners for other nodes, and the bounds for the links to them."""
+class HttpSection(Listener, Section, frozen=True):
+    """The HTTP server for monitoring. It exposes no keys or values."""
 
-    listen: str = "127.0.0.1:17379"
-    announce_host: Annotated[str, Meta(max_length=253)] = ""
-    insecure: bool = False
-    tls_certificate: File = ""
-    tls_key: File = ""
-    tls_ca: File = ""
-    tls_name: str = NAME_PATTERN
-    frame_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 30)] = 64 << 20
-    pending_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 32)] = 128 << 20
-    node_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 34)] = 256 << 20
-    connections_max: Count = 1024
-    handshake_seconds: Seconds = 5.0
-    idle_seconds: Annotated[float, Meta(ge=3, le=86400)] = 10.0
-    reconnect_seconds_max: Seconds = 1.0
-
-    @property
-    def address(self) -> Address:
-        """The listener of shard 0. Shard i listens on port + i."""
-        return Address.parse(self.listen)
-
-    @property
-    def host(self) -> str:
-        """The host of the listeners."""
-        return self.address.host
-
-    @property
-    def port(self) -> int:
-        """The port of the listener of shard 0."""
-        return self.address.port
-
-    def shard_port(self, shard: int) -> int:
-        """Return the port on which one shard listens for the shards of other nodes."""
-        return self.port + shard
-
-    @property
-    def has_tls(self) -> bool:
-        """Whether the listeners require TLS."""
-        return bool(self.tls_certificate)
-
-
-class HttpSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """[http]: the supervisor's /livez, /readyz and /metrics."""
-
-    listen: str = "127.0.0.1:9379"
+    listen: Annotated[str, ADDRESS, Flag("--http-listen", "HOST:PORT")] = "127.0.0.1:9379"
+    """Listen address for the status page, `/livez`, `/readyz` and `/metrics`."""
     connections_max: Annotated[int, Meta(ge=1, le=4096)] = 64
+    """Connection limit."""
     request_bytes_max: Annotated[int, Meta(ge=1024, le=1 << 20)] = 8192
+    """Maximum request size."""
     request_seconds: Seconds = 10.0
-
-    @property
-    def address(self) -> Address:
-        """The address of the listener."""
-        return Address.parse(self.listen)
-
-    @property
-    def host(self) -> str:
-        """The host of the listener."""
-        return self.address.host
-
-    @property
-    def port(self) -> int:
-        """The port of the listener."""
-        return self.address.port
+    """Request timeout."""
 
 
-class ClusterSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """[cluster]: the same for all founders of a cluster, and fixed by their first start.
+class ClusterSection(HostCluster, frozen=True):
+    """Membership. Use the same values on all initial members."""
 
-    Only `away_seconds` may change: after so long a node that is down counts as lost, and others get
-    its replicas; 0: never. `load_config` replaces a section with `groups` = 0 by an `OpenCluster`.
-    """
-
-    name: Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$")] = "rafter"
-    groups: Annotated[int, Meta(ge=0, le=GROUPS_MAX)] = 0
-    replication: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 1
-    initial: Annotated[list[str], Meta(max_length=NODES_MAX)] = []
-    away_seconds: Annotated[float, Meta(ge=0, le=31_536_000)] = 600.0
-    join: Annotated[list[str], Meta(max_length=NODES_MAX)] = []
-    token: Annotated[str, Meta(max_length=4096)] = ""
     raise_replication: bool = True
-    """Whether groups get three replicas at three nodes. Off by default with `replication`."""
+    """Raise replication to 3 when the cluster grows to three nodes. Off by default if `replication`
+    is set. `rafter-cli replicas` overrides it."""
+    away_seconds: Annotated[float, Meta(ge=0, le=31_536_000)] = 600.0
+    """Move the replicas of a node that is down for this long to other nodes; 0 disables this."""
+    join: Annotated[list[str], Meta(max_length=NODES_MAX), MEMBER] = []  # noqa: RUF012 - copied
+    """Members that a joining node contacts. In this section it needs only `join` and `token`."""
+    token: Annotated[str, Meta(max_length=4096), Form("a join token", read_token)] = ""
+    """Join token from `rafter-cli node add`, valid for one node. Keep it after joining."""
 
     @property
     def joining(self) -> JoinToken | None:
@@ -291,92 +277,54 @@ class OpenCluster(ClusterSection, frozen=True):
         return self.groups == 1
 
 
-class RaftSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """[raft]: the timing of raft, in ticks, and the bounds for replication."""
-
-    tick_milliseconds: Annotated[int, Meta(ge=5, le=10_000)] = 50
-    heartbeat_ticks: Ticks = 2
-    election_timeout_ticks: Ticks = 12
-    quiesce_after_ticks: Annotated[int, Meta(ge=0, le=1_000_000)] = 40
-    first_leader: Literal["spread", "self", "none"] = "spread"
-    read_mode: Literal["safe", "lease"] = "safe"
-    batches_in_flight_max: Annotated[int, Meta(ge=1, le=16)] = 1
-    message_bytes_max: Bytes = 1 << 20
-    inflight_messages_max: Annotated[int, Meta(ge=1, le=65536)] = 256
-    inflight_bytes_max: Bytes = 64 << 20
-    uncommitted_bytes_max: Bytes = 64 << 20
-    committed_bytes_per_ready_max: Bytes = 512 << 10
-
-
-class StorageSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """[storage]: the write-ahead log of each shard."""
-
-    segment_bytes: Annotated[int, Meta(ge=1 << 20, le=SEGMENT_BYTES_MAX)] = 64 << 20
-    tail_bytes_max: Annotated[int, Meta(ge=64 << 10, le=1 << 32)] = 4 << 20
-    sync: Literal["auto", "thread", "inline"] = "auto"
-    check_interval_seconds: Annotated[int, Meta(ge=0, le=31_536_000)] = 21_600
-
-
-class SnapshotSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """[snapshot]: when snapshots are taken, and the bounds for sending them."""
-
-    log_bytes: Annotated[int, Meta(ge=1024, le=1 << 40)] = 16 << 20
-    log_entries: Annotated[int, Meta(ge=1, le=1 << 40)] = 1_000_000
-    retained: Annotated[int, Meta(ge=1, le=16)] = 2
-    chunk_bytes: Annotated[int, Meta(ge=4096, le=1 << 20)] = 256 << 10
-    transfers_max: Annotated[int, Meta(ge=1, le=64)] = 4
-    bytes_per_second: Annotated[int, Meta(ge=0, le=1 << 40)] = 0
-
-
-class ShardingSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """[sharding]: when groups split and merge automatically.
-
-    See docs/internals/sharding-policy.md.
-    """
+class ShardingSection(Section, frozen=True):
+    """Thresholds of automatic sharding. Use the same values on all nodes."""
 
     split_cpu: Annotated[float, Meta(ge=0.01, le=1)] = 0.8
+    """Split a group whose leader's shard uses this fraction of a core."""
     split_seconds: Annotated[float, Meta(ge=1, le=3600)] = 30.0
+    """How long high load must last before a split."""
     free_cores_min: Annotated[float, Meta(ge=0, le=1024)] = 0.5
+    """Split for load only if the machine of another shard has this many idle cores."""
     merge_cpu: Annotated[float, Meta(ge=0, le=1)] = 0.2
+    """Merge two groups that together use less of a core; at most half of `split_cpu`. 0 is off."""
     merge_seconds: Annotated[float, Meta(ge=1, le=31_536_000)] = 1800.0
+    """How long low load must last before a merge."""
     cross_group_share: Annotated[float, Meta(ge=0, le=1)] = 0.1
+    """Merge above this share of cross-group commands. A split must stay below a third of it."""
     group_bytes_max: Annotated[int, Meta(ge=1 << 20, le=1 << 40)] = 4 << 30
+    """Split a group that holds more data."""
 
 
-class LogSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """[log]: the level and the format of the lines on standard error."""
+class LogSection(Section, frozen=True):
+    """Logging to standard error."""
 
-    level: Literal["debug", "info", "warning", "error"] = "info"
+    level: Annotated[
+        Literal["debug", "info", "warning", "error"], Flag("--log-level", "LEVEL"), Change.RELOAD
+    ] = "info"
+    """Log level: debug, info, warning or error."""
     format: Literal["logfmt", "json"] = "logfmt"
+    """Format of each line."""
 
 
-class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Config(HostConfig, frozen=True):
     """A whole configuration. `load_config` makes it, and replaces `node.shards` = 0 by a number."""
 
     node: NodeSection = NodeSection()
     client: ClientSection = ClientSection()
-    peer: PeerSection = PeerSection()
-    http: HttpSection = HttpSection()
     cluster: ClusterSection = ClusterSection()
-    raft: RaftSection = RaftSection()
-    storage: StorageSection = StorageSection()
-    snapshot: SnapshotSection = SnapshotSection()
+    http: HttpSection = HttpSection()
     log: LogSection = LogSection()
     sharding: ShardingSection = ShardingSection()
 
     @property
     def nodes(self) -> dict[int, Address]:
-        """The peer address of shard 0 of each node, with this node, in ascending order of id.
-
-        Of a cluster that this node joins, there may be more.
-        """
+        """See `HostConfig`. A cluster that this node joins may have more nodes."""
         own, token = self.node.id, self.cluster.joining
         if token is not None:
             found = dict(map(parse_member, self.cluster.join))
             return dict(sorted({**found, own: Address.parse(token.address)}.items()))
-        if not self.cluster.initial:
-            return {own: self._reachable_peer_address()}
-        return dict(sorted(parse_member(item) for item in self.cluster.initial))
+        return super().nodes or {own: self._reachable_peer_address()}
 
     def _reachable_peer_address(self) -> Address:
         """Return `peer.listen`, with a host of this machine in the place of a wildcard."""
@@ -403,18 +351,6 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """The nodes that the cluster was founded with, in ascending order."""
         token = self.cluster.joining
         return tuple(self.nodes) if token is None else token.founders
-
-    @property
-    def express_limits(self) -> ExpressLimits:
-        """The bounds of one shard for snapshots. The shards share `bytes_per_second` evenly."""
-        section, rate = self.snapshot, self.snapshot.bytes_per_second
-        defaults = ExpressLimits()
-        return defaults._replace(
-            sends_max=section.transfers_max,
-            receives_max=section.transfers_max,
-            bytes_per_second=max(1, rate // self.node.shards) if rate else None,
-            retry_cap_seconds=max(self.peer.reconnect_seconds_max, defaults.retry_base_seconds),
-        )
 
     @property
     def cluster_id(self) -> int:
@@ -450,3 +386,13 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def members(self, group: int) -> tuple[int, ...]:
         """Return the founders that got a replica of a group, preferred leader first."""
         return group_members(group, self.founders, self.cluster.replication)
+
+
+SECTIONS = {section.name: section.type for section in msgspec.structs.fields(Config)}
+SETTINGS = {
+    f"{name}.{field.name}": Declaration(name, field)
+    for name, section in SECTIONS.items()
+    for field in msgspec.structs.fields(section)
+}
+PASSWORD_KEYS = tuple(filter(is_secret, ClientSection.__struct_fields__))
+"""The passwords in [client]. Each has a second key with the suffix `_file`."""

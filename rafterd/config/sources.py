@@ -6,18 +6,15 @@ Both add a message to `problems` for each value that cannot be used, and go on.
 from __future__ import annotations
 
 import difflib
-import functools
 import json
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-import msgspec
-
-from rafter_kv.command_line.text_files import EncodingError, decode_text
 from rafter_kv.command_line.variables import is_of_others, misspelt
-from rafterd.config.schema import NOT_SHOWN, Config, is_secret
+from rafter_transport.text_files import EncodingError, decode_text
+from rafterd.config.schema import NOT_SHOWN, SECTIONS, SETTINGS, is_secret
 from rafterd.config.toml_text import TomlTextError, parse_toml
 
 ENVIRONMENT_PREFIX = "RAFTERD_"
@@ -33,17 +30,6 @@ class Setting(NamedTuple):
     origin: str
     is_text: bool
     """Whether the value is text from the environment or a flag, still without its type."""
-
-
-@functools.cache
-def key_types(section_type: type[msgspec.Struct]) -> Mapping[str, Any]:
-    """Return the type of each key of a section. It is cached, as reflection is slow."""
-    return {field.name: field.type for field in msgspec.structs.fields(section_type)}
-
-
-def section_types() -> Mapping[str, type[msgspec.Struct]]:
-    """Return the type of each section."""
-    return key_types(Config)
 
 
 def read_file(path: Path, problems: list[str]) -> dict[str, Setting]:
@@ -74,7 +60,7 @@ def read_file(path: Path, problems: list[str]) -> dict[str, Setting]:
                 f"{origin}: {section}: found {show_value(section, content)}; allowed: a section"
             )
             continue
-        if section not in section_types():
+        if section not in SECTIONS:
             problems.append(f"{origin}: [{section}]: unknown section{section_hint(section)}")
             continue
         for name, value in content.items():
@@ -93,7 +79,7 @@ def read_environment(environment: Mapping[str, str], problems: list[str]) -> dic
         if is_of_others(variable.removeprefix(ENVIRONMENT_PREFIX), text):
             continue
         section, name = section.lower(), name.lower()
-        if section not in section_types():
+        if section not in SECTIONS:
             problems.append(
                 f"environment {variable}: unknown section {section!r}{section_hint(section)}"
             )
@@ -104,11 +90,7 @@ def read_environment(environment: Mapping[str, str], problems: list[str]) -> dic
 
 def ignored_variables(environment: Mapping[str, str]) -> list[str]:
     """Return a sentence for each variable that resembles those of rafterd, but has no effect."""
-    known = [f"{ENVIRONMENT_PREFIX}CONFIG"]
-    for section, section_type in section_types().items():
-        known += [
-            f"{ENVIRONMENT_PREFIX}{section}__{name}".upper() for name in key_types(section_type)
-        ]
+    known = [f"{ENVIRONMENT_PREFIX}CONFIG", *(setting.variable for setting in SETTINGS.values())]
     sentences = []
     for variable, near in misspelt(environment, ENVIRONMENT_PREFIX, known):
         if "__" not in variable:  # a variable with __ was read, or refused
@@ -125,10 +107,10 @@ def ignored_variables(environment: Mapping[str, str]) -> list[str]:
 
 def section_hint(name: str) -> str:
     """Return the end of an error message: which section an unknown name may mean."""
-    near = difflib.get_close_matches(name, section_types(), 1)
+    near = difflib.get_close_matches(name, SECTIONS, 1)
     if near:
         return f"; did you mean [{near[0]}]?"
-    return f"; known: {', '.join(section_types())}"
+    return f"; known: {', '.join(SECTIONS)}"
 
 
 def show_value(key: str, value: object) -> str:

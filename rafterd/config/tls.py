@@ -7,16 +7,14 @@ does.
 
 from __future__ import annotations
 
-import contextlib
 import ssl
-from collections.abc import Iterator
-from pathlib import Path
 from typing import NamedTuple
 
-from rafter_kv.command_line.pem import pem_fault
-from rafter_transport.tls import PeerTls, TlsContexts, TlsError, TlsFiles, server_context
+from rafter_transport.pem import explain_bad_pem
+from rafter_transport.tls import TlsContexts, server_context
 from rafter_transport.tls_session import TlsSession
-from rafterd.config.schema import ClientSection, Config, PeerSection
+from rafterd.config.schema import Config
+from rafterd.library.host.settings import peer_tls
 
 CLIENT_TLS_VERSION_MIN = ssl.TLSVersion.TLSv1_2
 """The lowest version for clients without certificates, as in Redis. Peers need TLS 1.3."""
@@ -37,13 +35,9 @@ class NodeTls:
 
         `reader` is the uid of the user that needs the keys; None: the user of this process.
         """
-        self._peer_files = _files("peer", config.peer, reader)
-        self._client_files = _files("client", config.client, reader)
-        self.peer: PeerTls | None = None
-        """None: links to other nodes have no TLS."""
-        if self._peer_files is not None:
-            with _explain_bad_pem(self._peer_files):
-                self.peer = PeerTls(config.node.id, self._peer_files, config.peer.tls_name)
+        self._peer_files = config.peer.tls_files("peer", reader)
+        self._client_files = config.client.tls_files("client", reader)
+        self.peer = peer_tls(config, reader)
         self._client_context = self._read_client()
 
     @property
@@ -55,7 +49,7 @@ class NodeTls:
         """Read the files again, without effect until `use` is called. Raises TlsError."""
         peer = None
         if self.peer is not None and self._peer_files is not None:
-            with _explain_bad_pem(self._peer_files):
+            with explain_bad_pem(self._peer_files):
                 peer = self.peer.read()
         return TlsUpdate(peer, self._read_client())
 
@@ -76,26 +70,5 @@ class NodeTls:
             return None
         # With TLS 1.2 a client could resume a session after its certificate has become invalid.
         version = CLIENT_TLS_VERSION_MIN if files.ca is None else ssl.TLSVersion.TLSv1_3
-        with _explain_bad_pem(files):
+        with explain_bad_pem(files):
             return server_context(files, version=version)
-
-
-@contextlib.contextmanager
-def _explain_bad_pem(files: TlsFiles) -> Iterator[None]:
-    """Add the fault in a PEM file, such as its encoding, to an error of OpenSSL."""
-    try:
-        yield
-    except TlsError as error:
-        fault = None
-        if isinstance(error.__cause__, ssl.SSLError):
-            fault = pem_fault(filter(None, (files.certificate, files.key, files.ca)))
-        if fault is None:
-            raise
-        raise TlsError(f"{error}; {fault}") from error
-
-
-def _files(name: str, section: PeerSection | ClientSection, reader: int | None) -> TlsFiles | None:
-    if not section.has_tls:
-        return None
-    ca = Path(section.tls_ca) if section.tls_ca else None
-    return TlsFiles(name, Path(section.tls_certificate), Path(section.tls_key), ca, reader)

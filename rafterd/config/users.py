@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from rafter_kv.command_line.text_files import wide_encoding, without_mark
 from rafter_kv.front_end.user import DEFAULT_USER, User
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import RulesError, parse_users
+from rafter_transport.text_files import wide_encoding, without_mark
 from rafterd.config.schema import Config
 from rafterd.config.secret_file import SecretFileError, read_secret_file
 

@@ -11,18 +11,13 @@ from rafter_core.log_event import LogEvent
 from rafter_kv.front_end.user import DEFAULT_USER, digest_of
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import described, edited_line
+from rafterd.config.parameters import PARSERS, parameter_values
 from rafterd.config.schema import Config
 from rafterd.config.users import read_users
 from rafterd.library.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-RELOADED_KEYS: Final = frozenset((
-    "node.maxmemory", "client.requirepass", "client.requirepass_file", "client.idle_seconds",
-    "client.notify_keyspace_events", "client.script_cpu_seconds", "client.slowlog_microseconds",
-    "client.slowlog_entries_max", "client.latency_monitor_milliseconds", "client.pipeline_order",
-    "node.maxmemory_policy", "node.maxmemory_samples", "node.lfu_log_factor", "node.lfu_decay_time",
-))  # fmt: skip
 _OPEN_DEFAULT: Final = b"user default on nopass ~* &* +@all"
 
 Lines = dict[bytes, bytes]
@@ -65,22 +60,8 @@ def read_acl(config: Config) -> Lines | None:
 
 def read_files(config: Config) -> NodeFiles:
     """Read the ACL file. `config` has its password and `maxmemory` resolved. Raises UsersError."""
-    client = config.client
-    password = client.requirepass.encode("utf-8", "surrogateescape")
-    values = {
-        "maxmemory": str(config.node.maxmemory_bytes),
-        "maxmemory-policy": config.node.maxmemory_policy,
-        "maxmemory-samples": str(config.node.maxmemory_samples),
-        "lfu-log-factor": str(config.node.lfu_log_factor),
-        "lfu-decay-time": str(config.node.lfu_decay_time),
-        "pipeline-order": client.pipeline_order,
-        "notify-keyspace-events": client.notify_keyspace_events,
-        "timeout": str(client.idle_seconds),
-        "busy-reply-threshold": str(round(client.script_cpu_seconds * 1000)),
-        "slowlog-log-slower-than": str(client.slowlog_microseconds),
-        "slowlog-max-len": str(client.slowlog_entries_max),
-        "latency-monitor-threshold": str(client.latency_monitor_milliseconds),
-    }
+    password = config.client.requirepass.encode("utf-8", "surrogateescape")
+    values = {name: text for name, text in parameter_values(config).items() if name in PARSERS}
     return NodeFiles(password and digest_of(password), read_acl(config), values)
 
 

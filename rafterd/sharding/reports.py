@@ -11,7 +11,7 @@ from msgspec import Meta
 
 from rafter_kv.front_end.key_sampler import SAMPLES_MAX, SLOTS_MAX
 from rafter_kv.slots import SLOT_COUNT
-from rafterd.config.schema import GROUPS_MAX
+from rafterd.library.settings import GROUPS_MAX
 from rafterd.sharding.room import Room
 
 LARGE_SLOTS_MAX: Final = 128

@@ -21,10 +21,11 @@ from rafter_storage.errors import DataDirectoryError, StorageError
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.identity import Identity, OtherIdentityError, check_identity
 from rafter_storage.segment_manager import SegmentManager
-from rafterd.config.schema import EARLIER_GROUPS, Config
+from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
 from rafterd.library.counters import GroupState, GroupWord
 from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.library.settings import EARLIER_GROUPS
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.node_identity import identity_from_config
 

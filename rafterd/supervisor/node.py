@@ -31,13 +31,14 @@ from rafterd.config.check import listening_ports
 from rafterd.config.loading import LoadedConfig
 from rafterd.config.maxmemory import MaxmemoryError, with_maxmemory
 from rafterd.config.password import PasswordError, with_password
-from rafterd.config.schema import Config
+from rafterd.config.schema import SETTINGS, Config
 from rafterd.config.sources import ignored_variables
 from rafterd.config.tls import NodeTls
 from rafterd.config.users import UsersError
 from rafterd.config.warnings import config_warnings
+from rafterd.library.declarations import Change
 from rafterd.library.shared import SharedState
-from rafterd.settings.files import RELOADED_KEYS, change_files, read_files
+from rafterd.settings.files import change_files, read_files
 from rafterd.supervisor.founding import (
     FoundingWatch,
     correct_identity,
@@ -229,15 +230,12 @@ def _reload(running: Config, reload: Callable[[], LoadedConfig], shared: SharedS
         client = replace(config.client, acl_file=running.client.acl_file)
         files = read_files(_complete(replace(config, client=client)))
         change_files(shared, lambda old: replace(files, loads=old.loads))
-        applied |= RELOADED_KEYS
+        applied = {key for key, setting in SETTINGS.items() if setting.change is Change.RELOAD}
     elif running.client.requirepass_file or running.client.acl_file:
         logger.warning(LogEvent("users not reloaded", needs_feature_level=SETTINGS_LEVEL))
-    for section in config.__struct_fields__:
-        new, old = getattr(config, section), getattr(running, section)
-        for key in new.__struct_fields__:
-            is_changed = getattr(new, key) != getattr(old, key)
-            if is_changed and f"{section}.{key}" not in applied:
-                logger.warning(LogEvent("change waits for restart", key=f"{section}.{key}"))
+    for key, setting in SETTINGS.items():
+        if key not in applied and setting.value(config) != setting.value(running):
+            logger.warning(LogEvent("change waits for restart", key=key))
     logs.set_level(config.log.level)
     return config.log.level
 

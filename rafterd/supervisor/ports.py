@@ -9,8 +9,8 @@ import socket
 import stat
 from collections.abc import Iterable
 
-from rafterd.config.address import Address
 from rafterd.config.check import Port
+from rafterd.library.address import Address
 
 HTTP_BACKLOG = 128
 

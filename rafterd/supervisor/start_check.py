@@ -23,9 +23,10 @@ from rafter_transport.tls import TlsError
 from rafterd.config.check import listening_ports
 from rafterd.config.maxmemory import MaxmemoryError, with_maxmemory
 from rafterd.config.password import PasswordError, with_password
-from rafterd.config.schema import FILE_KEYS, Config
+from rafterd.config.schema import SETTINGS, Config
 from rafterd.config.tls import NodeTls
 from rafterd.config.users import UsersError, read_users
+from rafterd.library.declarations import PATH
 from rafterd.supervisor.node_identity import describe_mismatch, identity_from_config
 from rafterd.supervisor.ports import PortError, check_ports_are_free
 
@@ -165,8 +166,7 @@ def _check_owners(path: Path, what: str, found: Findings) -> None:
 def _configured_files(config: Config) -> dict[tuple[str, str], str]:
     """Return each configured path by its section and key."""
     return {
-        (section, key): name
-        for section in ("node", "client", "peer")
-        for key in sorted(FILE_KEYS)
-        if (name := getattr(getattr(config, section), key, ""))
+        (setting.section, setting.name): path
+        for setting in SETTINGS.values()
+        if setting.form is PATH and (path := setting.value(config))
     }

@@ -12,7 +12,6 @@ from typing import Any, Final
 
 import msgspec
 
-from rafterd.config.schema import Config
 from rafterd.library.api.config import NodeConfig
 from rafterd.library.api.errors import NodeClosed
 from rafterd.library.api.group import Group
@@ -20,6 +19,7 @@ from rafterd.library.api.node import Node
 from rafterd.library.engine.environment import Environment
 from rafterd.library.engine.flusher import Flusher, OnDone
 from rafterd.library.host.events import GroupStopped, LeaderChanged
+from rafterd.library.settings import HostConfig
 from rafterd.testing.clocks import Clock
 from rafterd.testing.disks import Disk, ProcessFiles, SimFlusher
 from rafterd.testing.ledger import Ledger, WatchedMachine, watched
@@ -49,7 +49,7 @@ def host_of(node: int) -> str:
 class _Config(NodeConfig):
     """The configuration of a node with tiny limits."""
 
-    def as_server(self) -> Config:
+    def as_server(self) -> HostConfig:
         """Return the configuration with the limits."""
         config = super().as_server()
         replace = msgspec.structs.replace

@@ -19,8 +19,8 @@ from rafter_transport.express.send_machine import Ending, Outcome
 from rafter_transport.express.service import Transfer
 from rafter_transport.express.snapshot_io import Source
 from rafter_transport.payload import pack_item
-from rafterd.config.schema import SnapshotSection
 from rafterd.library.counters import Counter
+from rafterd.library.settings import SnapshotSection
 from rafterd.library.snapshot.courier import SnapshotCourier
 from rafterd.library.snapshot.express_files import ExpressFiles
 from rafterd.library.snapshot.service import Recovered, recover

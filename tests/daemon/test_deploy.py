@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from rafterd.config.loading import load_config
-from rafterd.config.schema import SHARDS_MAX
+from rafterd.library.settings import SHARDS_MAX
 from rafterd.library.snapshot import service as snapshots
 from rafterd.shard.links import ShardLinks
 from tests.daemon.supervised_node import descriptors_of

@@ -64,6 +64,8 @@ from rafter_kv.values.stream import Stream
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.tls_session import TlsSession
 from rafter_transport.tls_stream import TlsStream
+from rafterd.config.parameters import PARSERS, parameter_values
+from rafterd.config.schema import Config
 from tests.kv.fake_lanes import FakeLanes
 from tests.kv.fibers import run_in
 
@@ -434,7 +436,10 @@ class FakeFrontEnd:
         return {name.decode().lower(): count.row() for name, count in counted.items()}
 
     def configuration(self) -> Mapping[str, str]:
-        return {"port": str(self.port)}
+        return {**parameter_values(Config()), "port": str(self.port)}
+
+    def parameter_parsers(self) -> Mapping[str, Callable[[bytes], str]]:
+        return PARSERS
 
     def reset_statistics(self) -> None:
         self.statistics_resets += 1

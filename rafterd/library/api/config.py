@@ -1,4 +1,4 @@
-"""How a node is set up, in the words of a program; and the same in those of the server."""
+"""How a program configures a node."""
 
 from __future__ import annotations
 
@@ -6,19 +6,25 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from rafterd.config.address import Address
-from rafterd.config.schema import (
+from rafterd.library.address import Address
+from rafterd.library.settings import (
     EARLIER_GROUPS,
-    ClientSection,
-    ClusterSection,
-    Config,
-    NodeSection,
+    HostClient,
+    HostCluster,
+    HostConfig,
+    HostNode,
     PeerSection,
     RaftSection,
     SnapshotSection,
 )
 
 NODE_ID_MAX = 65535
+
+
+class _Settings(HostConfig, frozen=True):
+    node: HostNode
+    cluster: HostCluster
+    client: HostClient = HostClient()
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -75,14 +81,13 @@ class NodeConfig:
         if not 0.005 <= self.tick_seconds <= 10:
             raise ValueError(f"tick_seconds = {self.tick_seconds}: must be from 0.005 to 10")
 
-    def as_server(self) -> Config:
-        """Return the same as the server's configuration has it."""
+    def as_server(self) -> HostConfig:
+        """Return the settings of the node, in the sections that the server's configuration has."""
         tls = self.tls
         own = self.peers[self.node_id]
         listen = self.listen or own
-        return Config(
-            node=NodeSection(id=self.node_id, data_dir=str(self.data), shards=1),
-            client=ClientSection(),
+        return _Settings(
+            node=HostNode(id=self.node_id, data_dir=str(self.data), shards=1),
             peer=PeerSection(
                 listen=listen,
                 announce_host=Address.parse(own).host,
@@ -91,7 +96,7 @@ class NodeConfig:
                 tls_key=str(tls.key) if tls else "",
                 tls_ca=str(tls.authority) if tls else "",
             ),
-            cluster=ClusterSection(
+            cluster=HostCluster(
                 name=self.cluster,
                 groups=EARLIER_GROUPS,  # only a part of the cluster id and the identity
                 initial=[f"{node}@{address}" for node, address in sorted(self.peers.items())],

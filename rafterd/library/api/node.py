@@ -15,8 +15,7 @@ from rafter_core.sessions.batch import CommandRules
 from rafter_storage.snapshot_transfer import export_snapshot
 from rafter_transport.handshake import VERSION_MAX, Hello
 from rafter_transport.registry import NodeInfo
-from rafterd.config.address import Address
-from rafterd.config.tls import NodeTls
+from rafterd.library.address import Address
 from rafterd.library.api.calls import Call, Room
 from rafterd.library.api.config import NodeConfig
 from rafterd.library.api.errors import GroupFailed, NodeClosed
@@ -34,6 +33,7 @@ from rafterd.library.engine.replica import Replica
 from rafterd.library.host.group_host import GroupHost
 from rafterd.library.host.interfaces import Surroundings
 from rafterd.library.host.replica_making import Unservable
+from rafterd.library.host.settings import peer_tls
 from rafterd.library.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -96,7 +96,7 @@ class Node:
         config = self._server_config
         storage = await loop.run_in_executor(None, open_storage, config, self._environment.files)
         try:
-            tls = await loop.run_in_executor(None, NodeTls, config)
+            tls = await loop.run_in_executor(None, peer_tls, config)
             peer_host, peer_port = Address.parse(self.config.peers[self.config.node_id])
             hello = Hello(
                 version_min=ITEMS_VERSION,
@@ -118,7 +118,7 @@ class Node:
                     hello=hello,
                     shared=self._shared,
                     store=storage.log,
-                    tls=tls.peer,
+                    tls=tls,
                     loop=loop,
                     environment=self._environment,
                     on_fatal=self._fail,

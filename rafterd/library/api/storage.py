@@ -13,8 +13,8 @@ from rafter_storage.file_system import FileSystem
 from rafter_storage.identity import Identity
 from rafter_storage.resharding import apply_shard_count
 from rafter_storage.segment_manager import SegmentManager
-from rafterd.config.schema import Config
 from rafterd.library.placement import shard_of_group
+from rafterd.library.settings import HostConfig
 
 _KIND = "rafter library"
 """Of the id of the cluster: a server does not take such a directory for its own, nor its nodes."""
@@ -33,7 +33,7 @@ class OpenedStorage(NamedTuple):
         self.directory.release()
 
 
-def open_storage(config: Config, files: FileSystem) -> OpenedStorage:
+def open_storage(config: HostConfig, files: FileSystem) -> OpenedStorage:
     """Lock the data directory, make it if need be, and recover the log. Raises StorageError.
 
     Takes as long as reading the log; may run on another thread than the one that uses the result.

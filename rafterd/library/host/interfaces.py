@@ -7,16 +7,16 @@ from typing import Any, NamedTuple, Protocol
 from rafter_storage.segment_manager import SegmentManager
 from rafter_transport.handshake import Hello
 from rafter_transport.tls import PeerTls
-from rafterd.config.schema import Config
 from rafterd.library.engine.environment import Environment
 from rafterd.library.host.events import GroupEvent
+from rafterd.library.settings import HostConfig
 from rafterd.library.shared import SharedState
 
 
 class Surroundings(NamedTuple):
     """Where the groups of a host live: their node, their disk, their event loop."""
 
-    config: Config
+    config: HostConfig
     hello: Hello
     """Who this shard is, for the shards of other nodes."""
     shared: SharedState

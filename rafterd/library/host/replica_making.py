@@ -8,9 +8,9 @@ from rafter_core import Membership, RawNode, StateMachine
 from rafter_storage.group_log import GroupLog
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.snapshot_store import SnapshotStore
-from rafterd.config.schema import Config
 from rafterd.library.engine.replica import LeaderListener, Replica
 from rafterd.library.host.settings import core_config
+from rafterd.library.settings import HostConfig
 from rafterd.library.snapshot.service import recover
 
 Machine = TypeVar("Machine", bound=StateMachine)
@@ -29,7 +29,7 @@ class RecoveredReplica(NamedTuple, Generic[Machine]):
 
 
 def make_replica(
-    config: Config,
+    config: HostConfig,
     group: int,
     founding: Membership,
     *,

@@ -3,11 +3,13 @@
 from rafter_core import Config as CoreConfig
 from rafter_core import ReadMode
 from rafter_transport.limits import Limits
-from rafterd.config.schema import Config
+from rafter_transport.pem import explain_bad_pem
+from rafter_transport.tls import PeerTls
 from rafterd.library.engine.leases import lease_ticks
+from rafterd.library.settings import HostConfig
 
 
-def link_limits(config: Config) -> Limits:
+def link_limits(config: HostConfig) -> Limits:
     """Return the limits of links to other nodes."""
     peer = config.peer
     return Limits(
@@ -21,7 +23,16 @@ def link_limits(config: Config) -> Limits:
     )
 
 
-def core_config(config: Config, own_id: int, applied: int) -> CoreConfig:
+def peer_tls(config: HostConfig, reader: int | None = None) -> PeerTls | None:
+    """Read the TLS files for links to other nodes, if there are any. Raises TlsError."""
+    files = config.peer.tls_files("peer", reader)
+    if files is None:
+        return None
+    with explain_bad_pem(files):
+        return PeerTls(config.node.id, files, config.peer.tls_name)
+
+
+def core_config(config: HostConfig, own_id: int, applied: int) -> CoreConfig:
     """Return the configuration of a replica whose state machine holds the log up to `applied`.
 
     `own_id` is its id in raft.
@@ -46,7 +57,7 @@ def core_config(config: Config, own_id: int, applied: int) -> CoreConfig:
     )
 
 
-def quiesce_after_ticks(config: Config) -> int:
+def quiesce_after_ticks(config: HostConfig) -> int:
     """Return after how many idle ticks a group sleeps: no less than two election timeouts.
 
     0 is never.

@@ -232,16 +232,25 @@ def test_a_buffer_must_hold_what_goes_through_it() -> None:
         ("3kb", 3072),
         ("2MB", 2 << 20),
         ("1g", 10**9),
+        ("1.5Gi", 3 << 29),
+        ("1TiB", 1 << 40),
     ],
 )
 def test_maxmemory_takes_the_units_of_redis(text: str, size: int) -> None:
     assert load_config(overrides={"node.maxmemory": text}).config.node.maxmemory_bytes == size
 
 
-@pytest.mark.parametrize("text", ["", "much", "-1", "1tb", "1.5gb", "0%", "101%", "%"])
+@pytest.mark.parametrize("text", ["", "much", "-1", "1pb", "1.5", "1i", "0%", "101%", "%"])
 def test_maxmemory_is_nothing_else_than_a_size_or_a_share(text: str) -> None:
-    with pytest.raises(ConfigError, match=r'"off", a size such as "500mb" or "4gb", or a share'):
+    with pytest.raises(
+        ConfigError, match=r'"off", a size such as "500mb" or "4gb", or a percentage'
+    ):
         load_config(overrides={"node.maxmemory": text})
+
+
+def test_every_size_takes_a_unit() -> None:
+    assert accepted(storage__segment_bytes="16Mi").storage.segment_bytes == 16 << 20
+    assert "an integer from" in complaints(storage__segment_bytes="1kb")["storage.segment_bytes"]
 
 
 def test_a_path_has_no_nul() -> None:

@@ -46,7 +46,10 @@ def test_a_token_completes_the_configuration_of_a_node_that_joins() -> None:
 @pytest.mark.parametrize(
     ("settings", "complaint"),
     [
-        ({"cluster__join": JOIN}, "cluster.token: found '' ; allowed: what `rafter-cli node add`"),
+        (
+            {"cluster__join": JOIN},
+            "cluster.token: found '' ; allowed: a join token from `rafter-cli node add`",
+        ),
         ({"cluster__token": "nonsense"}, "a part of it is missing or mistyped"),
         ({"cluster__token": TOKEN.text()}, "cluster.join: found []"),
         (

@@ -130,9 +130,9 @@ def test_all_wrong_keys_are_reported_at_once_with_their_lines(write: Write) -> N
         f'{path}:2: node.id: found "x"; allowed: an integer from 1 to 65535',
         f"{path}:3: node.shards: found 65; allowed: an integer from 0 to 64",
         (
-            f"{path}:4: node.foo: unknown key; known: id, data_dir, zone, shards, maxmemory, "
-            "shard_links, drain_seconds, watchdog_seconds, start_seconds_max, "
-            "maxmemory_policy, maxmemory_samples, lfu_log_factor, lfu_decay_time"
+            f"{path}:4: node.foo: unknown key; known: id, data_dir, shards, zone, maxmemory, "
+            "maxmemory_policy, maxmemory_samples, lfu_log_factor, lfu_decay_time, "
+            "shard_links, drain_seconds, watchdog_seconds, start_seconds_max"
         ),
         f'{path}:8: log.level: found "loud"; allowed: "debug" or "error" or "info" or "warning"',
         (
@@ -221,7 +221,7 @@ def test_a_tilde_in_a_path_is_the_home_directory(
     Path("~/n1").mkdir(parents=True)  # the data of one who has always started it so
     assert load_config(path).config.node.data_dir == "~/n1"
     (problem,) = problems_of(overrides={"node.data_dir": "~no such user/n1"})
-    assert problem.endswith("allowed: the home of a user of this machine")
+    assert problem.endswith("allowed: the home directory of an existing user")
 
 
 @pytest.mark.parametrize("key", ["client.listen", "cluster.initial", "client.announce_host"])
@@ -238,8 +238,8 @@ def test_wrong_variables_and_flags_are_named() -> None:
         'environment RAFTERD_NODE__ID: node.id: found "x"; allowed: an integer from 1 to 65535',
         "environment RAFTERD_NODE__IDD: node.idd: unknown key; did you mean node.id?",
         (
-            "command line: a.b: unknown section; known: node, client, peer, http, cluster, raft, "
-            "storage, snapshot, log, sharding"
+            "command line: a.b: unknown section; known: node, client, cluster, http, log, "
+            "sharding, peer, raft, storage, snapshot"
         ),
         'command line: node.shards: found ""; allowed: an integer from 0 to 64',
     ]

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from rafterd.config.address import Address
 from rafterd.config.joined import JOINED_FILE
 from rafterd.config.loading import load_config
+from rafterd.library.address import Address
 from rafterd.supervisor.join import JoinError, join_cluster
 from tests.daemon.config.test_joined import TOKEN
 from tests.kv.cli.test_commands import server

@@ -3,8 +3,8 @@ from pathlib import Path
 
 import pytest
 
-from rafterd.config.address import Address
 from rafterd.config.check import Port
+from rafterd.library.address import Address
 from rafterd.supervisor.ports import (
     PortError,
     check_ports_are_free,

@@ -12,7 +12,7 @@ from tests.kv.redis_oracle import redis_server
 
 @pytest.fixture
 def server() -> Iterator[FakeServer]:
-    with serving(FakeFrontEnd(limits=ClientLimits(value_bytes_max=1234567))) as running:
+    with serving(FakeFrontEnd(limits=ClientLimits(connections_max=1234567))) as running:
         yield running
 
 
@@ -25,9 +25,9 @@ def client(server: FakeServer) -> Iterator[RawClient]:
 def test_config_get_shows_limits_and_what_the_front_end_adds(
     server: FakeServer, client: RawClient
 ) -> None:
-    assert client.command(b"CONFIG", b"GET", b"rafter-VALUE*", b"port", b"port") == (
-        b"*4\r\n$4\r\nport\r\n$%d\r\n%d\r\n" % (len(str(server.port)), server.port)
-        + b"$22\r\nrafter-value-bytes-max\r\n$7\r\n1234567\r\n"
+    assert client.command(b"CONFIG", b"GET", b"MAXcl*", b"port", b"port") == (
+        b"*4\r\n$10\r\nmaxclients\r\n$7\r\n1234567\r\n"
+        + b"$4\r\nport\r\n$%d\r\n%d\r\n" % (len(str(server.port)), server.port)
     )
 
 

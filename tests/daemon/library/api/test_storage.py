@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from rafter_storage.errors import LockedError, StorageError
 from rafter_storage.file_system import REAL_FILE_SYSTEM
+from rafterd.config.schema import Config
 from rafterd.library.api.config import NodeConfig
 from rafterd.library.api.storage import open_storage
 from rafterd.supervisor.node_identity import identity_from_config
@@ -37,5 +39,6 @@ def test_a_directory_belongs_to_one_node_and_one_cluster(tmp_path: Path) -> None
     ):
         with pytest.raises(StorageError):
             open_storage(other.as_server(), REAL_FILE_SYSTEM)
-    of_a_server = identity_from_config(config.as_server()).cluster_id
+    server = msgspec.convert(msgspec.to_builtins(config.as_server()), Config)
+    of_a_server = identity_from_config(server).cluster_id
     assert opened.identity.cluster_id != of_a_server, "a server does not take it for its own"

@@ -17,8 +17,8 @@ from rafter_kv.state.removed import free
 from rafter_storage.errors import CorruptionError, Damage
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_writer import SnapshotDraft
-from rafterd.config.schema import SnapshotSection
 from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.settings import SnapshotSection
 from rafterd.library.snapshot import taker as snapshot_taker
 from rafterd.library.snapshot.taker import PAUSE_SECONDS_MAX, RETRY_SECONDS, WORK_SECONDS
 from tests.daemon.engine_bench import SEGMENT_BYTES, Journal, entry, run, turns, until

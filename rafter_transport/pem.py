@@ -2,17 +2,32 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
-from collections.abc import Iterable
+import ssl
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from rafter_kv.command_line.text_files import wide_encoding
+from rafter_transport.text_files import wide_encoding
+from rafter_transport.tls import TlsError, TlsFiles
 
 _BYTES_MAX: Final = 1 << 20
 _BEGIN: Final = b"-----BEGIN "
 _DER: Final = b"\x30\x82"
 _SHIFTED: Final = re.compile(rb"^(?!-----BEGIN )[^\n]+-----BEGIN ", re.MULTILINE)
+
+
+@contextlib.contextmanager
+def explain_bad_pem(files: TlsFiles) -> Iterator[None]:
+    """Add the fault in a PEM file, such as its encoding, to an error of OpenSSL."""
+    try:
+        yield
+    except TlsError as error:
+        paths = filter(None, (files.certificate, files.key, files.ca))
+        if isinstance(error.__cause__, ssl.SSLError) and (fault := pem_fault(paths)):
+            raise TlsError(f"{error}; {fault}") from error
+        raise
 
 
 def pem_fault(paths: Iterable[str | Path]) -> str | None:

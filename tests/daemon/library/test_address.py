@@ -1,6 +1,6 @@
 import pytest
 
-from rafterd.config.address import Address, parse_member
+from rafterd.library.address import Address, parse_member
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.command_line.pem import pem_fault
+from rafter_transport.pem import pem_fault
 
 GOOD = b"of our authority\n-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
 

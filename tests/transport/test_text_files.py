@@ -1,6 +1,6 @@
 import pytest
 
-from rafter_kv.command_line.text_files import (
+from rafter_transport.text_files import (
     EncodingError,
     decode_text,
     wide_encoding,
