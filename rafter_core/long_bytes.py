@@ -1,12 +1,11 @@
-"""Arrays in msgpack of which long byte strings stay where they lie, until all is written or joined.
+"""Byte strings in chunks, and msgpack arrays that refer to long strings instead of copying them.
 
-To copy megabytes takes the event loop milliseconds, and a value would be copied for its batch, its
-entry and its record. msgpack gives four bytes to the length of what is long here.
+A copy into fresh memory takes about 1 ms per MiB. One value can be copied at once, but not a whole
+batch, which would be copied for its request, its entry and its record.
 """
 
 from __future__ import annotations
 
-import ctypes
 import io
 import struct
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
@@ -22,13 +21,7 @@ PIECE_BYTES: Final = 256 << 10
 
 _FIXED_ARRAY: Final = 0x90
 _ARRAY_16: Final = struct.Struct(">BH")
-_ARRAY_32: Final = struct.Struct(">BI")
-_BYTES_32: Final = struct.Struct(">BI")
-
-_unwritten_bytes: Final[Callable[[None, int], bytes]] = ctypes.PYFUNCTYPE(
-    ctypes.py_object, ctypes.c_char_p, ctypes.c_ssize_t
-)(("PyBytes_FromStringAndSize", ctypes.pythonapi))
-"""`bytes(length)` would write zeros to all of it, unless the allocator happens to map it anew."""
+_HEADER_32: Final = struct.Struct(">BI")
 
 
 class LongBytes:
@@ -55,7 +48,7 @@ class Assembly:
 
     def __init__(self, length: int) -> None:
         # It writes into bytes that nobody else has, and hands them out as they are.
-        self._file = io.BytesIO(_unwritten_bytes(None, length))
+        self._file = io.BytesIO(bytes(length))
         self.missing_bytes = length
 
     def add(self, piece: Piece) -> None:
@@ -120,7 +113,7 @@ class PieceReader:
 
 def bytes_header(length: int) -> bytes:
     """Return the msgpack header of a byte string of LONG_BYTES_MIN or more."""
-    return _BYTES_32.pack(0xC6, length)
+    return _HEADER_32.pack(0xC6, length)
 
 
 def array_header(count: int) -> bytes:
@@ -129,7 +122,7 @@ def array_header(count: int) -> bytes:
         return bytes((_FIXED_ARRAY | count,))
     if count < 1 << 16:
         return _ARRAY_16.pack(0xDC, count)
-    return _ARRAY_32.pack(0xDD, count)
+    return _HEADER_32.pack(0xDD, count)
 
 
 def is_long(item: object) -> bool:

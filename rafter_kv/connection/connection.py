@@ -161,7 +161,7 @@ class RespConnection(FlowControl):
         self.file_number = file_number(stream)
         self.local_address = address(stream.get_extra_info("sockname"))
         self.peer_address = address(stream.get_extra_info("peername")) or self.local_address
-        self._limit_backlog(stream)
+        stream.set_write_buffer_limits(high=front_end.limits.write_buffer_bytes_max)
         if self.restore is not None:
             self._watch = ClientWatch(self, stream, self._loop)
             self.restore(self)
@@ -189,7 +189,7 @@ class RespConnection(FlowControl):
         if (error is not None or self._is_eof_received) and self._has_commands_left():
             self._transport = GoneClient(self.connection_lost)
             self._is_eof_received = True
-            self._release_replies()
+            self.resume_writing()
             if self._watch is not None:
                 self._watch.end()
             self._read_on()
@@ -270,12 +270,12 @@ class RespConnection(FlowControl):
         if self.blocked is not None:
             # At once, as `connection_lost` comes later: what is taken until then would be lost.
             self._give_up_waiting()
-            return self._close_if_paced()
+            return False
         if (self.is_held or self._held_data) and not self._is_closing:
             return True
         self._is_closing = True
         self._closes_when_answered = True
-        return bool(self._slots) or self._close_if_paced()
+        return bool(self._slots)
 
     # -- called by the front end
 
@@ -751,7 +751,8 @@ class RespConnection(FlowControl):
         self.choose_commands()
         if self.never_logged_in and self._transport is not None:
             self.never_logged_in = False
-            self._limit_backlog(self._transport)
+            limit = self.front_end.limits.write_buffer_bytes_max
+            self._transport.set_write_buffer_limits(high=limit)
 
     def choose_commands(self) -> None:
         """Take the commands that the login, the protocol and the subscriptions allow now."""

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 from mypy_extensions import mypyc_attr
 
 from rafter_kv.connection.client_watch import ClientWatch
-from rafter_kv.connection.paced_transport import BACKLOG_BYTES_MAX, PacedTransport
 from rafter_kv.connection.push_queue import PushQueue
 from rafter_kv.connection.unread_replies import UnreadReplies
 from rafter_kv.front_end.front_end import SLOW_SECONDS_MAX, ClientConnection
@@ -96,35 +95,11 @@ class FlowControl(ClientConnection):
 
     # -- a client that does not read
 
-    def _limit_backlog(self, transport: asyncio.Transport) -> None:
-        """Have the loop call `pause_writing` when the transport has its part of the buffer."""
-        limit = self.front_end.limits.write_buffer_bytes_max
-        transport.set_write_buffer_limits(high=min(limit, BACKLOG_BYTES_MAX))
-
     def pause_writing(self) -> None:
-        """Take note that the client does not read its replies now. Called by the loop."""
-        transport, limit = self._transport, self.front_end.limits.write_buffer_bytes_max
-        if self.never_logged_in and transport is not None:
-            transport.abort()
-        elif limit <= BACKLOG_BYTES_MAX:
-            self._hold_replies()
-        elif transport is not None and self._watch is not None and self._loop is not None:
-            if not isinstance(transport, PacedTransport):
-                transport = PacedTransport(
-                    transport, self._loop, limit, self._hold_replies, self._release_replies
-                )
-                self._transport = self._watch.transport = transport
-            transport.pause_writing()
-
-    def resume_writing(self) -> None:
-        """Take note that the transport has room again. Called by the loop."""
-        if isinstance(self._transport, PacedTransport):
-            self._transport.resume_writing()
-        else:
-            self._release_replies()
-
-    def _hold_replies(self) -> None:
-        """Let replies wait: the output buffer is full."""
+        """Let replies wait: the output buffer is full. Called by the loop."""
+        if self.never_logged_in and self._transport is not None:
+            self._transport.abort()
+            return
         self._unread = UnreadReplies(self.front_end.limits.write_buffer_bytes_max)
         for slot in self._slots:
             if not slot.waiting:
@@ -132,8 +107,8 @@ class FlowControl(ClientConnection):
         if self._watch is not None and not self._is_half_closed:
             self._watch.watch_for_stall()
 
-    def _release_replies(self) -> None:
-        """Go on: the client has read most of what it was sent."""
+    def resume_writing(self) -> None:
+        """Send replies again: the client has read most of the buffer. Called by the loop."""
         self._unread = None
         self._commands_max = self.front_end.limits.unanswered_commands_max
         if self._watch is not None and not self._is_half_closed:
@@ -367,13 +342,6 @@ class FlowControl(ClientConnection):
     def _give_up_waiting(self) -> None:
         """Abandon the blocked command, if there is one."""
         raise NotImplementedError
-
-    def _close_if_paced(self) -> bool:
-        """Close a paced transport, whose backlog the loop would drop; return whether it is one."""
-        if not isinstance(self._transport, PacedTransport):
-            return False
-        self._transport.close()
-        return True
 
     def _close(self) -> None:
         """End the connection so that the client gets to read the last replies.

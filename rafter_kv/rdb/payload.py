@@ -6,7 +6,6 @@ import sys
 from collections.abc import Generator, Iterable, Iterator
 from typing import Final
 
-from rafter_core.long_bytes import Assembly
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.rdb.checksum import crc64
 from rafter_kv.rdb.errors import RdbError
@@ -24,8 +23,6 @@ INFLATED_BYTES_MAX: Final = 256 << 20
 """What the compressed strings of a payload may become together. All replicas must agree on it."""
 
 _FOOTER_BYTES: Final = 10
-_STRING_HEAD_BYTES: Final = 6
-"""The type and the length of a long string."""
 _CHECKED_BYTES: Final = 256 << 10
 _PIECES_PER_SLICE: Final = 16
 """Pieces of a stream, of some kilobytes each, at most 64."""
@@ -143,10 +140,4 @@ def load_in_slices(payload: bytes, part_bytes: int) -> Generator[int, None, Iter
     if kind > ValueType.STREAM_3 and version <= REDIS_7_2:
         raise RdbError(unread_kind(kind))
     check_dialect(kind, version)
-    length = body_bytes - _STRING_HEAD_BYTES
-    is_long = kind == ValueType.STRING and length > _CHECKED_BYTES
-    if is_long and payload[1:_STRING_HEAD_BYTES] == write_length(length):  # and not compressed
-        assembly = Assembly(length)
-        yield from assembly.adding(checked[_STRING_HEAD_BYTES:body_bytes])
-        return iter([assembly.whole()])
     return read_value(kind, source, part_bytes)

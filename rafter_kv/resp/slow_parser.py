@@ -10,7 +10,6 @@ processInlineBuffer and processMultibulkBuffer of Redis 7.2.4 (src/networking.c)
 import re
 from typing import Final, NamedTuple
 
-from rafter_core.long_bytes import PIECE_BYTES, Assembly
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.resp.request_splitter import split_arguments
 
@@ -78,7 +77,6 @@ class SlowParser:
         "_bulk_bytes",
         "_is_refused",
         "_limits",
-        "_long",
         "_offset",
         "_remaining",
         "_retained_bytes",
@@ -94,7 +92,6 @@ class SlowParser:
         self._remaining = 0  # arguments still missing of the request that has begun
         self._bulk_bytes = -1  # length of the argument being read; -1: its header comes next
         self._skip_bytes = 0  # of an argument that is thrown away
-        self._long: Assembly | None = None  # the argument being read, once much of it is there
         self._retained_bytes = 0
         self._is_refused = False
         self.longest_bytes = 0
@@ -233,16 +230,10 @@ class SlowParser:
             if self._skip_bytes:
                 return False
         else:
-            long = self._long
-            end = offset + (length if long is None else long.missing_bytes)
+            end = offset + length
             if end + 2 > len(buffer):
-                self._keep_part(min(end, len(buffer)))
                 return False
-            if long is not None:
-                self._keep_part(end)
-                self._arguments.append(long.whole())
-                self._long = None
-            elif not self._is_refused:
+            if not self._is_refused:
                 self._arguments.append(bytes(memoryview(buffer)[offset:end]))
                 self._retained_bytes += length
             # Redis does not look at the two bytes behind a bulk either.
@@ -253,16 +244,6 @@ class SlowParser:
             limit = self._limits.query_buffer_bytes_max
             raise _WireError(f"request exceeds the query buffer limit of {limit} bytes")
         return True
-
-    def _keep_part(self, end: int) -> None:
-        """Move the bytes up to `end` to where a long argument stays: it is never copied whole."""
-        if self._long is None:
-            if end - self._offset < PIECE_BYTES or self._is_refused:
-                return
-            self._long = Assembly(self._bulk_bytes)
-        self._long.add(memoryview(self._buffer)[self._offset : end])
-        self._retained_bytes += end - self._offset
-        self._offset = end
 
     def _read_inline(self) -> list[bytes] | None:
         buffer, offset = self._buffer, self._offset

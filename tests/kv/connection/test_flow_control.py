@@ -16,7 +16,6 @@ import pytest
 import uvloop
 
 from rafter_kv.connection import client_watch
-from rafter_kv.connection.paced_transport import BACKLOG_BYTES_MAX
 from rafter_kv.front_end.front_end import ClientLimits
 from rafter_kv.results import PagedArray
 from tests.kv.connection.test_connection import client_count, until
@@ -166,7 +165,7 @@ def test_a_draining_server_lets_a_client_finish_sending(server: FakeServer) -> N
 @pytest.mark.parametrize("make_loop", [uvloop.new_event_loop, asyncio.new_event_loop])
 @pytest.mark.parametrize("end", ["QUIT", "QUIT with TLS", "shutdown"])
 @pytest.mark.parametrize("count", [24, 64])
-def test_a_large_output_buffer_is_paced_and_arrives_whole_before_the_end(
+def test_a_large_output_buffer_arrives_whole_before_the_end(
     make_loop: Any, end: str, count: int, tmp_path: Path
 ) -> None:
     authority = Authority(tmp_path) if "TLS" in end else None
@@ -178,11 +177,9 @@ def test_a_large_output_buffer_is_paced_and_arrives_whole_before_the_end(
         connected(server, client_tls(authority) if authority else None) as client,
     ):
         connection: Any = next(iter(front_end.clients.connections.values()))
-        transport = connection._transport
         client.send(GET * count)
         until(lambda: len(front_end.submitted) > count)
         until(lambda: server.call(lambda: connection._unread is not None or not connection._slots))
-        assert server.call(transport.get_write_buffer_size) < 2 * BACKLOG_BYTES_MAX
         assert server.call(connection._transport.get_write_buffer_size) <= limit + 2 * len(REPLY)
         if end == "shutdown":
             client.socket.shutdown(socket.SHUT_WR)

@@ -152,7 +152,7 @@ def test_a_long_argument_is_the_same_however_the_stream_is_cut(step: int) -> Non
     assert parse(2 * data + b"PING\r\n", step=step) == [[b"", value], [b"", value], [b"PING"]]
 
 
-def test_a_long_argument_is_not_copied_when_its_end_comes() -> None:
+def test_a_long_argument_is_copied_once_and_its_buffer_is_freed() -> None:
     parser, commands = SlowParser(ParserLimits()), list[list[bytes]]()
     piece = bytes(1 << 16)
     tracemalloc.start()
@@ -161,11 +161,12 @@ def test_a_long_argument_is_not_copied_when_its_end_comes() -> None:
             parser.feed(data, commands, only_first=False)
         assert parser.retained_bytes >= 4 << 20
         parser.feed(b"\r\n", commands, only_first=False)
-        _, peak_bytes = tracemalloc.get_traced_memory()
+        held_bytes, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
     assert commands == [[piece * 64]]
-    assert peak_bytes < 5 << 20
+    assert held_bytes < 5 << 20
+    assert peak_bytes < 9 << 20
 
 
 @pytest.mark.parametrize("step", [7, 4096])
