@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.batch import COMMANDS_MAX
 from rafter_core.sessions.completion import deliver
+from rafter_kv.command_spec import Trait
 from rafter_kv.connection.command_order import CommandOrder
 from rafter_kv.connection.sampled_commands import sample_transaction
 from rafter_kv.connection.shown_commands import show_commands
@@ -24,7 +25,7 @@ from rafter_kv.connection.small_transactions import submit_small
 from rafter_kv.connection.tracked_commands import track
 from rafter_kv.data_commands.relocation import parse_database
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS, SOURCE
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.dispatch.other_database import OtherDatabase
 from rafter_kv.dispatch.splitter import scatter, submit_run
 from rafter_kv.front_end.jobs import Job, Step
@@ -56,7 +57,7 @@ _MONITOR: Final = "-ERR MONITOR isn't allowed for DENY BLOCKING client"
 _OF_ONE_REPLICA: Final = frozenset((b"MEMORY|USAGE",))
 """Reads whose results differ between replicas, and must not be in the log. The connection asks for
 them behind the others."""
-_MOVES: Final = frozenset((b"BLMOVE", b"BRPOPLPUSH"))
+_MOVES: Final = frozenset(name for name in names_with(Trait.LIST_MOVE) if COMMANDS[name].blocking)
 """Commands that wait, and return one value: without any that is the null of a value."""
 
 

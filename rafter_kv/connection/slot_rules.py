@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.command_spec import CommandSpec
+from rafter_kv.command_spec import CommandSpec, Trait
 from rafter_kv.connection.command_order import AFTER_FAILURE
 from rafter_kv.connection.routes import ROUTES, find_route
 from rafter_kv.connection.small_transactions import is_small
@@ -14,12 +14,13 @@ from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.resp.reply_encoding import Encoder
+from rafter_kv.server_commands.table import commands_with
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection, Groups
 
-_PROTOCOL_CHANGERS: Final = frozenset((b"HELLO", b"RESET"))
-_INDEPENDENT: Final = frozenset((b"MULTI", b"DISCARD", b"UNWATCH", *MESSAGES))
+_PROTOCOL_CHANGERS: Final = commands_with(Trait.SETS_PROTOCOL)
+_INDEPENDENT: Final = commands_with(Trait.INDEPENDENT)
 
 
 def needs_own_slot(

@@ -49,6 +49,8 @@ _FITTING: Final[dict[bytes, tuple[int, int, bool]]] = {
 
 def is_small(queued: QueuedCommands) -> bool:
     """Tell whether a transaction is one of these, whatever the groups of its keys."""
+    if queued.small_count == len(queued.commands):
+        return True
     if len(queued.commands) > TRANSACTION_COMMANDS_MAX or queued.size_bytes > _BYTES_MAX:
         return False
     has_writes = False
@@ -57,6 +59,7 @@ def is_small(queued: QueuedCommands) -> bool:
         if fitting is None or len(command) > fitting[1]:
             return False
         has_writes = has_writes or fitting[2]
+    queued.small_count = len(queued.commands) if has_writes else -1
     return has_writes
 
 

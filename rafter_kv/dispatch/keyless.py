@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.command_spec import CommandSpec, Routing
+from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.dispatch.scanning import KeysWalk, scan
 from rafter_kv.front_end.reply_slot import (
     Combine,
@@ -74,7 +74,7 @@ def _of_shard(view: ClusterView, spec: CommandSpec, slot: ReplySlot) -> list[int
     After a split it may learn of others on another connection: then a flush is only repeated,
     but keys would be counted twice.
     """
-    is_flush = spec.name in (b"FLUSHALL", b"FLUSHDB")
+    is_flush = Trait.FLUSHES in spec.traits
     if (is_flush or len(view.groups) == 1) and slot.connection.listed_slots == ALL_SLOTS:
         return sorted({each.group for each in view.groups})
     return own_groups(view)

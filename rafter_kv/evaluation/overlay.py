@@ -19,10 +19,10 @@ from mypy_extensions import mypyc_attr
 from rafter_core.sessions.batch import pack_commands
 from rafter_kv.algorithms.doubles import parse_double
 from rafter_kv.algorithms.patterns import parse_pattern
-from rafter_kv.command_spec import CommandSpec
+from rafter_kv.command_spec import CommandSpec, Trait
 from rafter_kv.data_commands.keys import SCAN_COUNT_MAX, scan_options
 from rafter_kv.data_commands.relocation import parse_database
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.machine.effects import (
     FLUSH_SCRIPTS,
@@ -33,14 +33,7 @@ from rafter_kv.machine.effects import (
     change_store,
     unseeded,
 )
-from rafter_kv.results import (
-    OK,
-    Arguments,
-    LongCommand,
-    LongResult,
-    Result,
-    finish,
-)
+from rafter_kv.results import OK, Arguments, LongCommand, LongResult, Result, finish
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.databases import DATABASES, MARKS, Databases, without_mark
 from rafter_kv.state.event_sink import EventSink
@@ -61,10 +54,7 @@ _PICKS_MAX: Final = 16
 _DEFERRED_MAX: Final = 256
 """Deferred writes of an overlay; they are freed in one step."""
 _ADDITIONS: Final = frozenset((b"HSET", b"SADD", b"ZADD"))
-_REMOVALS: Final = frozenset(
-    b"DEL HDEL LMOVE LPOP LREM RPOP RPOPLPUSH SREM UNLINK XTRIM ZREM ZREMRANGEBYLEX "
-    b"ZREMRANGEBYRANK ZREMRANGEBYSCORE".split()
-)
+_REMOVALS: Final = names_with(Trait.NO_OP_IF_ZERO)
 """Writes that have changed nothing if they return 0 or nil. They are then not recorded."""
 _OMITTED_BYTES_MAX: Final = 256 << 10
 """Beyond this they are: they shadow keys, so the limits on written bytes have to cover them."""

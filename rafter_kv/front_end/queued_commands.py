@@ -16,13 +16,15 @@ class QueuedCommands:
     Once one was refused, all are: see `refuse`.
     """
 
-    __slots__ = ("_bytes_max", "commands", "is_refused", "size_bytes")
+    __slots__ = ("_bytes_max", "commands", "is_refused", "size_bytes", "small_count")
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self.commands: list[list[bytes]] = []
         self.size_bytes = 0
         self.is_refused = False
+        self.small_count = -1
+        """The number of commands at which `is_small` last held, which saves a second pass."""
 
     def add(self, command: list[bytes]) -> str | None:
         """Queue a command, or return why there is no room for it."""
@@ -38,7 +40,7 @@ class QueuedCommands:
         return None
 
     def refuse(self) -> None:
-        """Execute nothing of the transaction; its commands are let go."""
+        """Execute nothing of the transaction; its commands are freed."""
         self.is_refused = True
         self.commands.clear()
         self.size_bytes = 0

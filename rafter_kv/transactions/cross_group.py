@@ -6,14 +6,13 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from rafter_kv.command_spec import CommandSpec, Routing
+from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data_commands.event_scope import EVENTS_LEVEL, as_one_command
 from rafter_kv.data_commands.slot_scan import Round, scan_now
 from rafter_kv.data_commands.sorted_set_encoding import converting
 from rafter_kv.data_commands.sorting import has_valid_options
 from rafter_kv.data_commands.stream_reading import DOLLAR_IN_GROUP, ReadRequest
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.data_commands.waiting import POPS
 from rafter_kv.dispatch.splitter import (
     ARGUMENTS_PER_PART_MAX,
     SPLIT_BY_KEYS,
@@ -24,15 +23,7 @@ from rafter_kv.evaluation.evaluator import slots_of
 from rafter_kv.evaluation.overlay import Overlay, size_of
 from rafter_kv.front_end.reply_slot import Combine, combine_arrays, combine_sum
 from rafter_kv.machine.steps import ONLY_KEY
-from rafter_kv.results import (
-    BY_KEY,
-    NO_ARRAY,
-    TYPE_NONE,
-    WRONG_TYPE,
-    Result,
-    is_error,
-    wrong_arity,
-)
+from rafter_kv.results import BY_KEY, NO_ARRAY, TYPE_NONE, WRONG_TYPE, Result, is_error, wrong_arity
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.slots import slot_of
 from rafter_kv.state.chance import Chance
@@ -147,9 +138,9 @@ class Dispatcher:
     def _across(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
         if spec.routing in SPLIT_BY_KEYS:
             return self._split(database, spec, command)
-        if spec.name in POPS:
+        if Trait.MULTI_POP in spec.traits:
             return self._pop(database, spec, command)
-        if spec.name in (b"XREAD", b"XREADGROUP"):
+        if Trait.STREAM_READ in spec.traits:
             return self._read_streams(database, command)
         move = move_of(command)
         copied = CopiedValues(self._participants.front_end.lanes, self._fiber)

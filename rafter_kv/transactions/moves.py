@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.dumping import EXACT_DUMP
 from rafter_kv.data_commands.newer_payloads import permitted
+from rafter_kv.data_commands.table import names_with
 from rafter_kv.results import NO_ARRAY, NO_SUCH_KEY, OK, WRONG_TYPE, Result
 
 if TYPE_CHECKING:
@@ -18,6 +20,7 @@ if TYPE_CHECKING:
 Answers = tuple[Result, Result]
 """The results of the two reads for a key."""
 
+_RENAMES: Final = names_with(Trait.RENAMES)
 _ENDS: Final = {b"LEFT", b"RIGHT"}
 
 
@@ -116,7 +119,7 @@ def move_of(command: Arguments) -> Move | None:
         return _ElementMove(command, b"RIGHT", b"LEFT")
     if name == b"SMOVE":
         return _MemberMove(command)
-    if name in (b"RENAME", b"RENAMENX", b"COPY") and len(command) == 3:
+    if (name in _RENAMES or name == b"COPY") and len(command) == 3:
         return _ValueMove(command)
     if name == b"COPY" and len(command) == 4 and command[3].upper() == b"REPLACE":
         return _ValueMove(command)
