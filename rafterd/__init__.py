@@ -1,7 +1,7 @@
 """rafterd: the server, and the library for replicated state machines in other programs.
 
 The library's names stand in `rafterd.public`, which is loaded when the first of them is asked for.
-docs/guides/library.md is about the library, docs/guides/operations.md about the server.
+docs/guides/library.md is about the library, docs/guides/deployment.md about the server.
 """
 
 from importlib import import_module

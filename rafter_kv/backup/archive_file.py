@@ -1,6 +1,6 @@
 """The files of an archive: full copies of groups, and pieces of their logs.
 
-See docs/guides/backup.md.
+See docs/internals/backup-formats.md.
 
 Both are blocks as in a backup (`rafter_kv.backup.blocks`). A copy is the snapshot of one group. A
 piece has, for each group that owns slots at its restore point, the entries after those of the

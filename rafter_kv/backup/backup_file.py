@@ -1,4 +1,4 @@
-"""A backup file: blocks with a snapshot of each group; docs/guides/backup.md has the format."""
+"""A backup file: blocks with a snapshot of each group; see docs/internals/backup-formats.md."""
 
 from __future__ import annotations
 

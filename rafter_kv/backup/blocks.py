@@ -1,6 +1,6 @@
 """Files of checksummed blocks, one behind the other: backups and archives.
 
-See docs/guides/backup.md.
+See docs/internals/backup-formats.md.
 
 A block is `kind u8 · group u32 · length u32 · checksum u64 · body`, little endian. The checksum is
 xxh3_64 of all else in the block, seeded with the number of the block, so that blocks cannot be

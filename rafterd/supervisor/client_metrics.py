@@ -27,10 +27,10 @@ def collect_client_metrics(counts: CountReader) -> Iterator[Metric]:
         labels=["command"],
     )
     rejected = CounterMetricFamily(
-        "rafter_command_rejected", "Commands refused before they were tried.", labels=["command"]
+        "rafter_command_rejected", "Commands refused before execution.", labels=["command"]
     )
     failed = CounterMetricFamily(
-        "rafter_command_failed", "Commands that were tried and ended in an error.",
+        "rafter_command_failed", "Commands that returned an error during execution.",
         labels=["command"],
     )  # fmt: skip
     for name, row in sorted(counts.commands().items()):
@@ -44,9 +44,7 @@ def collect_client_metrics(counts: CountReader) -> Iterator[Metric]:
         rejected.add_metric([name], row[REJECTED])
         failed.add_metric([name], row[FAILED])
     yield from (durations, rejected, failed)
-    errors = CounterMetricFamily(
-        "rafter_errors", "Errors answered to clients, by their first word.", labels=["error"]
-    )
+    errors = CounterMetricFamily("rafter_errors", "Error replies, by error code.", labels=["error"])
     for name, count in sorted(counts.errors().items()):
         errors.add_metric([name], count)
     yield errors

@@ -69,32 +69,32 @@ SHARD_COUNTERS = (
     ShardMetric(
         "rafter_messages_dropped",
         Counter.MESSAGES_DROPPED_TOTAL,
-        "Published messages that did not get to another shard, as the link was full.",
+        "Pub/Sub messages dropped because the link to another shard was full.",
     ),
     ShardMetric(
         "rafter_subscribers_cut",
         Counter.SUBSCRIBERS_CUT_TOTAL,
-        "Clients cut off because they were too slow for their subscriptions.",
+        "Subscribers disconnected for reading too slowly.",
     ),
     ShardMetric(
         "rafter_keyspace_hits",
         Counter.KEYSPACE_HITS_TOTAL,
-        "Keys that were read from groups led here, and were there.",
+        "Successful key lookups in groups led here.",
     ),
     ShardMetric(
         "rafter_keyspace_misses",
         Counter.KEYSPACE_MISSES_TOTAL,
-        "Keys that were read from groups led here, and were not there.",
+        "Failed key lookups in groups led here.",
     ),
     ShardMetric(
         "rafter_expired_keys",
         Counter.EXPIRED_KEYS_TOTAL,
-        "Keys of groups led here that were removed for their deadline.",
+        "Keys expired in groups led here.",
     ),
     ShardMetric(
         "rafter_evicted_keys", Counter.EVICTED_KEYS_TOTAL, "Keys evicted from groups led here."
     ),
-    ShardMetric("rafter_raft_rounds", Counter.ROUNDS_TOTAL, "Rounds of the engine with work."),
+    ShardMetric("rafter_raft_rounds", Counter.ROUNDS_TOTAL, "Raft engine rounds that had work."),
     ShardMetric(
         "rafter_raft_proposals", Counter.PROPOSALS_TOTAL, "Entries proposed on leaders here."
     ),
@@ -110,18 +110,18 @@ SHARD_COUNTERS = (
     ShardMetric(
         "rafter_raft_leaders_lost",
         Counter.LEADERS_LOST_TOTAL,
-        "Times that a group was led from here since its leader was lost, not handed over.",
+        "Elections won after a leader failed; leadership transfers do not count.",
     ),
     ShardMetric(
         "rafter_raft_read_index_rounds",
         Counter.READ_INDEX_ROUNDS_TOTAL,
-        "Quorum rounds made for reads alone.",
+        "ReadIndex quorum rounds.",
     ),
     ShardMetric("rafter_wal_bytes", Counter.WAL_BYTES_TOTAL, "Bytes appended to the WAL."),
     ShardMetric(
         "rafter_wal_copied_bytes",
         Counter.WAL_COPIED_BYTES_TOTAL,
-        "Bytes of cold entries that were written again so that old segments could go.",
+        "Bytes of live entries rewritten to free old WAL segments.",
     ),
     ShardMetric(
         "rafter_peer_frames_sent", Counter.PEER_FRAMES_SENT_TOTAL, "Frames sent to other nodes."
@@ -152,17 +152,17 @@ SHARD_COUNTERS = (
     ShardMetric(
         "rafter_peer_tls_refused",
         Counter.TLS_REFUSED_TOTAL,
-        "Links, dialled or accepted, that ended in TLS: a certificate that does not fit, no TLS.",
+        "Peer connections, incoming or outgoing, that failed with a TLS error.",
     ),
     ShardMetric(
         "rafter_peer_idle",
         Counter.PEER_IDLE_TOTAL,
-        "Links, dialled or accepted, that ended because nothing came on them for too long.",
+        "Peer connections closed after peer.idle_seconds without traffic.",
     ),
     ShardMetric(
         "rafter_client_tls_refused",
         Counter.CLIENT_TLS_REFUSED_TOTAL,
-        "Connections of clients that ended in TLS: a certificate that does not fit, no TLS.",
+        "Client connections that failed with a TLS error.",
     ),
     ShardMetric("rafter_checks", Counter.CHECKS_TOTAL, "Integrity checks completed."),
     ShardMetric(
@@ -179,25 +179,25 @@ SHARD_COUNTERS = (
     ShardMetric(
         "rafter_snapshots_failed",
         Counter.SNAPSHOTS_FAILED_TOTAL,
-        "Snapshots that could not be taken; another try follows.",
+        "Failed attempts to take a snapshot.",
     ),
     ShardMetric(
-        "rafter_snapshots_sent", Counter.SNAPSHOTS_SENT_TOTAL, "Snapshots that a follower has got."
+        "rafter_snapshots_sent", Counter.SNAPSHOTS_SENT_TOTAL, "Snapshots delivered to followers."
     ),
     ShardMetric(
         "rafter_snapshots_unsent",
         Counter.SNAPSHOTS_UNSENT_TOTAL,
-        "Transfers of snapshots that ended without; raft begins another if one is needed.",
+        "Failed outgoing snapshot transfers.",
     ),
     ShardMetric(
         "rafter_snapshots_received",
         Counter.SNAPSHOTS_RECEIVED_TOTAL,
-        "Snapshots received whole from leaders.",
+        "Complete snapshots received from leaders.",
     ),
     ShardMetric(
         "rafter_snapshots_installed",
         Counter.SNAPSHOTS_INSTALLED_TOTAL,
-        "Snapshots that took the place of a replica's log and state.",
+        "Received snapshots that replaced a replica's log and state.",
     ),
     ShardMetric(
         "rafter_snapshot_sent_bytes",
@@ -221,26 +221,26 @@ SHARD_COUNTERS = (
 SHARD_GAUGES = (
     ShardMetric("rafter_clients", Counter.CLIENTS, "Client connections open."),
     ShardMetric(
-        "rafter_clients_blocked", Counter.CLIENTS_BLOCKED, "Clients that wait for keys (BLPOP)."
+        "rafter_clients_blocked", Counter.CLIENTS_BLOCKED, "Clients in a blocking command."
     ),
     ShardMetric("rafter_blocking_keys", Counter.BLOCKING_KEYS, "Keys that clients wait for."),
     ShardMetric(
-        "rafter_tracking_clients", Counter.TRACKING_CLIENTS, "Clients told when keys change."
+        "rafter_tracking_clients", Counter.TRACKING_CLIENTS, "Clients with CLIENT TRACKING on."
     ),
     ShardMetric(
         "rafter_transactions",
         Counter.TRANSACTIONS,
-        "Transactions over several groups under way for clients here.",
+        "Cross-group transactions in flight for this shard's clients.",
     ),
     ShardMetric(
         "rafter_transactions_holding",
         Counter.TRANSACTIONS_HOLDING,
-        "Transactions that hold keys in groups led here.",
+        "Transactions that hold locks in groups led here.",
     ),
     ShardMetric(
         "rafter_waiting_for_keys",
         Counter.WAITING_FOR_KEYS,
-        "Batches that wait for keys that transactions hold in groups led here.",
+        "Batches that wait for locked keys in groups led here.",
     ),
     ShardMetric(
         "rafter_keyed_commands_per_second",
@@ -259,7 +259,7 @@ SHARD_GAUGES = (
     ),
     ShardMetric("rafter_monitors", Counter.MONITORS, "Clients that see all commands (MONITOR)."),
     ShardMetric("rafter_channels", Counter.CHANNELS, "Channels with subscribers."),
-    ShardMetric("rafter_patterns", Counter.PATTERNS, "Patterns of channels with subscribers."),
+    ShardMetric("rafter_patterns", Counter.PATTERNS, "Channel patterns with subscribers."),
     ShardMetric(
         "rafter_shard_channels", Counter.SHARD_CHANNELS, "Shard channels with subscribers."
     ),
@@ -273,7 +273,7 @@ SHARD_GAUGES = (
         "rafter_wal_disk_bytes", Counter.WAL_DISK_BYTES, "Bytes that the WAL takes on disk."
     ),
     ShardMetric(
-        "rafter_wal_live_bytes", Counter.WAL_LIVE_BYTES, "Bytes of records that are needed."
+        "rafter_wal_live_bytes", Counter.WAL_LIVE_BYTES, "Bytes of WAL records still needed."
     ),
     ShardMetric(
         "rafter_wal_oldest_group",
@@ -283,17 +283,17 @@ SHARD_GAUGES = (
     ShardMetric(
         "rafter_wal_disk_full",
         Counter.WAL_IS_DISK_FULL,
-        "1 while there is no room for another segment, and writes are refused.",
+        "1 while there is no space for another segment, and writes are refused.",
     ),
     ShardMetric(
         "rafter_snapshot_transfers",
         Counter.SNAPSHOT_TRANSFERS,
-        "Snapshots on their way to other nodes or from them.",
+        "Incoming and outgoing snapshot transfers, active or queued.",
     ),
     ShardMetric(
         "rafter_groups_asleep",
         Counter.GROUPS_ASLEEP,
-        "Groups that sleep here because nobody asks them anything.",
+        "Idle groups that have stopped their heartbeats.",
     ),
     ShardMetric(
         "rafter_repairs_pending",
@@ -316,7 +316,7 @@ SHARD_GAUGES = (
     ShardMetric(
         "rafter_memory_growth_bytes",
         Counter.MEMORY_GROWTH_BYTES,
-        "What the process has grown by since it started, without mapped files.",
+        "Memory growth of the process since startup, excluding mapped files.",
     ),
     ShardMetric(
         "rafter_memory_used_bytes",
@@ -326,12 +326,12 @@ SHARD_GAUGES = (
     ShardMetric(
         "rafter_wal_tail_bytes",
         Counter.WAL_TAIL_BYTES,
-        "Memory that the newest entries of the logs take.",
+        "Memory used to cache recent log entries.",
     ),
     ShardMetric(
         "rafter_event_loop_lag_seconds",
         Counter.LOOP_LAG_MICROSECONDS_MAX,
-        "Longest delay of the event loop's tick of late.",
+        "Longest recent delay of the event loop.",
         MICROSECONDS,
     ),
 )
@@ -353,33 +353,35 @@ PEER_COUNTERS = (
     PeerMetric("rafter_link_frames_sent", PeerWord.FRAMES_SENT_TOTAL, "Frames sent to a node."),
     PeerMetric("rafter_link_sent_bytes", PeerWord.BYTES_SENT_TOTAL, "Bytes sent to a node."),
     PeerMetric(
-        "rafter_link_frames_received", PeerWord.FRAMES_RECEIVED_TOTAL, "Frames received from it."
+        "rafter_link_frames_received",
+        PeerWord.FRAMES_RECEIVED_TOTAL,
+        "Frames received from a node.",
     ),
     PeerMetric(
-        "rafter_link_received_bytes", PeerWord.BYTES_RECEIVED_TOTAL, "Bytes received from it."
+        "rafter_link_received_bytes", PeerWord.BYTES_RECEIVED_TOTAL, "Bytes received from a node."
     ),
     PeerMetric(
         "rafter_link_refused",
         PeerWord.REFUSED_TOTAL,
-        "Items for it that were not taken: no link, no room.",
+        "Messages for a node refused because the link was down or full.",
     ),
 )
 
 PEER_GAUGES = (
-    PeerMetric("rafter_links_up", PeerWord.LINKS_UP, "Links to its shards that are up."),
-    PeerMetric("rafter_link_pending_bytes", PeerWord.PENDING_BYTES, "Bytes that wait for it."),
+    PeerMetric("rafter_links_up", PeerWord.LINKS_UP, "Open links to a node's shards."),
+    PeerMetric("rafter_link_pending_bytes", PeerWord.PENDING_BYTES, "Bytes queued for a node."),
     PeerMetric(
         "rafter_link_round_trip_seconds",
         PeerWord.ROUND_TRIP_MICROSECONDS,
-        "The longest round trip that the kernel measured on a link to it; 0 if none.",
+        "Highest TCP round-trip time of the links to a node; 0 if unknown.",
         MICROSECONDS,
     ),
 )
 
 SHARDING_METRICS = {
-    ShardingWord.EPOCH: ("rafter_slot_table_epoch", "The migration that made the slot table."),
+    ShardingWord.EPOCH: ("rafter_slot_table_epoch", "Version of the slot table."),
     ShardingWord.ACTIVE_GROUPS: ("rafter_groups_with_slots", "Groups that own slots."),
-    ShardingWord.IS_AUTOMATIC: ("rafter_sharding_automatic", "1 if the load decides on groups."),
+    ShardingWord.IS_AUTOMATIC: ("rafter_sharding_automatic", "1 if sharding is automatic."),
     ShardingWord.IS_RUNNING: ("rafter_resharding", "1 while slots are moving."),
     ShardingWord.COMPLETED_TOTAL: ("rafter_migrations_completed", "Completed slot migrations."),
     ShardingWord.ABORTED_TOTAL: ("rafter_migrations_aborted", "Failed or cancelled migrations."),

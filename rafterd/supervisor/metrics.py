@@ -56,10 +56,10 @@ class NodeCollector(Collector):
     def collect(self) -> Iterator[Metric]:
         """Yield all metrics."""
         cluster, node = self._config.cluster, self._config.node
-        build = InfoMetricFamily("rafter_build", "What runs here.")
+        build = InfoMetricFamily("rafter_build", "The version, and whether it is compiled.")
         build.add_metric([], {"version": __version__, "compiled": str(is_compiled()).lower()})
         yield build
-        identity = InfoMetricFamily("rafter_node", "Which node this is.")
+        identity = InfoMetricFamily("rafter_node", "The cluster name and node ID.")
         identity.add_metric([], {"cluster": cluster.name, "node": str(node.id)})
         yield identity
         level = GaugeMetricFamily(

@@ -27,19 +27,23 @@ def blocks(document: str, heading: str) -> list[str]:
     text = (ROOT / document).read_text(encoding="utf-8")
     _, found, section = text.partition(f"\n## {heading}\n")
     assert found, f"{document} has no section {heading!r}"
-    section = section.partition("\n## ")[0]
-    return [match[1] or textwrap.dedent(match[2]) for match in BLOCK.finditer(section)]
+    return _code(section.partition("\n## ")[0])
 
 
-def block(document: str, heading: str, beginning: str) -> str:
-    """Return the one block of a section that begins so."""
-    (found,) = (each for each in blocks(document, heading) if each.startswith(beginning))
-    return found
+def examples(guide: str) -> list[str]:
+    """Return all code blocks of a guide, such as "tls"."""
+    return _code((ROOT / "docs" / "guides" / f"{guide}.md").read_text(encoding="utf-8"))
 
 
-def headings(document: str) -> list[str]:
-    """Return the headings whose sections `blocks` looks into."""
-    return re.findall(r"^## (.+)$", (ROOT / document).read_text(encoding="utf-8"), re.MULTILINE)
+def example(guide: str, prefix: str) -> str:
+    """Return the only code block of a guide that starts with `prefix`."""
+    found = [each for each in examples(guide) if each.startswith(prefix)]
+    assert len(found) == 1, f"{len(found)} blocks of {guide} start with {prefix!r}"
+    return found[0]
+
+
+def _code(text: str) -> list[str]:
+    return [match[1] or textwrap.dedent(match[2]) for match in BLOCK.finditer(text)]
 
 
 def network() -> str:

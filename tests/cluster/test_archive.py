@@ -15,12 +15,12 @@ import pytest
 
 from tests import warm
 from tests.cluster.kit import Cluster, running_cluster, wait_for
-from tests.cluster.manual import block
+from tests.cluster.manual import example
 from tests.cluster.test_backup import ACCOUNTS, START, cli, content, fill, money_moves
 from tests.cluster.workload import connect
 from tests.kv.cli.logged_cluster import opened
 
-RECIPE = block("docs/guides/backup.md", "Archive", "mkdir").splitlines()
+RECIPE = example("backup", "mkdir").splitlines()
 TIME = "2026-12-20T14:30:00"
 
 

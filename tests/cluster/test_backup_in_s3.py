@@ -9,14 +9,13 @@ from typing import Any
 import pytest
 
 from tests.cluster.kit import running_cluster
-from tests.cluster.manual import ROOT, block, run_shell
+from tests.cluster.manual import ROOT, example, run_shell
 from tests.cluster.test_backup import cli
 from tests.cluster.workload import connect
 from tests.kv.s3_server import OWNER, needs_s3, s3_environment, s3_server
 
 needs_s3()
 
-BACKUP = "docs/guides/backup.md"
 UNIT = ROOT / "deploy" / "rafter-backup.service"
 
 
@@ -45,8 +44,8 @@ def test_backups_go_into_s3_and_come_back_by_hand_and_each_night(
                 text = text.replace(old, new)
             return text
 
-        take, verify, restore = of_here(block(BACKUP, "In S3", "export")).splitlines()[-3:]
-        exported = of_here(block(BACKUP, "In S3", "export")).partition("rafter-cli")[0]
+        take, verify, restore = of_here(example("backup", "export")).splitlines()[-3:]
+        exported = of_here(example("backup", "export")).partition("rafter-cli")[0]
         taken = run_shell(f"{exported}\n{take}\n{verify}", tmp_path)
         assert "\nsound: 1 keys of " in taken
         client.flushall()
@@ -61,7 +60,7 @@ def test_backups_go_into_s3_and_come_back_by_hand_and_each_night(
 
         unit = UNIT.read_text(encoding="utf-8")
         (command,) = re.findall("^ExecStart=/opt/rafter/bin/(.+)$", unit, re.MULTILINE)
-        nightly = settings_of(unit) + settings_of(of_here(block(BACKUP, "In S3", "[Service]")))
+        nightly = settings_of(unit) + settings_of(of_here(example("backup", "[Service]")))
         monkeypatch.delenv("AWS_ENDPOINT_URL")
         here = f"export RAFTERCLI_ENDPOINTS={cluster.endpoints}"
         assert run_shell(f"{nightly}{here}\n{command}", tmp_path).startswith("1 keys of ")

@@ -48,8 +48,9 @@ def is_led_by(cluster: Cluster, group: int, node: int) -> bool:
 
 def alerts() -> dict[str, int]:
     """Return the counters that the manual has alerts for, and how far each may grow."""
-    text = (ROOT / "docs/guides/operations.md").read_text(encoding="utf-8")
-    found = re.findall(r"^\| `(?:increase|rate)\((\w+)\[\w+\]\) > (\d+)` \|", text, re.MULTILINE)
+    pages = ("docs/guides/monitoring.md", "deploy/alerts.yaml")
+    text = "".join((ROOT / page).read_text(encoding="utf-8") for page in pages)
+    found = re.findall(r"(?:increase|rate)\((\w+)\[\w+\]\) > (\d+)[`\n]", text)
     return {name: int(bound) for name, bound in found}
 
 

@@ -1,4 +1,4 @@
-"""The recipes of docs/getting-started.md and docs/guides/operations.md, run as they stand there."""
+"""Runs the code blocks of docs/getting-started.md and the operations guides as written."""
 
 from __future__ import annotations
 
@@ -18,20 +18,18 @@ from rafter_transport.tls import is_exposed
 from tests import warm
 from tests.cluster.growing import peer_of, plain_node, settled, start
 from tests.cluster.kit import PORTS_PER_NODE, STOP_SECONDS, Node, running_cluster, wait_for
-from tests.cluster.manual import ROOT, block, blocks, headings, network, run_shell
+from tests.cluster.manual import ROOT, blocks, example, examples, network, run_shell
 from tests.cluster.status import is_in_its_place
 from tests.ports import free_ports
 
-FIRST_CLUSTER = "docs/getting-started.md"
-OPERATIONS = "docs/guides/operations.md"
+GETTING_STARTED = "docs/getting-started.md"
+OPERATIONS_GUIDES = (
+    "deployment", "membership", "monitoring", "recovery", "resharding", "tls", "tuning",
+    "upgrading", "users",
+)  # fmt: skip
 USER_OF_THE_UNIT = 60000
-RUN_HERE = re.compile(r'\bblock\(OPERATIONS, "([^"]+)", "([^"]+)"\)')
-PRINTED = {
-    ("Logs", "ts="),
-    ("Looking at a data directory", "log shard="),
-    ("When a log is lost", "rafterd: "),
-}
-"""Blocks that are no recipes: they show what commands print."""
+RUN_HERE = re.compile(r'\bexample\("(\w+)", "([^"]+)"\)')
+SAMPLE_OUTPUT = (("monitoring", "ts="), ("recovery", "log shard="))
 
 needs_redis_cli = pytest.mark.skipif(
     shutil.which("redis-cli") is None, reason="redis-cli is not installed"
@@ -42,14 +40,9 @@ needs_openssl = pytest.mark.skipif(
 
 
 def test_each_recipe_of_the_manual_is_run_here() -> None:
-    known = PRINTED | {*RUN_HERE.findall(Path(__file__).read_text(encoding="utf-8"))}
-    left = [
-        (heading, recipe)
-        for heading in headings(OPERATIONS)
-        for recipe in blocks(OPERATIONS, heading)
-        if not any(heading == place and recipe.startswith(start) for place, start in known)
-    ]
-    assert left == []
+    run = RUN_HERE.findall(Path(__file__).read_text(encoding="utf-8").replace("\\n", "\n"))
+    known = {example(guide, start) for guide, start in (*run, *SAMPLE_OUTPUT)}
+    assert {each for guide in OPERATIONS_GUIDES for each in examples(guide)} == known
 
 
 def test_the_service_is_installed_with_a_configuration_that_is_accepted(tmp_path: Path) -> None:
@@ -57,7 +50,8 @@ def test_the_service_is_installed_with_a_configuration_that_is_accepted(tmp_path
     (tmp_path / "deploy").symlink_to(ROOT / "deploy")
     etc = tmp_path / "etc"
     left_out = ("python3 -m venv", "/opt/rafter/bin/pip", "/opt/rafter/bin/rafter-cli")
-    recipe = block(OPERATIONS, "systemd", "python3 -m venv").splitlines()
+    recipe = example("deployment", "python3 -m venv").splitlines()
+    recipe += example("deployment", "/opt/rafter/bin/rafterd config check").splitlines()
     lines = [line for line in recipe if not line.startswith(left_out)]
     script = "\n".join(('systemctl() { echo "$@"; }', *lines))
     script = script.replace("/opt/rafter/bin/", "").replace("/etc/", f"{etc}/")
@@ -72,15 +66,15 @@ def test_the_service_is_installed_with_a_configuration_that_is_accepted(tmp_path
 def test_the_journal_is_asked_in_words_that_it_knows(tmp_path: Path) -> None:
     ours = f'journalctl() {{ command journalctl --directory "{tmp_path}" "$@"; }}'
     # A journal without a line knows no start of the machine.
-    recipe = block(OPERATIONS, "systemd", "journalctl").replace(" -b ", " ")
+    recipe = example("deployment", "journalctl").replace(" -b ", " ")
     assert run_shell(f"{ours}\n{recipe}", tmp_path).splitlines() == ["-- No entries --"] * 2
 
 
 def test_the_users_of_the_file_log_in_and_do_what_they_may(tmp_path: Path) -> None:
     users = tmp_path / "users.acl"
     users.touch(mode=0o600)
-    users.write_text(block("docs/guides/users.md", "Users", "user app"), encoding="utf-8")
-    of_client = block("docs/guides/users.md", "Users", "[client]").removeprefix("[client]\n")
+    users.write_text(example("users", "user app"), encoding="utf-8")
+    of_client = example("users", "[client]\nacl_file").removeprefix("[client]\n")
     password = tmp_path / "password"
     password.touch(mode=0o600)
     password.write_text("of-the-server", encoding="utf-8")
@@ -96,8 +90,8 @@ def test_the_users_of_the_file_log_in_and_do_what_they_may(tmp_path: Path) -> No
 @needs_redis_cli
 def test_three_nodes_by_hand_and_then_with_tls(tmp_path: Path) -> None:
     host = network() + "1"
-    configuration, by_hand = blocks(FIRST_CLUSTER, "Three nodes")
-    with_tls, client, _python, *_ = blocks(FIRST_CLUSTER, "With TLS")
+    configuration, by_hand = blocks(GETTING_STARTED, "Configuring three nodes")
+    with_tls, client, _python, *_ = blocks(GETTING_STARTED, "Enabling TLS")
     (tmp_path / "n1.toml").write_text(configuration.replace("127.0.0.1", host))
     script = "\n".join((by_hand, with_tls, client))
     script = script.replace("127.0.0.1", host).replace("redis-cli", f"redis-cli -h {host}")
@@ -174,11 +168,10 @@ class Machine:
 
     def look(self) -> None:
         """Run the commands that look at a configuration, and at the data of a stopped node."""
-        start = block(OPERATIONS, "Start and stop", "rafterd").splitlines()
-        check = [line for line in start if line.startswith("rafterd config")]
-        verify = block(OPERATIONS, "Looking at a data directory", "rafterd wal verify")
+        check = example("deployment", "rafterd config")
+        verify = example("recovery", "rafterd wal verify")
         verify = verify.replace("--segment 7", "--segment 1").partition("rafterd snapshot")[0]
-        script = "\n".join((*check, verify))
+        script = "\n".join((check, verify))
         self.run(
             script.replace("FILE", str(self.etc / "rafterd.toml")).replace(
                 "DIRECTORY", str(self.etc / "data")
@@ -213,12 +206,12 @@ def machines(tmp_path: Path) -> Iterator[list[Machine]]:
 def test_three_machines_with_tls_and_a_password_whose_certificates_are_renewed(
     tmp_path: Path, machines: list[Machine]
 ) -> None:
-    certificates = block(OPERATIONS, "TLS", "rafterd cert authority tls")
+    certificates = example("tls", "rafterd cert authority tls")
     authority, of_node, of_client = certificates.splitlines()
-    deploy = block(OPERATIONS, "TLS", "groupadd")
-    make_password = block(OPERATIONS, "The password of clients", "install")
-    named = block(OPERATIONS, "The password of clients", "[client]")
-    configuration = block(OPERATIONS, "Three machines", "[node]").replace("[client]\n", named)
+    deploy = example("tls", "groupadd")
+    make_password = example("users", "install")
+    named = example("users", "[client]\nrequirepass_file")
+    configuration = example("deployment", "[node]").replace("[client]\n", named)
     run_shell(f"{authority}\n{of_client}\n{make_password}", tmp_path)
     for machine in machines:
         machine.run(f"{of_node}\n{deploy}")
@@ -234,11 +227,11 @@ def test_three_machines_with_tls_and_a_password_whose_certificates_are_renewed(
         *("--password-file", str(tmp_path / "password")),
     )
     wait_for(lambda: not warm.run("rafter_kv.cli", "status", *client).returncode, "they serve")
-    renew = block(OPERATIONS, "TLS", "mkdir")
-    run_shell(block(OPERATIONS, "TLS", "rafterd cert authority new"), tmp_path)
-    both = block(OPERATIONS, "TLS", "install -m 0644 both.crt")
-    issue = block(OPERATIONS, "TLS", "rafterd cert node new")
-    new = block(OPERATIONS, "TLS", "install -m 0644 new/ca.crt")
+    renew = example("tls", "mkdir")
+    run_shell(example("tls", "rafterd cert authority new"), tmp_path)
+    both = example("tls", "install -m 0644 both.crt")
+    issue = example("tls", "rafterd cert node new")
+    new = example("tls", "install -m 0644 new/ca.crt")
     for recipe in (renew, both, issue, new):
         for machine in machines:
             machine.run(recipe.replace("-m 0640", "-m 0600"))
@@ -253,7 +246,7 @@ def test_three_machines_with_tls_and_a_password_whose_certificates_are_renewed(
 
 
 def test_one_node_grows_by_one_command_and_survives_the_loss_of_its_disk(tmp_path: Path) -> None:
-    command = block(OPERATIONS, "Nodes that come and go", "rafterd --join")
+    command = example("membership", "rafterd --join")
     secret = {"RAFTERCLI_PASSWORD": "open-sesame"}
     first, second, third = nodes = [plain_node(number, tmp_path) for number in (1, 2, 3)]
 
@@ -299,8 +292,8 @@ def test_one_node_grows_by_one_command_and_survives_the_loss_of_its_disk(tmp_pat
 
 
 def test_a_node_joins_and_leaves(tmp_path: Path) -> None:
-    add = block(OPERATIONS, "Nodes that come and go", "rafter-cli node add")
-    leave = block(OPERATIONS, "Nodes that come and go", "rafter-cli node drain")
+    add = example("membership", "rafter-cli node add")
+    leave = example("membership", "rafter-cli node drain")
     port = free_ports(PORTS_PER_NODE)
     file = tmp_path / "rafterd.toml"
     add = add.replace("10.0.0.4:17379", peer_of(port)).replace(
@@ -312,7 +305,7 @@ def test_a_node_joins_and_leaves(tmp_path: Path) -> None:
         run_shell(told + add, tmp_path)
         start(cluster, tmp_path, port, file.read_text(encoding="utf-8"))
         wait_for(lambda: settled(cluster, 1, 2), "both have a replica")
-        balance = block(OPERATIONS, "Nodes that come and go", "rafter-cli balance")
+        balance = example("membership", "rafter-cli balance")
         shown = run_shell(told + balance.replace("replicas 3", "replicas 1"), tmp_path)
         assert [line.split()[:2] for line in shown.splitlines() if line] == [
             ["GROUP", "FROM"], ["NODE", "WHEN"], ["1", "now"], ["1", "then"], ["2", "now"],
@@ -323,8 +316,8 @@ def test_a_node_joins_and_leaves(tmp_path: Path) -> None:
 
 
 def test_a_lost_node_is_replaced_and_the_last_one_goes_on_alone(tmp_path: Path) -> None:
-    replace = block(OPERATIONS, "Replacing a node", "rafter-cli node replace")
-    recover = block(OPERATIONS, "When a majority is lost", "systemctl stop")
+    replace = example("membership", "rafter-cli node replace")
+    recover = example("recovery", "systemctl stop")
     with running_cluster(tmp_path, 3, groups=2) as cluster:
         told = f'rafter-cli() {{ command rafter-cli --endpoints {cluster[1].endpoint} "$@"; }}\n'
         told += 'systemctl() { echo "$@"; }\n'
@@ -354,7 +347,7 @@ def test_a_lost_node_is_replaced_and_the_last_one_goes_on_alone(tmp_path: Path) 
 
 
 def test_an_entry_is_listed_before_it_is_skipped(tmp_path: Path) -> None:
-    recipe = block(OPERATIONS, "Skipping a log entry that stops every replica", "rafterd wal skip")
+    recipe = example("recovery", "rafterd wal skip")
     with running_cluster(tmp_path, 1, groups=3) as cluster:
         node = cluster[1]
         client: Any = redis.Redis(port=node.client_port)
@@ -368,7 +361,7 @@ def test_an_entry_is_listed_before_it_is_skipped(tmp_path: Path) -> None:
 
 
 def test_a_new_cluster_is_automatic_with_one_group_and_is_resharded(tmp_path: Path) -> None:
-    recipe = block(OPERATIONS, "Resharding", "rafter-cli reshard")
+    recipe = example("resharding", "rafter-cli reshard")
     with running_cluster(tmp_path, 1, groups=0) as cluster:
         node = cluster[1]
         wait_for(lambda: node.metric("rafter_sharding_automatic"), "it is automatic")

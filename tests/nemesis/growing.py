@@ -1,6 +1,6 @@
 """Nodes that join a running cluster and leave it for good, while other faults strike.
 
-An operator does it as docs/guides/operations.md says, and asks again until the cluster has done its
+An operator does it as docs/guides/membership.md says, and asks again until the cluster has done its
 part.
 """
 

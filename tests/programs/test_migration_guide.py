@@ -18,7 +18,6 @@ from tests.ports import free_ports
 from tests.programs.environment import next_line, running
 from tests.tools import need_tool
 
-GUIDE = "docs/guides/migrating.md"
 WORKER = ("-A", "celery_migration", "-q", "worker", "--pool", "solo")
 ALONE = ("--without-mingle", "--without-gossip", "--without-heartbeat")
 
@@ -27,9 +26,7 @@ class Reader:
     """Types the blocks of the guide into one shell, in their order, with local addresses."""
 
     def __init__(self, shell: subprocess.Popen[str], log: Path, ports: dict[str, int]) -> None:
-        self.blocks = [
-            each for title in manual.headings(GUIDE) for each in manual.blocks(GUIDE, title)
-        ]
+        self.blocks = manual.examples("migrating")
         self.ports = ports
         self._shell = shell
         self._log = log

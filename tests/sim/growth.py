@@ -1,6 +1,6 @@
 """Nodes that join a simulated cluster, and nodes that leave it for good.
 
-An operator does what docs/guides/operations.md says: asks for a place, starts the new node with the
+An operator does what docs/guides/membership.md says: asks for a place, starts the new node with the
 token, and stops a node only when the cluster's map does not have it any more.
 """
 

@@ -1,6 +1,6 @@
 """The operator of a simulated cluster: has a node that lost its disk replaced by an empty one.
 
-It does what docs/guides/operations.md says, and asks again until the cluster's map shows the
+It does what docs/guides/membership.md says, and asks again until the cluster's map shows the
 effect.
 """
 
