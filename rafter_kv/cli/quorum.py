@@ -10,7 +10,7 @@ from rafter_kv.command_line.output import cell_text
 
 RECOVERY_ADVICE: Final = (
     "Start the nodes that are down. If they are lost for good, use `rafterd recover`: see "
-    '"When a majority is lost" in operations.md.'
+    "docs/guides/recovery.md#permanent-quorum-loss."
 )
 
 

@@ -50,7 +50,7 @@ def _exporting() -> asyncio.Lock:
 
 @local(b"SYNC", 1, _FLAGS, "1.0.0", "Sends an RDB file of the whole cluster.",
        "O(N) where N is the size of the data.",
-       differs="For [`redis-cli --rdb`](migrating.md#moving-out): no commands follow the "
+       differs="For [`redis-cli --rdb`](migrating.md#exporting-to-redis): no commands follow the "
                "file.")  # fmt: skip
 def _sync(connection: ClientConnection, _command: list[bytes]) -> Result:
     if connection.user.matches_key is not None:

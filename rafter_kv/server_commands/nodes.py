@@ -54,7 +54,7 @@ def _change(connection: ClientConnection, command: list[bytes]) -> Result:
 
 @local(b"RAFTER.RESHARD", -2, ADMIN, "7.2.4",
        "Moves slots between groups, or reports the progress.",
-       differs="See [resharding](operations.md#resharding).")  # fmt: skip
+       differs="See [resharding](resharding.md).")  # fmt: skip
 def _reshard(connection: ClientConnection, command: list[bytes]) -> Result:
     slot = connection.own_slot()
     connection.front_end.request_resharding(command[1:], slot, connection.current_position)

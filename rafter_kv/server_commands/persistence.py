@@ -27,7 +27,7 @@ _IN_PROGRESS: Final = "-ERR Background save already in progress"
 _FAILED: Final = "-ERR a snapshot failed; see the node's log"
 _LOOK_SECONDS: Final = 0.05
 _FLAGS: Final = ("admin", "noscript", "no_async_loading")
-_NO_FILE: Final = "Writes no dump.rdb: see [migrating](migrating.md#moving-out)."
+_NO_FILE: Final = "Writes no dump.rdb: see [migrating](migrating.md#exporting-to-redis)."
 
 local: Final = server_commands(group="server")
 
