@@ -42,7 +42,7 @@ from rafter_kv.connection.routes import (
 from rafter_kv.connection.sampled_commands import sample_command
 from rafter_kv.connection.script_pipelines import submit_scripts
 from rafter_kv.connection.shown_commands import show_commands, show_waiting
-from rafter_kv.connection.slot_rules import is_barrier, is_half_sent, needs_own_slot, refuse_writes
+from rafter_kv.connection.slot_rules import is_barrier, needs_own_slot, refuse_writes
 from rafter_kv.connection.tracked_commands import track
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.dispatch.other_database import OtherDatabase
@@ -320,7 +320,7 @@ class RespConnection(FlowControl):
         if transport is None or self._unread is not None or not (slots or pushes is not None):
             return
         parts: list[bytes] = []
-        if pushes is not None and not (slots and is_half_sent(slots[0])):
+        if pushes is not None and not (slots and slots[0].is_half_sent()):
             pushes.take(parts)
         statistics = self._statistics
         now_seconds = monotonic()

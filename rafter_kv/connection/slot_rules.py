@@ -10,10 +10,8 @@ from rafter_kv.connection.routes import ROUTES, find_route
 from rafter_kv.connection.small_transactions import is_small
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, BY_KEYS, is_across
-from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.resp.marked_values import RefusedCommand
-from rafter_kv.resp.reply_encoding import Encoder
 from rafter_kv.server_commands.table import commands_with
 
 if TYPE_CHECKING:
@@ -69,10 +67,3 @@ def refuse_writes(connection: ClientConnection, commands: list[list[bytes]]) -> 
         route = find_route(command[0])
         if route is not None and (route[4] or route[0] in MESSAGES or route[0] in RUNNING_SCRIPTS):
             commands[position] = RefusedCommand(AFTER_FAILURE)
-
-
-def is_half_sent(slot: ReplySlot) -> bool:
-    """Tell whether a long reply has been sent in part, so that nothing may come before the rest."""
-    sent = slot.replies_sent
-    reply = slot.replies[sent] if sent < len(slot.replies) else None
-    return isinstance(reply, Encoder) and reply.is_suspended

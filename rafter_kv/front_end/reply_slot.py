@@ -20,6 +20,7 @@ from rafter_kv.front_end.key_waiter import KeyWaiter
 from rafter_kv.front_end.scan_walks import Slots
 from rafter_kv.front_end.slow_log import shortened
 from rafter_kv.resp.marked_values import Encoded
+from rafter_kv.resp.reply_encoding import Encoder
 from rafter_kv.results import OK, Result, is_error
 from rafter_kv.slot_table import MOVED
 
@@ -168,6 +169,11 @@ class ReplySlot(Replies):
             if type(self.replies[position]) is list:
                 self.replies[position] = None
         self.replies_sent = end
+
+    def is_half_sent(self) -> bool:
+        """Tell whether a long reply is partly sent, so that no push may be written now."""
+        reply = self.replies[self.replies_sent] if self.replies_sent < len(self.replies) else None
+        return isinstance(reply, Encoder) and reply.is_suspended
 
     def names(self) -> list[bytes]:
         """Return the name of each command, an empty one for what is none."""
