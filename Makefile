@@ -1,15 +1,17 @@
-# Everything a person or CI does here is a target of this file; `make` alone lists them.
-# The environment is made on first use and again when pyproject.toml changes.
+# `make` lists the targets. The virtual environment is created on first use, and updated when
+# pyproject.toml changes.
 
 PYTHON ?= python3
-# Further arguments of a target's program: make test ARGS='tests/kv -x'
+# Extra arguments for a target's program: make test ARGS='tests/kv -x'
 ARGS ?=
 
 VENV := .venv
 BIN := $(VENV)/bin
-# The environment has two stages: what a server takes, and what developers use besides.
+# The environment has two stages: the server, then the development tools.
 RUNNABLE := $(VENV)/.runnable
 STAMP := $(VENV)/.installed
+REWRITTEN := $(VENV)/.rewritten
+PYTEST := $(BIN)/python -m pytest -rsfE
 WHEEL_CHECK := build/wheel-check
 COVERAGE := build/coverage
 LOWEST := build/lowest
@@ -21,12 +23,12 @@ export PIP_ROOT_USER_ACTION := ignore
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv compile run cluster test test-library test-conda test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: help venv compile run cluster test test-all test-library test-conda test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
 
 help: ## List the targets
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 21
+	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 25
 
-venv: $(STAMP) ## Make .venv with everything for running, testing and linting
+venv: $(STAMP) ## Create .venv with everything needed to run, test and lint
 	@echo "$(VENV) is ready"
 
 $(RUNNABLE): pyproject.toml
@@ -35,17 +37,16 @@ $(RUNNABLE): pyproject.toml
 	@'$(PYTHON)' -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
 	  echo "rafter needs Python 3.11 or newer; '$(PYTHON)' is $$('$(PYTHON)' --version 2>&1). Name another: make PYTHON=python3.12" >&2; exit 1; }
 	@'$(PYTHON)' -c 'import ensurepip, venv' 2> /dev/null || { \
-	  echo "'$(PYTHON)' cannot make environments. On Debian and Ubuntu: apt-get install python3-venv" >&2; exit 1; }
-	@echo "Making $(VENV) (once; later runs reuse it)"
+	  echo "'$(PYTHON)' cannot create virtual environments. On Debian and Ubuntu: apt-get install python3-venv" >&2; exit 1; }
+	@echo "Creating $(VENV) (once; later runs reuse it)"
 	@'$(PYTHON)' -m venv $(VENV)
-	@echo "Installing what compiles rafter"
+	@echo "Installing the build tools"
 	@$(BIN)/python -m pip install --quiet hatchling editables setuptools 'mypy[mypyc]>=1.15'
 	$(COMPILE)
 	@touch $@
 
-# Without a C compiler everything runs interpreted: the compiler says so, and the rest goes on.
-# So it does without a word if RAFTER_COMPILE=0 asks for it; with 1, what cannot compile fails.
-# mypyc uses one processor, so the libraries of the server are installed meanwhile.
+# If compilation is impossible, rafter runs interpreted. RAFTER_COMPILE=1 makes that an error, and
+# RAFTER_COMPILE=0 skips compilation. mypyc uses one core, so dependencies are installed meanwhile.
 INSTALL := $(BIN)/python -m pip install --quiet --no-build-isolation
 define COMPILE
 @RAFTER_COMPILE=0 $(INSTALL) --editable '.[server]' & libraries=$$!; \
@@ -55,11 +56,11 @@ define COMPILE
 @$(INSTALL) --no-deps --editable .
 endef
 
-compile: $(RUNNABLE) ## Compile the hot path again, after edits; until then all runs interpreted
+compile: $(RUNNABLE) ## Recompile the hot path after an edit; until then rafter runs interpreted
 	$(COMPILE)
 
 $(STAMP): $(RUNNABLE)
-	@echo "Installing the tools of developers"
+	@echo "Installing the development tools"
 	@$(INSTALL) --editable '.[dev]'
 	@touch $@
 
@@ -69,16 +70,20 @@ run: $(RUNNABLE) ## Start a server on 127.0.0.1:7379 in the foreground (Ctrl-C s
 cluster: $(RUNNABLE) ## Start three nodes on this machine in the foreground, to try failover
 	@exec $(BIN)/python -m rafterd.local_cluster $(ARGS)
 
-# All tests take three processes: many wait for nodes or for the clock. Those that are chosen run in
-# one, which may have the terminal (--pdb).
-# They start Python hundreds of times: much faster from bytecode, whatever the environment says.
-test: export PYTHONDONTWRITEBYTECODE :=
-# The first time, pytest rewrites the assertions of all modules, which takes half a minute of CPU.
-# Each of the three processes would do it for itself, all at once. What is wrong shows in the run.
-REWRITE = printf '%s\n' tests/*/ | xargs -P 2 -n 6 $(BIN)/python -m pytest --collect-only -qq > /dev/null 2>&1
-test: $(STAMP) tools $(if $(ARGS),,programs) ## Run all tests
-	$(if $(ARGS),,@$(REWRITE) || true)
-	$(BIN)/python -m pytest -rs $(or $(ARGS),--numprocesses 3)
+# The suite uses three workers on two cores, since many tests wait. Tests selected with ARGS run in
+# one process, so --pdb works. Tests start Python hundreds of times and need its bytecode cache.
+test test-all: export PYTHONDONTWRITEBYTECODE :=
+test: $(STAMP) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run the test suite, without the long tests
+	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not long')
+
+test-all: export RAFTER_TEST_ALL := 1
+test-all: $(STAMP) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run all tests, with more seeds and larger data
+	$(PYTEST) $(or $(ARGS),--numprocesses 3)
+
+# Fill pytest's cache of rewritten assertions once, not in every worker. The test run reports errors.
+$(REWRITTEN): $(STAMP)
+	@printf '%s\n' tests/*/ | xargs -P 2 -n 6 $(PYTEST) --collect-only -qq > /dev/null 2>&1 || true
+	@touch $@
 
 # The wheel reuses build/compiled, so this takes seconds after `make compile`.
 test-library: export RAFTER_COMPILE := 1
@@ -112,79 +117,71 @@ test-conda: tools ## Run a library example and a server, interpreted, on conda-f
 
 # Nothing is compiled for this environment, so the hot path is tested interpreted as well.
 test-lowest: export PYTHONDONTWRITEBYTECODE :=
-test-lowest: tools ## Run the quick tests interpreted, with the lowest version of each dependency
+test-lowest: tools ## Run the unit tests interpreted, with the oldest supported dependencies
 	'$(PYTHON)' -m venv --clear $(LOWEST)
 	$(LOWEST)/bin/python -m pip install --quiet $$('$(PYTHON)' -m tests.lowest)
-	$(LOWEST)/bin/python -m pytest -rs \
+	$(LOWEST)/bin/python -m pytest -rsfE \
 	  $(or $(ARGS),--numprocesses 3 -m 'not long' tests/core tests/kv tests/transport tests/daemon)
 
-# Some tests drive programs that are not Python packages. A machine of CI is given them; on any
-# other machine the tests that miss one are skipped, and say so.
+# Tests use programs that are not Python packages. In CI (CI=true) they are installed here, and a
+# missing one is an error. Elsewhere its tests are skipped. Each entry is COMMAND:DEBIAN-PACKAGE.
+TOOLS := chromium:chromium etcd:etcd-server node:nodejs npm:npm openssl:openssl prometheus:prometheus \
+  redis-cli:redis-tools redis-server:redis-server sidekiq:ruby-sidekiq strace:strace systemd-analyze:systemd
+# Downloads get three attempts.
+RETRY := sh -c '"$$@" || { sleep 5; "$$@"; } || { sleep 30; "$$@"; }' retry
+
 tools:
-	@if [ "$$CI" = true ] && [ "$$(id -u)" = 0 ] && command -v apt-get > /dev/null; then \
-	  missing=; \
-	  command -v etcd > /dev/null || missing="$$missing etcd-server"; \
-	  command -v redis-cli > /dev/null || missing="$$missing redis-tools"; \
-	  command -v redis-server > /dev/null || missing="$$missing redis-server"; \
-	  command -v sidekiq > /dev/null || missing="$$missing ruby-sidekiq"; \
-	  command -v chromium > /dev/null || missing="$$missing chromium"; \
-	  command -v prometheus > /dev/null || missing="$$missing prometheus"; \
-	  command -v strace > /dev/null || missing="$$missing strace"; \
-	  command -v systemd-analyze > /dev/null || missing="$$missing systemd"; \
-	  command -v npm > /dev/null || missing="$$missing nodejs npm"; \
-	  if [ -n "$$missing" ]; then \
-	    echo "Installing$$missing"; \
-	    { apt-get update -qq && RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive \
-	      apt-get install -y -qq --no-install-recommends $$missing; } > /dev/null \
-	      || echo "Cannot install$$missing: the tests that need them are skipped" >&2; \
-	  fi; \
+ifeq ($(CI),true)
+	@missing=; \
+	for tool in $(TOOLS); do command -v $${tool%:*} > /dev/null || missing="$$missing $${tool#*:}"; done; \
+	if [ -n "$$missing" ]; then \
+	  echo "Installing$$missing"; \
+	  $(RETRY) apt-get update -qq; \
+	  RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive \
+	    $(RETRY) apt-get install -y -qq --no-install-recommends $$missing > /dev/null; \
 	fi
-	@if [ "$$CI" = true ] && [ ! -d build/node_modules/ioredis ] && command -v npm > /dev/null; then \
-	  echo "Installing ioredis"; \
-	  npm install --silent --no-audit --no-fund --no-save --prefix build ioredis@5 \
-	    || echo "Cannot install ioredis: its test is skipped" >&2; \
-	fi
-	@[ "$$CI" != true ] || $(MAKE) --no-print-directory servers
+	@$(MAKE) --no-print-directory servers
+endif
 
-# Each has its own environment, since Redis and Valkey have programs of the same names.
-servers: ## Install current Redis, Valkey and SeaweedFS for the tests, with micromamba
-	@for package in redis-server valkey-server seaweedfs; do \
-	  prefix='$(CURDIR)/$(CONDA)'/$${package%-server}; \
-	  [ ! -d "$$prefix/bin" ] || continue; \
-	  echo "Installing $$package from conda-forge"; \
-	  micromamba create --quiet --yes --prefix "$$prefix" --override-channels --channel conda-forge $$package \
-	    || { rm -rf "$$prefix"; echo "Cannot install $$package: the tests that need it are skipped" >&2; }; \
-	done
+# Each has its own environment, since Redis and Valkey install programs with the same names.
+servers: $(patsubst %,$(CONDA)/.%,redis-server valkey-server seaweedfs) ## Install current Redis, Valkey and SeaweedFS for the tests, with micromamba
+	@:
 
-# They are not tools of rafter's developers: neither their versions nor their size should matter there.
-programs: ## Install the programs, made for Redis, that tests/programs runs
-	@$(MAKE) --no-print-directory $(PROGRAMS)/.installed \
-	  || echo "Cannot install the programs of tests/programs: their tests are skipped" >&2
-
-# arq wants an older client for Redis than the others.
-$(PROGRAMS)/.installed: tests/programs/requirements.txt
-	@echo "Installing the programs of tests/programs"
-	@'$(PYTHON)' -m venv --clear $(PROGRAMS)
-	@$(PROGRAMS)/bin/python -m pip install --quiet --requirement $<
-	@$(PROGRAMS)/bin/python -m pip install --quiet --target $(PROGRAMS)/arq 'arq>=0.26'
-	@! command -v npm > /dev/null \
-	  || npm install --silent --no-audit --no-fund --no-save --prefix $(PROGRAMS) \
-	    bullmq@6 connect-redis@9 express@5 express-session@1 ioredis@5 redis@5 redlock@4 \
-	  || echo "Cannot install the programs for Node.js: their tests are skipped" >&2
+$(CONDA)/.%:
+	@echo "Installing $* from conda-forge"
+	@$(RETRY) sh -c 'rm -rf "$$0" && micromamba create --quiet --yes --prefix "$$0" --override-channels --channel conda-forge $*' \
+	  '$(CURDIR)/$(CONDA)/$(*:-server=)'
 	@touch $@
 
-lint: $(STAMP) ## Check format, style, types, the direction of imports, and that the core can be compiled
+# They have their own environment, so their requirements do not constrain .venv.
+programs: ## Install the Redis applications that tests/programs runs (Celery, BullMQ and others)
+	@$(MAKE) --silent $(PROGRAMS)/.installed \
+	  || { echo "Cannot install the applications for tests/programs" >&2; [ "$$CI" != true ]; }
+
+# arq needs an older redis-py than the others.
+$(PROGRAMS)/.installed: tests/programs/requirements.txt
+	@echo "Installing the applications for tests/programs"
+	@'$(PYTHON)' -m venv --clear $(PROGRAMS)
+	@$(RETRY) $(PROGRAMS)/bin/python -m pip install --quiet --requirement $<
+	@$(RETRY) $(PROGRAMS)/bin/python -m pip install --quiet --target $(PROGRAMS)/arq 'arq>=0.26'
+	@! command -v npm > /dev/null \
+	  || $(RETRY) npm install --loglevel error --no-audit --no-fund --no-save --prefix $(PROGRAMS) \
+	    bullmq@6 connect-redis@9 express@5 express-session@1 ioredis@5 redis@5 redlock@4
+	@touch $@
+
+# The mypyc check is skipped if the current sources are already compiled.
+lint: $(STAMP) ## Check formatting, style, types, import layers and mypyc compatibility
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 	$(BIN)/python -m compiling.compiler --translate-only
 	$(BIN)/lint-imports
 
-format: $(STAMP) ## Format the code and repair what can be repaired
+format: $(STAMP) ## Format the code and apply automatic lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-wheel: wheel-compiled wheel-interpreted ## Build dist/*.whl, compiled for this platform and pure; check both
+wheel: wheel-compiled wheel-interpreted ## Build and check the compiled and the pure-Python wheel in dist/
 	@ls dist
 
 wheel-compiled: export RAFTER_COMPILE := 1
@@ -202,9 +199,9 @@ wheel-compiled wheel-interpreted: wheel-%: $(STAMP)
 	  assert sum(str(path).endswith("py.typed") for path in files("rafter")) == 5'
 	mkdir -p dist && cp $(WHEEL_CHECK)/$*/dist/*.whl dist
 
-test-wheels: test-wheel-compiled test-wheel-interpreted ## Run the tests of whole clusters with each wheel, installed
+test-wheels: test-wheel-compiled test-wheel-interpreted ## Run the cluster tests against each installed wheel
 
-# They run in a copy without the packages. Those of the upgrade take the old version from git.
+# The tests run in a copy without the sources. Upgrade tests take old versions from git.
 test-wheel-%: export PYTHONDONTWRITEBYTECODE :=
 test-wheel-%: wheel-% tools programs
 	$(WHEEL_CHECK)/$*/bin/python -m pip install --quiet \
@@ -215,7 +212,7 @@ test-wheel-%: wheel-% tools programs
 	cd $(WHEEL_CHECK)/$*/copy && GIT_DIR='$(CURDIR)/.git' ../bin/python -m pytest -rs \
 	  $(or $(ARGS),tests/cluster tests/programs)
 
-bench: $(STAMP) ## Measure core, log, transport, snapshots, idle nodes and transactions, then one node and three with redis-benchmark
+bench: $(STAMP) ## Run the component benchmarks, then redis-benchmark on one node and on three
 	$(BIN)/python -m bench.core
 	$(BIN)/python -m bench.storage
 	$(BIN)/python -m bench.transport
@@ -226,7 +223,7 @@ bench: $(STAMP) ## Measure core, log, transport, snapshots, idle nodes and trans
 	$(BIN)/python -m bench.scripts
 	$(BIN)/python -m bench $(ARGS)
 
-bench-compare: $(STAMP) ## Compare three nodes with three of etcd and of Redis under the same load
+bench-compare: $(STAMP) ## Compare three-node rafter, etcd and Redis under the same load
 	@$(BIN)/python -m bench.compare $(ARGS)
 
 bench-library: $(STAMP) ## Compare the library with PySyncObj, and measure a thousand idle groups
@@ -238,56 +235,60 @@ bench-job-queues: $(STAMP) programs ## Compare BullMQ and Celery on rafter and o
 bench-failover: $(STAMP) programs ## Measure how soon Sentinel clients write again after their node fails
 	@$(BIN)/python -m bench.failover $(ARGS)
 
-litmus: $(STAMP) ## Race the sleeps and wake-ups of the rings a million times, two processes
+litmus: $(STAMP) ## Stress the sleep and wake-up protocol of the shared-memory rings
 	$(BIN)/python -m tests.transport.litmus $(ARGS)
 
-fuzz: $(STAMP) ## Feed 200,000 inputs to each decoder of what comes from other processes or from disk
+fuzz: $(STAMP) ## Feed 200,000 generated inputs to each network and disk decoder
 	$(BIN)/python -m tests.fuzz $(ARGS)
 
 fuzz-lua: $(STAMP) ## Run generated scripts under a memory cap, in the runtime and in the level 1 engine
 	$(BIN)/python -m tests.fuzz.lua runtime $(ARGS)
 	$(BIN)/python -m tests.fuzz.lua level1 $(ARGS)
 
-mutate: $(STAMP) ## Count the changes of the core's main modules that its tests notice
+mutate: $(STAMP) ## Run mutation testing on the Raft core
 	$(BIN)/python -m tests.mutation $(ARGS)
 
 SEEDS ?= 1000
 FROM ?= 1
-sim: $(STAMP) ## Simulate SEEDS=1000 clusters and their faults, from seed FROM=1 on
+sim: $(STAMP) ## Simulate SEEDS=1000 clusters under faults, starting at seed FROM=1
 	$(BIN)/python -m tests.sim --seeds $(SEEDS) --from $(FROM) $(ARGS)
 
-sim-transactions: $(STAMP) ## Simulate transactions over several groups, with faults, for SEEDS=1000 from FROM=1 on
+sim-transactions: $(STAMP) ## Simulate cross-group transactions under faults (SEEDS, FROM)
 	$(BIN)/python -m tests.daemon.transaction_simulation --seeds $(SEEDS) --from $(FROM) $(ARGS)
 
-# The bugs are put into the sources.
+# Mutants patch the sources, so compiled modules must not be loaded.
 mutants: export RAFTER_COMPILED := 0
-mutants: $(STAMP) ## Put known bugs into the product, one at a time; the tests must find each
+mutants: $(STAMP) ## Inject known bugs one at a time, and check that the tests find each
 	$(BIN)/python -m tests.mutants $(ARGS)
 
 STATES ?= 5000
-crash: $(STAMP) ## Recover storage from STATES=5000 states that crashes may leave of a disk
+crash: $(STAMP) ## Recover the storage layer from STATES=5000 simulated crash states
 	$(BIN)/python -m tests.crash.enumeration --states $(STATES) $(ARGS)
 
 KILLS ?= 200
-crash-real: $(STAMP) tools ## Kill a real server at KILLS=200 syncs, writes and renames; lose nothing
+crash-real: $(STAMP) tools ## Kill a real server at KILLS=200 system calls, and check for lost writes
 	$(BIN)/python -m tests.crash.real --kills $(KILLS) $(ARGS)
 
 COMMANDS ?= 200000
 diff-redis: export PYTHONDONTWRITEBYTECODE :=
-diff-redis: $(STAMP) tools ## Ask rafterd and redis-server COMMANDS=200000 random commands; compare replies and events
+diff-redis: $(STAMP) tools ## Compare replies and events with redis-server for COMMANDS=200000 random commands
 	$(BIN)/python -m tests.differential --commands $(COMMANDS) $(ARGS)
 
-commands: $(STAMP) ## Write docs/reference/commands.md from the table of commands
+docs: $(STAMP) ## Regenerate the command, configuration and CLI references
 	$(BIN)/python -m tests.kv.commands_page
+	$(BIN)/python -m tests.reference_pages
+
+commands: docs
 
 MINUTES ?= 10
 SEED ?= 1
 nemesis: export PYTHONDONTWRITEBYTECODE :=
-nemesis: $(STAMP) tools ## Judge real clusters under faults for MINUTES=10, seed SEED=1; pages in build/nemesis
+nemesis: $(STAMP) tools ## Check real clusters under faults for MINUTES=10 with SEED=1; reports in build/nemesis
 	$(BIN)/python -m tests.nemesis --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
-coverage: coverage-core coverage-storage ## Fail if tests leave more than 2 % of the branches of core or storage aside
+coverage: coverage-core coverage-storage ## Require 98% branch coverage of the core and the storage layer
 
+coverage-core coverage-storage: export RAFTER_TEST_ALL := 1
 coverage-core: TESTS := $(wildcard tests/core tests/paper tests/replay)
 coverage-storage: TESTS := $(wildcard tests/storage tests/crash)
 coverage-core coverage-storage: coverage-%: $(STAMP)
@@ -300,6 +301,6 @@ coverage-core coverage-storage: coverage-%: $(STAMP)
 	  percent = 100 * totals["covered_branches"] / totals["num_branches"]; \
 	  print(f"branches of rafter_$* covered: {percent:.1f} %"); sys.exit(percent < 98)'
 
-clean: ## Remove caches and built files (not .venv, not data)
+clean: ## Remove caches and build output, but not .venv or data
 	rm -rf dist build .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache *.egg-info
 	find . -path ./$(VENV) -prune -o -name __pycache__ -type d -exec rm -rf {} +

@@ -1,20 +1,26 @@
 """Settings of all tests, in one process and in several (`pytest -n`, by pytest-xdist)."""
 
 import gc
+import os
 from asyncio import constants as asyncio_constants
+from collections.abc import Generator
 from typing import Any
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 from rafter_kv.compilation import is_compiled
 from tests.cluster import kit
+from tests.garbage import freeze_survivors
+from tests.scale import IS_FULL
 
-# No example has a time limit: on a busy machine it would fail for being slow. A test that hangs is
-# ended by pytest's own timeout.
-# Each run draws others; `--hypothesis-profile=thorough` has many more.
-settings.register_profile("rafter", deadline=None, max_examples=60)
-settings.register_profile("thorough", deadline=None, max_examples=2000)
+IS_CI = os.environ.get("CI") == "true"
+
+# Examples have no time limit, which a busy machine would exceed. They are the same in every run,
+# except in `make test-all` outside CI and with `--hypothesis-profile=thorough`.
+UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("rafter", UNTIMED, max_examples=60, derandomize=IS_CI or not IS_FULL)
+settings.register_profile("thorough", UNTIMED, max_examples=2000)
 settings.load_profile("rafter")
 
 # Fresh nodes with large logs are for benchmarks and for make nemesis.
@@ -25,17 +31,18 @@ kit.SEGMENT_BYTES = 8 << 20
 # scheduled costs several times what the callback does; to read such a place, leave the ten here.
 asyncio_constants.DEBUG_STACK_DEPTH = 0  # type: ignore[misc]  # final to all but tests
 
-WITH_REAL_NODES = (
-    "tests/bench/test_compare_servers.py",
-    "tests/bench/test_versions.py",
-    "tests/cluster/",
-    "tests/crash/test_real.py",
-    "tests/differential/test_run.py",
-    "tests/nemesis/test_round.py",
-    "tests/nemesis/test_references.py",
-    "tests/programs/",
+SERIAL_GROUPS = (
+    ("tests/cluster/",),
+    (
+        "tests/bench/",
+        "tests/crash/test_real.py",
+        "tests/differential/",
+        "tests/faults/test_cluster_faults.py",
+        "tests/nemesis/",
+        "tests/programs/",
+    ),
 )
-"""Their nodes and clients take several processors as it is: never two of these at a time."""
+"""Tests that start real clusters. One worker runs each group, which bounds the load."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -45,12 +52,35 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Where compiled modules run, leave those that need the sources to test_interpreted.py."""
+    """In a compiled run, leave the tests that need the sources to test_interpreted.py."""
     if is_compiled():
+        # It is the longest test: no worker should start it when the others are about to finish.
+        items.sort(key=lambda item: item.path.name != "test_interpreted.py")
         skipped = pytest.mark.skip(reason="run by tests/test_interpreted.py")
         for item in items:
             if item.get_closest_marker("interpreted"):
                 item.add_marker(skipped)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    _require_programs(report)
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    report = yield
+    _require_programs(report)
+    return report
+
+
+def _require_programs(report: pytest.TestReport | pytest.CollectReport) -> None:
+    """In CI, turn a skip whose reason says "not installed" into a failure."""
+    if IS_CI and isinstance(report.longrepr, tuple) and "not installed" in report.longrepr[2]:
+        report.outcome = "failed"
+        report.longrepr = f"CI may not skip this test. {report.longrepr[2]}"
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -60,20 +90,26 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Any:
 
     class FileScheduling(LoadScopeScheduling):  # type: ignore[misc]  # xdist has no types
         def _split_scope(self, nodeid: str) -> str:
-            if nodeid.startswith(WITH_REAL_NODES):
-                return "real nodes"
+            for group in SERIAL_GROUPS:
+                if nodeid.startswith(group):
+                    return group[0]
             return nodeid.partition("::")[0]
 
     config.option.loadscopereorder = False
     return FileScheduling(config, log)
 
 
-def pytest_collection_finish() -> None:
-    """Spare the garbage collector ten thousand tests, which stay to the end.
+def pytest_sessionstart() -> None:
+    """Collection creates millions of objects and little garbage."""
+    gc.disable()
 
-    Once a test has set aside what was there before it (tests/garbage.py), they are among the rest,
-    and too many to be looked through every few tests.
-    """
-    gc.collect()
-    gc.freeze()
+
+def pytest_collection_finish() -> None:
+    freeze_survivors()
     gc.set_threshold(5000, 20, 20)
+    gc.enable()
+
+
+def pytest_runtest_logfinish() -> None:
+    """Keep collections short. A scan of the whole heap takes seconds, and stalls test servers."""
+    freeze_survivors()

@@ -7,20 +7,22 @@ from contextlib import contextmanager
 from rafter_kv.state.keyspace import KeySpace
 
 
+def freeze_survivors() -> None:
+    """Collect garbage, and exempt all live objects from later collections."""
+    gc.collect()
+    gc.freeze()
+
+
 @contextmanager
 def collected() -> Iterator[None]:
     """Collect, at its end, the garbage that the block made.
 
-    A socket or file that was not closed warns when it is collected: so in the test at fault. What
-    was there before is set aside meanwhile; to look through it all, late in a run of all tests,
-    would take longer than most tests do.
+    An unclosed socket or file then warns in the test at fault. Objects that are alive before the
+    block are frozen, so that the collector does not scan them again.
     """
-    gc.freeze()
-    try:
-        yield
-        gc.collect()
-    finally:
-        gc.unfreeze()
+    freeze_survivors()
+    yield
+    gc.collect()
 
 
 @contextmanager

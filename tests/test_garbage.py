@@ -1,8 +1,6 @@
 import gc
 import weakref
 
-import pytest
-
 from tests.garbage import collected
 
 
@@ -20,12 +18,8 @@ def test_what_the_block_left_is_collected_at_its_end() -> None:
     assert left() is None
 
 
-def test_what_was_there_before_can_be_collected_later() -> None:
-    before = weakref.ref(Cycle())
+def test_older_garbage_is_collected_and_live_objects_are_not_scanned_again() -> None:
+    garbage, live = weakref.ref(Cycle()), Cycle()
     with collected():
-        pass
-    with pytest.raises(ValueError, match="no"), collected():
-        raise ValueError("no")
-    gc.collect()
-    assert before() is None
-    assert gc.get_freeze_count() == 0
+        assert garbage() is None
+    assert not any(each is live for each in gc.get_objects())

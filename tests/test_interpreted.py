@@ -1,6 +1,7 @@
 """Runs the tests that need the sources of the product, where the others have compiled modules."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -10,14 +11,16 @@ import pytest
 from rafter_kv.compilation import is_compiled
 
 ROOT = Path(__file__).parents[1]
+MARKED = re.compile(rb"mark\.interpreted")
 
 
-@pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(not is_compiled(), reason="they run like all others")
-def test_the_tests_that_need_interpreted_modules_pass() -> None:
+def test_the_tests_that_need_interpreted_modules_pass(pytestconfig: pytest.Config) -> None:
+    files = [path for path in ROOT.glob("tests/**/test_*.py") if MARKED.search(path.read_bytes())]
+    markers = f"interpreted and ({pytestconfig.option.markexpr or 'interpreted'})"
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-n0", "-p", "no:cacheprovider", "-m", "interpreted"],
+        [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-m", markers, *sorted(files)],
         cwd=ROOT, env=os.environ | {"RAFTER_COMPILED": "0"}, capture_output=True, text=True,
         check=False,
     )  # fmt: skip

@@ -30,7 +30,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO, NoReturn
 
-PRELOADED = ("rafterd.main", "rafterd.supervisor.node", "rafterd.shard.main", "rafter_kv.cli")
+PRELOADED = (
+    "rafterd.main", "rafterd.supervisor.node", "rafterd.shard.main", "rafterd.recovery.command",
+    "rafter_kv.cli", "rafter_kv.backup.archiver", "rich.progress", "rich.table",
+)  # fmt: skip
 ROOT = Path(__file__).parents[1]
 REQUEST_BYTES_MAX = 1 << 17
 STATUS = struct.Struct("<i")

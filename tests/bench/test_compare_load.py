@@ -17,6 +17,7 @@ from tests.kv.resp_server import RespServer, array, bulk
 
 MISSING = load.missing_packages()
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.skipif(bool(MISSING), reason=f"not installed: {' '.join(MISSING)}"),
     pytest.mark.timeout(600),  # the first one builds it, with all of gRPC
 ]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 
 import pytest
 
@@ -16,6 +17,7 @@ from bench.compare.storage import CONTENTS, Content, measure_storage
 
 MISSING = missing_packages(SERVERS)
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.skipif(bool(MISSING), reason=f"not installed: {' '.join(MISSING)}"),
     pytest.mark.timeout(600),  # the first one builds the load generator
 ]
@@ -27,7 +29,8 @@ def test_every_server_takes_the_load(server: str) -> None:
     with running(server, Settings()) as members:
         run = measure(members, MIXED, seconds=0.3)
         if not isinstance(members, RedisMembers):
-            assert 0 < seconds_without_writes(members) < 30
+            began = time.monotonic()
+            assert 0 < seconds_without_writes(members) < time.monotonic() - began
     assert run.rate > 0
     assert run.cpu_us > 0
     assert (run.errors, run.first_error) == (0, "")

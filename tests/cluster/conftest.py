@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.cluster.kit import Cluster, running_cluster
+from tests.cluster.status import wait_until_connected
 
 
 @pytest.fixture(scope="package")
@@ -20,6 +21,7 @@ def three_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with running_cluster(
         tmp_path_factory.mktemp("three"), 3, shards=2, groups=5, shards_of_node={3: 1}
     ) as cluster:
+        wait_until_connected(cluster)
         yield cluster
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.cluster.kit import Node
+from tests.cluster.kit import Cluster, Node, wait_for
 from tests.cluster.workload import connect
 
 
@@ -14,6 +14,14 @@ def status(node: Node) -> dict[int, dict[bytes, object]]:
     finally:
         client.close()
     return {row[b"id"]: row for row in reply[b"nodes"]}
+
+
+def wait_until_connected(cluster: Cluster) -> None:
+    """Wait for the links between followers too: a node is ready once it reaches the leaders."""
+    wait_for(
+        lambda: all(row[b"state"] == b"up" for node in cluster for row in status(node).values()),
+        "all nodes reach each other",
+    )
 
 
 def is_in_its_place(node: Node, other: Node) -> bool:

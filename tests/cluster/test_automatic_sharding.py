@@ -4,8 +4,6 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-import pytest
-
 from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.workload import connect
 
@@ -47,7 +45,6 @@ class Counters:
             assert pipeline.execute() == [self.rounds] * len(KEYS)
 
 
-@pytest.mark.long
 def test_independent_keys_split_a_group_and_a_job_queue_merges_it(tmp_path: Path) -> None:
     with running_cluster(
         tmp_path, 3, shards=2, groups=1, extra={"sharding": THRESHOLDS}

@@ -99,7 +99,7 @@ def money_moves(cluster: Cluster) -> Iterator[None]:
     """Let clients move money between accounts, and count in two groups, one after the other."""
     is_over = threading.Event()
     strange: list[str] = []
-    moved = [0]
+    moved = [0] * 4
 
     def work(port: int, seed: int) -> None:
         generator = random.Random(seed)
@@ -112,11 +112,11 @@ def money_moves(cluster: Cluster) -> Iterator[None]:
                 pipeline.decrby(f"account:{one}", 7).incrby(f"account:{other}", 7)
                 try:
                     pipeline.execute()
-                    moved[0] += 1
                     number += 1
                     # The second is sent when the first is answered.
                     client.set(f"first:{seed}", number)
                     client.set(f"then:{seed}", number)
+                    moved[seed] += 1
                 except redis.RedisError as error:
                     strange.append(str(error))
 
@@ -127,7 +127,7 @@ def money_moves(cluster: Cluster) -> Iterator[None]:
     for thread in threads:
         thread.start()
     try:
-        wait_for(lambda: moved[0] > 50, "money moves")
+        wait_for(lambda: all(moved) and sum(moved) > 50, "each client moves money")
         yield
     finally:
         is_over.set()
@@ -136,7 +136,6 @@ def money_moves(cluster: Cluster) -> Iterator[None]:
     assert strange == []
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_backup_is_of_one_moment_and_comes_back_in_a_cluster_of_another_shape(
     tmp_path: Path,

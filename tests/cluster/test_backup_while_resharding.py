@@ -44,7 +44,6 @@ def wait_for_level_2(cluster: Cluster) -> None:
     wait_for(lambda: run(cluster, "status")["feature_level"] >= 2, "slots may move")
 
 
-@pytest.mark.long
 def test_backups_and_restore_points_have_every_key_once(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "nodes", 1, shards=2, groups=1) as cluster:
         wait_for_level_2(cluster)

@@ -12,9 +12,10 @@ from redis.cache import CacheConfig
 from tests.cluster.kit import HOST, Cluster, wait_for
 from tests.cluster.workload import connect
 from tests.kv.raw_client import RawClient, request
+from tests.scale import scaled
 
 KEYS = [b"cached %d" % number for number in range(20)]
-WRITES = 300
+WRITES = scaled(100, 300)
 
 
 class CachingClient:
@@ -102,6 +103,6 @@ def test_a_cache_never_keeps_an_old_value(cluster: Cluster) -> None:
         return all(reader.get(key).split(b"\r\n")[1] == values[key] for key in KEYS)
 
     for reader in readers:
-        wait_for(partial(is_right, reader), "the cache has the last values", 5)
+        wait_for(partial(is_right, reader), "the cache has the last values")
         assert reader.hits
         reader.connection.socket.close()

@@ -41,7 +41,6 @@ def has_caught_up(node: Node, other: Node) -> bool:
     return node.metric(name) >= other.metric(name) > 0
 
 
-@pytest.mark.long
 def test_a_node_that_moved_is_found_again_also_by_nodes_that_did_not_see_it_move(
     tmp_path: Path,
 ) -> None:
@@ -140,8 +139,8 @@ def test_an_emptied_node_is_refused_by_all_until_it_was_replaced(tmp_path: Path)
 
 
 def test_the_map_is_the_same_on_all_nodes(three_nodes: Cluster) -> None:
-    rows = [status(node) for node in three_nodes]
-    assert rows[0] == rows[1] == rows[2]
+    one, two, three = three_nodes
+    wait_for(lambda: status(one) == status(two) == status(three), "all have applied the same map")
     for node in three_nodes:
         assert knows(node, three_nodes[3])
         assert node.metric('rafter_raft_has_leader{group="0"}') == 1

@@ -114,8 +114,10 @@ def test_a_damaged_replica_of_three_is_rebuilt_while_the_others_serve(tmp_path: 
         for number in range(200):
             client.set(f"k{number}", "v" * 50 + str(number))
         client.close()
-        cluster[3].kill()
         path = _segments(cluster[3])[0]
+        wait_for(lambda: _has_caught_up(cluster, cluster[3]), "the node has all entries")
+        wait_for(lambda: b"v" * 50 + b"199" in path.read_bytes(), "they are in its log")
+        cluster[3].kill()
         _flip(path, path.read_bytes().index(b"v" * 50 + b"100"))
         cluster[3].start()
         wait_for(lambda: "group out of service" in cluster[3].log(), "the log names the damage")

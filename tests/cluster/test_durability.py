@@ -3,16 +3,15 @@
 import os
 import random
 import signal
-import time
 from functools import partial
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.kit import Cluster, running_cluster, wait_for
-from tests.cluster.workload import Workload, connect, missing_writes
+from tests.cluster.workload import PATIENT, Workload, connect, missing_writes
+from tests.scale import scaled
 
-FAILOVER_SECONDS = 3.0
 CHURN_KILLS = 24
 
 
@@ -20,29 +19,25 @@ def _ports(cluster: Cluster) -> list[int]:
     return [node.client_port for node in cluster]
 
 
-def test_writes_go_on_within_three_seconds_of_the_leaders_death(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 3, shards=1, groups=3) as cluster:
+def test_writes_go_on_after_the_leaders_death(tmp_path: Path) -> None:
+    """tests/sim/test_sleep.py bounds the failover time."""
+    with running_cluster(tmp_path, 3, shards=1, groups=3, extra=PATIENT) as cluster:
         leader = wait_for(lambda: cluster.leader_of(1), "group 1 has a leader")
         survivors = [node.client_port for node in cluster if node.node != leader]
         with Workload(survivors, writers=4) as workload:
             wait_for(lambda: workload.acknowledged_count > 200, "writes are acknowledged")
             cluster[leader].kill()
-            killed = time.monotonic()
-            client = connect(survivors[0])
+            client = connect(survivors[0], seconds=60)
             keys = [f"after{number}" for number in range(60)]
-            # At once, and enough to fall into every group: what counts is when the groups accept
-            # them, not how long a busy machine takes for 60 round trips.
+            # Enough to fall into every group.
             pipeline = client.pipeline(transaction=False)
             for key in keys:
                 pipeline.set(key, key)
             assert pipeline.execute() == [True] * len(keys)
-            elapsed = time.monotonic() - killed
             wait_for(lambda: cluster.leader_of(1) not in (0, leader), "another node leads")
         client.close()
         assert missing_writes(survivors[1], workload.acknowledged()) == []
         assert missing_writes(survivors[0], {key: key for key in keys}) == []
-        # A bound the issue promises to users, a multiple of the election timeout; not a benchmark.
-        assert elapsed <= FAILOVER_SECONDS, f"{elapsed:.2f} s until every group accepted writes"
 
 
 def test_nothing_is_missing_after_all_nodes_were_killed(tmp_path: Path) -> None:
@@ -60,7 +55,7 @@ def test_nothing_is_missing_after_all_nodes_were_killed(tmp_path: Path) -> None:
 def test_one_node_finds_every_acknowledged_write_after_kill_minus_nine(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, shards=2, groups=4) as cluster:
         everything: dict[str, str] = {}
-        for _ in range(3):
+        for _ in range(scaled(2, 3)):
             with Workload(_ports(cluster), writers=4, pipeline=4) as workload:
                 wait_for(lambda: workload.acknowledged_count > 300, "writes are acknowledged")
                 cluster[1].kill()

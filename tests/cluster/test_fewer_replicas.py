@@ -13,12 +13,12 @@ from redis.cluster import RedisCluster
 
 from tests.cluster.kit import HOST, Cluster, Node, running_cluster, wait_for
 from tests.cluster.workload import connect
+from tests.programs.environment import PROGRAMS
+from tests.scale import scaled
 
-ROOT = Path(__file__).parents[2]
-NODE_MODULES = ROOT / "build/node_modules"
-"""Where CI installs ioredis: see `tools` in the Makefile."""
+NODE_MODULES = PROGRAMS / "node_modules"
 GROUPS = 10
-KEYS = 200
+KEYS = scaled(50, 200)
 RUN_SECONDS_MAX = 60
 
 
@@ -62,7 +62,7 @@ def is_settled(cluster: Cluster) -> bool:
 
 def test_every_node_knows_every_leader_and_hears_of_the_next(five_nodes: Cluster) -> None:
     wait_for(lambda: is_settled(five_nodes), "all nodes know all leaders")
-    ended = five_nodes.leader_of(1)
+    ended = wait_for(lambda: five_nodes.leader_of(1), "group 1 has a leader")
     five_nodes[ended].kill()
     wait_for(lambda: is_settled(five_nodes), "all nodes know who leads in its place")
     five_nodes[ended].start()
@@ -90,7 +90,7 @@ def test_the_cluster_client_of_ioredis_connects_and_goes_to_all_leaders(
     if program is None:
         pytest.skip("node is not installed")
     if not (NODE_MODULES / "ioredis").exists():
-        pytest.skip("ioredis is not installed: npm install --no-save --prefix build ioredis@5")
+        pytest.skip("ioredis is not installed: make programs")
     wait_for(lambda: is_settled(five_nodes), "all nodes know all leaders")
     script = Path(__file__).with_name("ioredis_session.js")
 

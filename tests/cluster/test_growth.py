@@ -135,7 +135,6 @@ def test_one_node_grows_to_three_and_five_and_shrinks_with_kills_at_every_step(
         assert stop_and_compare(*(cluster[node] for node in members)) == []
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_replica_that_moves_survives_kills_of_all_who_take_part(tmp_path: Path) -> None:
     """Each node is killed in turn while node 3 is drained, and once while it is removed."""

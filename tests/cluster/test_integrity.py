@@ -1,18 +1,16 @@
 """A replica that differs, on real nodes."""
 
-import subprocess
-import sys
 from pathlib import Path
 
 from rafterd.config.loading import load_config
 from rafterd.recovery.skipping import skip_entry
+from tests import warm
 from tests.cluster.kit import Cluster, running_cluster, wait_for
 from tests.cluster.workload import connect
 
 
 def cli_passes(cluster: Cluster, *words: str) -> bool:
-    command = [sys.executable, "-m", "rafter_kv.cli", "--endpoints", cluster.endpoints, *words]
-    return subprocess.run(command, timeout=60, check=False).returncode == 0
+    return warm.run("rafter_kv.cli", "--endpoints", cluster.endpoints, *words).returncode == 0
 
 
 def test_a_replica_that_lacks_a_write_is_found_and_rebuilt(tmp_path: Path) -> None:

@@ -9,12 +9,15 @@ from pathlib import Path
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
 from redis.cluster import RedisCluster
+from redis.retry import Retry
 
 from tests import warm
 from tests.cluster.kit import HOST, Cluster, running_cluster
 
 SECRET = "open-s3same"
+NO_RETRY = Retry(NoBackoff(), 0)
 
 
 @pytest.fixture(scope="module")
@@ -47,7 +50,7 @@ def test_clients_get_in_with_the_password_at_every_node(guarded: Cluster) -> Non
 def test_nobody_gets_in_without_it(guarded: Cluster) -> None:
     for node in guarded:
         for password in (None, "wrong"):
-            client = redis.Redis(port=node.client_port, password=password)
+            client = redis.Redis(port=node.client_port, password=password, retry=NO_RETRY)
             with client, pytest.raises(redis.AuthenticationError):
                 client.get("key:1")
 
@@ -74,7 +77,7 @@ def test_it_is_in_no_log_metric_or_answer(guarded: Cluster) -> None:
     for node in guarded:
         with redis.Redis(port=node.client_port, password=SECRET) as client:
             answers = [client.info("everything"), client.config_get("*"), client.client_list()]
-        stranger = redis.Redis(port=node.client_port, password="wrong")
+        stranger = redis.Redis(port=node.client_port, password="wrong", retry=NO_RETRY)
         with stranger, pytest.raises(redis.AuthenticationError):
             stranger.ping()
         assert re.search(f'event="wrong password" .* client={HOST}', node.log())

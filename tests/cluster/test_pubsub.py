@@ -15,6 +15,7 @@ from redis.client import PubSub
 from redis.cluster import ClusterPubSub, RedisCluster
 
 from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
+from tests.cluster.status import wait_until_connected
 from tests.cluster.workload import connect
 
 SECONDS_MAX = 10.0
@@ -113,6 +114,7 @@ def test_cluster_clients_use_shard_channels(cluster: Cluster) -> None:
 
 def test_subscribers_go_on_when_a_node_is_lost(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, shards=1, groups=3) as cluster, ExitStack() as stack:
+        wait_until_connected(cluster)
         clients = {
             node.node: stack.enter_context(closing(connect(node.client_port))) for node in cluster
         }
@@ -128,6 +130,7 @@ def test_subscribers_go_on_when_a_node_is_lost(tmp_path: Path) -> None:
         assert take(subscribers[2])["data"] == b"two"
         cluster[3].start()
         cluster[3].wait_ready()
+        wait_until_connected(cluster)
         subscriber = stack.enter_context(closing(connect(cluster[3].client_port).pubsub()))
         subscriber.subscribe("news")
         assert take(subscriber)["type"] == "subscribe"

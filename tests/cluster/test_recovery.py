@@ -139,6 +139,7 @@ def test_one_of_two_survivors_of_five_goes_on_and_the_other_joins_it_empty(tmp_p
         assert stop_and_compare(*cluster) == []
 
 
+@pytest.mark.long
 def test_lost_nodes_that_come_back_with_their_data_do_not_go_on_by_themselves(
     tmp_path: Path,
 ) -> None:
@@ -208,6 +209,7 @@ def test_transactions_that_only_some_logs_have_are_ended_and_no_key_stays_held(
             assert set(connection.mget(KEYS)) == {b"x"}
 
 
+@pytest.mark.long
 def test_a_recovery_that_is_killed_again_and_again_can_be_repeated(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, shards=2, groups=8, extra=OPTIONS) as cluster:
         last = cluster[2]

@@ -14,6 +14,7 @@ from redis.cluster import RedisCluster
 
 from tests.cluster.kit import HOST, Cluster, Node, running_cluster, wait_for
 from tests.cluster.workload import connect
+from tests.scale import scaled
 
 RUN_SECONDS_MAX = 60
 
@@ -161,7 +162,8 @@ def test_redis_benchmark_works(cluster: Cluster) -> None:
     for extra in ([], ["--cluster"]):
         done = subprocess.run(
             [
-                program, "-h", HOST, "-p", str(first.client_port), "-n", "2000", "-c", "10",
+                program, "-h", HOST, "-p", str(first.client_port), "-c", "10",
+                "-n", scaled("400", "2000"),
                 "-P", "4", "-r", "1000", "-t", "ping,set,get,incr", "--csv", *extra,
             ],
             capture_output=True, text=True, timeout=RUN_SECONDS_MAX, check=True,
@@ -186,6 +188,7 @@ def _signal(node: Node, number: signal.Signals) -> None:
         os.kill(pid, number)
 
 
+@pytest.mark.long
 def test_redis_py_does_not_count_twice_when_a_group_is_slow(tmp_path: Path) -> None:
     # By itself it gives up after 5 s and sends the command again: the answer must be there before.
     with running_cluster(tmp_path, 3, groups=1) as cluster:

@@ -1,4 +1,4 @@
-"""Three nodes go from 1 group to 8, 3 and 1, while clients check every reply."""
+"""Three nodes split their group and merge it again, while clients check every reply."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ from tests.cluster.exact_clients import (
     read_still,
 )
 from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
+from tests.scale import scaled
 
 RESHARD_SECONDS = 180.0
 THINK_SECONDS = 0.03
@@ -114,9 +115,10 @@ def reshard(
     assert not spared, "no node was killed"
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("has_kills", [False, True], ids=["calm", "kills"])
+@pytest.mark.parametrize(
+    "has_kills", [False, pytest.param(True, marks=pytest.mark.long)], ids=["calm", "kills"]
+)
 def test_clients_get_exact_replies(tmp_path: Path, has_kills: bool) -> None:
     extra = {"client": 'notify_keyspace_events = "KA"'}
     with (
@@ -137,7 +139,7 @@ def test_clients_get_exact_replies(tmp_path: Path, has_kills: bool) -> None:
         kinds = PLAIN_WORKLOADS if has_kills else [*PLAIN_WORKLOADS, cluster_client]
         workloads = [kind(clients[at % len(clients)]) for at, kind in enumerate(kinds)]
         with idle_clients(clients[-1]), working(workloads) as check:
-            for groups in (8, 3, 1):
+            for groups in scaled([2, 1], [8, 3, 1]):
                 reshard(cluster, still[0], groups, victims, check)
                 assert [*map(read_still, still)] == before
         assert not re.findall(r".*(?:Traceback|bad frame).*", "".join(map(Node.log, cluster)))

@@ -91,6 +91,7 @@ def test_a_script_that_has_written_is_killed_from_another_node_and_changes_nothi
     assert [killer.incr(key) for key in keys] == [1, 1]
 
 
+@pytest.mark.long
 @in_any_groups
 def test_other_clients_wait_without_errors_until_the_cpu_limit_stops_a_script(
     nodes: Cluster, clients: list[Any], keys: Keys

@@ -66,6 +66,7 @@ def test_a_cluster_client_misses_no_key_while_groups_change_hands(tmp_path: Path
         client.close()
 
 
+@pytest.mark.long
 def test_a_write_that_half_of_the_groups_cannot_execute_changes_nothing(
     two_nodes: Cluster,
 ) -> None:

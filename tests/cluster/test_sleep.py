@@ -2,15 +2,12 @@
 
 import os
 import signal
-import time
 from pathlib import Path
 
 from tests.cluster.kit import Cluster, running_cluster, wait_for
-from tests.cluster.workload import connect
+from tests.cluster.workload import PATIENT, connect
 
 GROUPS = 6
-FAILOVER_SECONDS = 3.0
-"""Five election timeouts: a busy machine may need some of it for itself."""
 
 
 def _are_asleep(cluster: Cluster) -> bool:
@@ -18,22 +15,20 @@ def _are_asleep(cluster: Cluster) -> bool:
     return all(node.metric("rafter_groups_asleep") == GROUPS + 1 for node in cluster)
 
 
-def test_sleeping_groups_of_a_node_that_stands_still_accept_writes_soon(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, 3, groups=GROUPS) as cluster:
+def test_sleeping_groups_of_a_node_that_stands_still_accept_writes(tmp_path: Path) -> None:
+    """tests/sim/test_sleep.py bounds the failover time."""
+    with running_cluster(tmp_path, 3, groups=GROUPS, extra=PATIENT) as cluster:
         wait_for(lambda: _are_asleep(cluster), "all groups sleep")
         stopped = wait_for(lambda: cluster.leader_of(1), "group 1 has a leader")
         survivor = next(node for node in cluster if node.node != stopped)
-        client = connect(survivor.client_port)
+        client = connect(survivor.client_port, seconds=60)
         process = cluster[stopped].process
         assert process is not None
         for pid in (process.pid, *cluster[stopped].shard_pids()):
             os.kill(pid, signal.SIGSTOP)
-        began_seconds = time.monotonic()
         # Enough to fall into every group.
         pipeline = client.pipeline(transaction=False)
         for number in range(60):
             pipeline.set(f"key{number}", "value")
         assert pipeline.execute() == [True] * 60
-        elapsed_seconds = time.monotonic() - began_seconds
         client.close()
-    assert elapsed_seconds <= FAILOVER_SECONDS

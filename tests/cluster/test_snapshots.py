@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
 from tests.cluster.workload import Workload, connect, missing_writes
 
@@ -187,6 +189,7 @@ def sender_of(cluster: Cluster) -> Node:
     return cluster[1] if leads(cluster[1]) else cluster[2]
 
 
+@pytest.mark.long
 def test_kills_of_the_receiver_all_along_cost_a_snapshot_nearly_nothing(
     tmp_path: Path,
 ) -> None:
@@ -246,6 +249,7 @@ def kill_shards(node: Node) -> None:
     wait_for(lambda: not set(shards) & set(node.shard_pids()), "the supervisor has noticed")
 
 
+@pytest.mark.long
 def test_kills_of_the_sender_in_mid_transfer_do_not_stop_a_snapshot(tmp_path: Path) -> None:
     """The next leader sends its own, which may be another one, from its beginning."""
     with slow_transfer(tmp_path) as (cluster, written):
@@ -274,6 +278,7 @@ def stopped(node: Node) -> Iterator[None]:
                 os.kill(pid, signal.SIGCONT)
 
 
+@pytest.mark.long
 def test_a_change_of_leaders_in_mid_transfer_does_not_stop_a_snapshot(tmp_path: Path) -> None:
     """The deposed leader's connection stays, and makes room for its successor's."""
     with slow_transfer(tmp_path) as (cluster, written):

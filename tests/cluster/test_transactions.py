@@ -8,10 +8,11 @@ import pytest
 import redis
 
 from tests.cluster import workload
-from tests.cluster.kit import Cluster, running_cluster
+from tests.cluster.kit import Cluster, running_cluster, wait_for
+from tests.scale import scaled
 
 CLIENTS = 8
-ROUNDS = 25
+ROUNDS = scaled(8, 25)
 
 
 def connect(port: int, protocol: int = 2) -> Any:
@@ -89,11 +90,16 @@ def test_clients_that_watch_a_counter_lose_no_step(cluster: Cluster) -> None:
 
 def test_a_watched_key_that_expires_has_changed(cluster: Cluster) -> None:
     client = connect(next(iter(cluster)).client_port)
-    client.set("{e}lease", "mine", px=50)
     pipeline = client.pipeline()
-    pipeline.watch("{e}lease")
-    assert pipeline.get("{e}lease") == b"mine"
-    threading.Event().wait(0.1)
+
+    def is_watched_in_time(life_ms: int) -> bool:
+        pipeline.reset()
+        client.set("{e}lease", "mine", px=life_ms)
+        pipeline.watch("{e}lease")
+        return bool(pipeline.get("{e}lease") == b"mine")
+
+    assert any(map(is_watched_in_time, (100, 1000, 10_000)))
+    wait_for(lambda: not client.exists("{e}lease"), "the key expires")
     pipeline.multi()
     pipeline.set("{e}work", "done")
     with pytest.raises(redis.WatchError):

@@ -8,13 +8,16 @@ from typing import Any
 
 import pytest
 import redis
+from redis.exceptions import ClusterDownError
 
 from tests.cluster.kit import Cluster, running_cluster, wait_for
 from tests.cluster.workload import connect
+from tests.scale import scaled
 
 ACCOUNTS = 12
 START = 100
 CLIENTS = 4
+TRANSFERS = scaled(30, 100)
 
 
 def test_a_pipeline_of_redis_py_may_use_any_keys(cluster: Cluster) -> None:
@@ -52,6 +55,13 @@ def accounts_of(client: Any) -> list[int]:
     return [int(value) for value in pipeline.execute()]
 
 
+def wait_for_more(counter: list[int], count: int, what: str) -> None:
+    """Wait for a counter to grow by over `count`. Only a standstill fails, not a low rate."""
+    goal = counter[0] + count
+    while (seen := counter[0]) <= goal:
+        wait_for(lambda: counter[0] > seen, what)
+
+
 def test_no_money_is_lost_or_made_while_a_node_dies(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -78,8 +88,10 @@ def test_no_money_is_lost_or_made_while_a_node_dies(
             except (redis.ConnectionError, redis.TimeoutError):
                 client = None
                 time.sleep(0.05)
+            except ClusterDownError:
+                continue  # redis-py removes this error's code from its text
             except redis.ResponseError as error:
-                if not str(error).startswith(("CLUSTERDOWN", "TIMEOUT", "BUSY")):
+                if not str(error).startswith(("TIMEOUT", "BUSY")):
                     strange.append(str(error))
 
     with running_cluster(tmp_path, 3, groups=8) as cluster:
@@ -92,20 +104,18 @@ def test_no_money_is_lost_or_made_while_a_node_dies(
         ]
         for thread in threads:
             thread.start()
-        wait_for(lambda: moved[0] > 100, "money moves")
+        wait_for_more(moved, TRANSFERS, "money moves")
         cluster[3].kill()
-        before = moved[0]
-        wait_for(lambda: moved[0] > before + 100, "money moves without the node")
+        wait_for_more(moved, TRANSFERS, "money moves without the node")
         cluster[3].start()
         cluster[3].wait_ready()
-        before = moved[0]
-        wait_for(lambda: moved[0] > before + 100, "money moves with the node")
+        wait_for_more(moved, TRANSFERS, "money moves with the node")
+        wait_for(lambda: sums[0] > 10, "sums are checked")
         is_over.set()
         for thread in threads:
             thread.join()
         assert sum(accounts_of(client)) == ACCOUNTS * START
         assert not strange
-        assert sums[0] > 10
         client.close()
 
 
@@ -142,14 +152,20 @@ def test_commands_of_any_keys_do_what_they_do_on_one_server(cluster: Cluster) ->
     client.close()
 
 
+def start_and_let_block(thread: threading.Thread, client: Any) -> None:
+    # Shards publish their counters with a delay, so a client of the last test may still count.
+    wait_for(lambda: not client.info("clients")["blocked_clients"], "no client is blocked")
+    thread.start()
+    wait_for(lambda: client.info("clients")["blocked_clients"], "the client is blocked")
+
+
 def test_an_element_moves_between_groups_to_who_waits_for_it(cluster: Cluster) -> None:
     port = next(iter(cluster)).client_port
     client: Any = connect(port)
     found: list[Any] = []
     waiter = threading.Thread(target=lambda: found.append(connect(port).blmove("q1", "q2", 20)))
-    waiter.start()
-    wait_for(lambda: client.info("clients")["blocked_clients"], "it waits")
-    assert client.info("clients")["total_blocking_keys"] == 1
+    start_and_let_block(waiter, client)
+    wait_for(lambda: client.info("clients")["total_blocking_keys"] == 1, "one key is waited for")
     client.rpush("q1", "job")
     waiter.join()
     assert found == [b"job"]
@@ -164,8 +180,7 @@ def test_a_reader_waits_for_streams_in_several_groups(cluster: Cluster) -> None:
     streams: Any = {f"stream:{number}": "$" for number in range(6)}
     found: list[Any] = []
     reader = threading.Thread(target=lambda: found.append(connect(port).xread(streams, block=0)))
-    reader.start()
-    wait_for(lambda: client.info("clients")["blocked_clients"], "it waits")
+    start_and_let_block(reader, client)
     client.xadd("stream:4", {"a": 1}, id="7-0")
     reader.join()
     assert found == [[[b"stream:4", [(b"7-0", {b"a": b"1"})]]]]

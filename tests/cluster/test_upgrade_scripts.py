@@ -78,7 +78,6 @@ def one_at_a_time() -> list[Increment]:
     return [partial(in_turn, increment) for increment in INCREMENTS]
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_scripts_count_exactly_at_every_node_during_a_rolling_upgrade(tmp_path: Path) -> None:
     old_version = packages_of(LEVEL_1_COMMIT, tmp_path / "old-version")

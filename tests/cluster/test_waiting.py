@@ -5,15 +5,15 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
-import pytest
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.cluster.kit import Node, running_cluster, wait_for
 from tests.kv.raw_client import RawClient, request
+from tests.scale import scaled
 
-ELEMENTS = 600
+ELEMENTS = scaled(150, 600)
 QUEUES = [b"high", b"low"]
 
 
@@ -42,7 +42,6 @@ class Worker(threading.Thread):
             self.taken.append(element)
 
 
-@pytest.mark.long
 def test_each_element_is_given_once_while_a_leader_is_killed(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, groups=4) as cluster:
         one, other, victim = cluster[1], cluster[2], cluster[3]
@@ -89,7 +88,6 @@ class Reader(threading.Thread):
                 return
 
 
-@pytest.mark.long
 def test_each_entry_is_read_by_one_consumer_while_a_leader_is_killed(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, groups=4) as cluster, connect(cluster[1]) as producer:
         producer.xgroup_create("s", "g", id="0", mkstream=True)

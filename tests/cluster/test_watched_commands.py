@@ -75,15 +75,18 @@ def test_clients_of_all_shards_are_listed_and_closed(clients: Clients) -> None:
 
 def test_a_pause_holds_the_clients_of_all_shards(clients: Clients) -> None:
     *shards, common = clients
-    begin = time.monotonic()
-    assert common.command(b"CLIENT", b"PAUSE", b"500", b"WRITE") == b"+OK\r\n"
+    assert common.command(b"CLIENT", b"PAUSE", b"600000", b"WRITE") == b"+OK\r\n"
     for client in shards:
-        client.command(b"GET", b"key")
-        client.send(b"SET key value\r\n")
-    assert time.monotonic() - begin < 0.5
+        assert client.command(b"GET", b"paused") == b"$-1\r\n"
+        client.send(b"SET paused value\r\n")
+    assert common.command(b"GET", b"paused") == b"$-1\r\n"
+    assert common.command(b"CLIENT", b"UNPAUSE") == b"+OK\r\n"
+    assert [client.reply() for client in shards] == [b"+OK\r\n"] * 2
     for client in shards:
-        assert client.reply() == b"+OK\r\n"
-    assert time.monotonic() - begin >= 0.5
+        begin = time.monotonic()
+        assert common.command(b"CLIENT", b"PAUSE", b"250", b"WRITE") == b"+OK\r\n"
+        assert client.command(b"SET", b"paused", b"again") == b"+OK\r\n"
+        assert time.monotonic() - begin >= 0.25
 
 
 def test_changed_settings_outlive_a_shard(node: Cluster, clients: Clients) -> None:

@@ -10,6 +10,8 @@ from redis.retry import Retry
 
 SOCKET_SECONDS = 10.0
 PAUSE_SECONDS = 0.1
+PATIENT = {"client": "request_timeout_seconds = 30"}
+"""Configuration for a test whose requests must outlast a failover, however slow the machine."""
 
 
 def connect(port: int, protocol: int = 2, seconds: float = SOCKET_SECONDS) -> redis.Redis:

@@ -115,17 +115,19 @@ def impossible_bases(source: str, closed: dict[str, set[str]]) -> list[str]:
 
     Nothing is said when such a class is defined: `TypeError` comes with its first object.
     """
-    tree = ast.parse(source)
+    if not re.search(r"class \w+\(", source):
+        return []
+    nodes = [*ast.walk(ast.parse(source))]
     names = {
         each.asname or each.name
-        for node in ast.walk(tree)
+        for node in nodes
         if isinstance(node, ast.ImportFrom)
         for each in node.names
         if each.name in closed.get(node.module or "", ())
     }
     return [
         f"line {node.lineno}: {node.name}({ast.unparse(base)})"
-        for node in ast.walk(tree)
+        for node in nodes
         if isinstance(node, ast.ClassDef)
         for base in node.bases
         if ast.unparse(base) in names

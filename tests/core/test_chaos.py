@@ -13,8 +13,9 @@ from hypothesis import strategies as st
 
 from tests.core.chaos_faults import Faults, Options
 from tests.core.harness import Cluster, chaos
+from tests.scale import scaled
 
-WILD_SEEDS = int(os.environ.get("CHAOS_SEEDS", "100"))
+WILD_SEEDS = int(os.environ.get("CHAOS_SEEDS", scaled(20, 100)))
 BATCH = 20
 MODES = ("callbacks", "messages", "synchronous")
 SMALL = Options(message_bytes_max=64, inflight_messages_max=2, committed_bytes_per_ready_max=128)

@@ -29,6 +29,7 @@ from tests.crash.model import FOUNDING, Groups, observe
 from tests.crash.node import ManagerType, Node, open_manager, open_store
 from tests.crash.watched import WatchedFileSystem
 from tests.crash.workload import Workload
+from tests.scale import scaled
 from tests.storage.fake_support import once_per_disk
 
 _MODES = (
@@ -86,10 +87,11 @@ def recovered(files: FakeFileSystem) -> Groups:
 
 
 def test_no_crash_state_loses_anything() -> None:
-    found = Enumeration(states_max=1000, modes_max=1)
+    states = scaled(200, 1000)
+    found = Enumeration(states_max=states, modes_max=1)
     found.run(0)
     assert [str(failure) for failure in found.failures] == []
-    assert found.states >= 1000
+    assert found.states >= states
 
 
 def test_the_workload_does_everything_there_is() -> None:

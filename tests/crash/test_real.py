@@ -25,22 +25,27 @@ def life(tmp_path: Path) -> Life:
 # ---- real kills --------------------------------------------------------------------------------
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "injections",
     [
-        [
-            Injection("fsync", 2, True, 1.0, is_compared=False),  # while the directory is made
-            Injection("fdatasync", 20, True, 1.0),
-            Injection("rename", 3, True, 0.5, is_compared=False),  # a roll, or a spare
-            Injection("pwritev", 2, True, 1.0),
-            Injection("fdatasync", 12, False, 1.0),
-        ],
-        [
-            Injection("fallocate", 1, True, 1.0, is_compared=False),  # the first segment
-            Injection("pwritev", 30, False, 0.5, goes_on=True),
-            Injection("pwritev", 40, True, 0.5),
-        ],
+        pytest.param(
+            [
+                Injection("fsync", 2, True, 1.0, is_compared=False),  # while the directory is made
+                Injection("fdatasync", 20, True, 1.0),
+                Injection("rename", 3, True, 0.5, is_compared=False),  # a roll, or a spare
+                Injection("pwritev", 2, True, 1.0),
+                Injection("fdatasync", 12, False, 1.0),
+            ],
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            [
+                Injection("fallocate", 1, True, 1.0, is_compared=False),  # the first segment
+                Injection("pwritev", 30, False, 0.5, goes_on=True),
+                Injection("pwritev", 40, True, 0.5),
+            ],
+            marks=pytest.mark.long,
+        ),
         [
             Injection("pwritev", 30, True, 1.0, is_compared=False, has_synced_writes=True),
             Injection("pwritev", 30, False, 1.0, goes_on=True, has_synced_writes=True),

@@ -10,11 +10,11 @@ import pytest
 from tests.differential.replies import are_alike, are_alike_together
 from tests.differential.servers import running_servers
 from tests.kv.redis_comparison import MISSING, MISSING_REASON
+from tests.scale import scaled
 
 
-@pytest.mark.long
 @pytest.mark.skipif(MISSING, reason=MISSING_REASON)
-@pytest.mark.parametrize(("groups", "commands"), [(1, 3500), (8, 1500)])
+@pytest.mark.parametrize(("groups", "commands"), [(1, scaled(700, 3500)), (8, scaled(500, 1500))])
 def test_any_commands_are_answered_as_redis_does(groups: int, commands: int) -> None:
     # A process of its own: what a seed draws depends on the modules that are loaded.
     program = [sys.executable, "-m", "tests.differential", "--seed", "1"]

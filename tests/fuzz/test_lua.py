@@ -6,10 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.scale import scaled
+
 
 @pytest.mark.parametrize("target", ["runtime", "level1"])
 def test_generated_scripts_break_nothing(target: str) -> None:
-    command = [sys.executable, "-m", "tests.fuzz.lua", target, "--scripts=300", "--seed=1"]
+    scripts = f"--scripts={scaled(80, 300)}"
+    command = [sys.executable, "-m", "tests.fuzz.lua", target, scripts, "--seed=1"]
     process = subprocess.run(
         [*command, "--verbose"], cwd=Path(__file__).parents[2], capture_output=True, text=True
     )

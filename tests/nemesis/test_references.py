@@ -10,7 +10,6 @@ from tests.nemesis.etcd import reply_of, request_of
 from tests.nemesis.references import judge_etcd, judge_redis, violations
 
 
-@pytest.mark.long
 def test_etcd_whose_nodes_are_killed_and_paused_violates_nothing(tmp_path: Path) -> None:
     if reason := etcd.why_absent():
         pytest.skip(reason)

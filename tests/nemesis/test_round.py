@@ -33,7 +33,6 @@ def done(tmp_path_factory: pytest.TempPathFactory) -> tuple[Round, Path]:
     return run_round(PLAN, directory), directory
 
 
-@pytest.mark.long
 def test_a_kill_lost_nodes_and_a_partition_violate_nothing(done: tuple[Round, Path]) -> None:
     result, _ = done
     assert [str(check) for check in result.checks if not check.is_passed] == []
@@ -43,7 +42,6 @@ def test_a_kill_lost_nodes_and_a_partition_violate_nothing(done: tuple[Round, Pa
     assert (result.lost, result.violations, result.undecided) == (0, 0, 0)
 
 
-@pytest.mark.long
 def test_clients_worked_and_the_faults_were_done(done: tuple[Round, Path]) -> None:
     result, _ = done
     assert result.outcomes[Outcome.OK] > 100
@@ -54,7 +52,6 @@ def test_clients_worked_and_the_faults_were_done(done: tuple[Round, Path]) -> No
     assert kinds >= {"read", "write", "add", "append", "write_many", "get_and_set"}
 
 
-@pytest.mark.long
 def test_what_is_kept_can_be_checked_again(done: tuple[Round, Path], tmp_path: Path) -> None:
     result, _ = done
     keep(result, tmp_path)
@@ -63,7 +60,6 @@ def test_what_is_kept_can_be_checked_again(done: tuple[Round, Path], tmp_path: P
     assert "seed 1, round 0" in loaded.meta["plan"]
 
 
-@pytest.mark.long
 def test_the_states_that_are_compared_are_those_of_the_disks(done: tuple[Round, Path]) -> None:
     result, directory = done
     directories = {node: directory / f"n{node}" for node in (2, 3)}
@@ -77,7 +73,6 @@ def test_the_states_that_are_compared_are_those_of_the_disks(done: tuple[Round, 
     assert len(hashes) == 3
 
 
-@pytest.mark.long
 def test_a_replica_that_lacks_entries_is_found(done: tuple[Round, Path]) -> None:
     _, directory = done
     _, found = replicas.compare({2: directory / "n2"}, {1: {2: 1_000_000}})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 from pathlib import Path
 
 import pytest
@@ -13,11 +14,17 @@ from tests.replay.__main__ import main
 from tests.replay.runner import normalised, run_file, transcripts
 
 OURS = Path(__file__).parent / "transcripts"
-ETCD = Path(__file__).parents[3] / "shared" / "traces" / "etcd-raft"
+ETCD_RAFT_DIR = os.environ.get("ETCD_RAFT_DIR", "")
+"""A checkout of etcd-io/raft, or a directory that holds only transcripts from it."""
 
 
 def files(folder: Path) -> list[Path]:
     return sorted(folder.rglob("*.txt"))
+
+
+def etcd_files(directory: str) -> list[Path]:
+    found = files(Path(directory)) if directory else []
+    return [path for path in found if path.parent.name == "testdata"] or found
 
 
 def assert_passes(path: Path) -> None:
@@ -30,14 +37,23 @@ def test_our_transcripts_pass(path: Path) -> None:
     assert_passes(path)
 
 
-@pytest.mark.parametrize("path", files(ETCD), ids=lambda path: f"{path.parent.name}-{path.stem}")
+@pytest.mark.parametrize("path", etcd_files(ETCD_RAFT_DIR), ids=lambda path: path.stem)
 def test_transcripts_of_etcd_pass(path: Path) -> None:
     assert_passes(path)
 
 
 def test_transcripts_of_etcd_are_at_hand() -> None:
-    if not files(ETCD):
-        pytest.skip("the folder shared/traces/etcd-raft beside this repository is absent")
+    if not ETCD_RAFT_DIR:
+        pytest.skip("etcd's transcripts are not installed: see ETCD_RAFT_DIR in CONTRIBUTING.md")
+    assert etcd_files(ETCD_RAFT_DIR), f"ETCD_RAFT_DIR={ETCD_RAFT_DIR} holds no transcripts"
+
+
+def test_only_the_test_data_of_a_checkout_count_as_transcripts(tmp_path: Path) -> None:
+    paths = [tmp_path / name for name in ("notes.txt", "quorum/testdata/a.txt", "testdata/b.txt")]
+    for path in paths:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+    assert etcd_files(str(tmp_path)) == paths[1:]
 
 
 # ---- the harness finds what is wrong ---------------------------------------------------------

@@ -11,10 +11,12 @@ from rafterd.testing.clocks import Clock
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import NANOSECONDS, World
 from tests.linear.history import Operation, Outcome
+from tests.scale import scaled
 from tests.sim.intents import Intent
 from tests.sim.plans import make_plan
 from tests.sim.simulation import Cluster
 
+SEEDS = range(1, 1 + scaled(1, 3))
 RUN_SECONDS = 60.0
 STEP_SECONDS = 0.25
 LIVES_SECONDS = (0.5, 2.0, 10.0)
@@ -85,14 +87,14 @@ def complaints(write: Operation, read: Operation, life: float) -> Iterator[str]:
         yield f"key {write.key} was there after {age_min:.2f} s of {life}"
 
 
-@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_keys_live_as_long_as_they_were_given_while_all_clocks_leap(seed: int) -> None:
     world = World(seed)
     with determined_by(world):
         assert wrong_lives(make_cluster(world, 3, ("clock jump", *TURMOIL))) == []
 
 
-@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_and_while_nodes_are_started_one_of_which_has_a_wrong_clock(seed: int) -> None:
     world = World(seed)
 

@@ -11,6 +11,7 @@ import pytest
 
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
+from tests.scale import scaled
 from tests.sim.clients import SimClient
 from tests.sim.intents import Intent
 from tests.sim.nodes import SimNode
@@ -21,7 +22,7 @@ TICK_SECONDS = 0.05
 TIMEOUT_TICKS = 12
 TIMEOUT_SECONDS = TIMEOUT_TICKS * TICK_SECONDS
 OLD, NEW = b"old", b"new"
-SEEDS = range(1, 6)
+SEEDS = range(1, 1 + scaled(2, 5))
 
 
 class Scene:
@@ -219,6 +220,6 @@ def stale_reads(seed: int) -> int:
         )
 
 
-@pytest.mark.parametrize("seed", range(11, 21))
+@pytest.mark.parametrize("seed", range(11, 11 + scaled(2, 10)))
 def test_no_leader_answers_with_what_others_have_replaced(seed: int) -> None:
     assert stale_reads(seed) == 0

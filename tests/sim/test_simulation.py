@@ -65,6 +65,7 @@ def test_a_history_that_no_order_explains_is_a_violation(monkeypatch: pytest.Mon
     assert "not linearizable" in Simulation(1, change=small).run().violation
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seed", "kinds"),
     [(seed, tuple(KINDS)) for seed in FAILED_ONCE]
@@ -79,6 +80,7 @@ def test_what_failed_when_quick_does_not_fail_again(seed: int) -> None:
     assert Simulation(seed, change=quick).run().violation == ""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", FAILED_WITH_LESS_AT_ONCE)
 def test_what_failed_with_less_at_once_does_not_fail_again(
     seed: int, monkeypatch: pytest.MonkeyPatch

@@ -23,7 +23,7 @@ from tests.sim.simulation import Cluster
 
 ELECTION_SECONDS = 0.15
 """For the votes, their syncs, and the ticks by which two nodes differ."""
-SEEDS = range(1, 9)
+FAILOVER_SECONDS = 3.0
 MANY_SEEDS = range(1, 25)
 """For what chance decides: enough to tell one in twelve from one in six."""
 
@@ -55,6 +55,7 @@ def unplug(cluster: Cluster, node: SimNode) -> None:
             cluster.network.cut(other.host, node.host)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("strikes", [(stand_still, kill), (lose_power, unplug)])
 @pytest.mark.parametrize("sleeps", [True, False])
 def test_the_groups_of_a_node_that_is_gone_have_another_leader_within_two_timeouts(
@@ -81,6 +82,22 @@ def test_the_groups_of_a_node_that_is_gone_have_another_leader_within_two_timeou
     assert count >= 2 * len(MANY_SEEDS)
     # Two draw the same one of a dozen ticks to stand at: asleep or awake.
     assert split <= count // 6
+
+
+@pytest.mark.parametrize("strike", [stand_still, kill, lose_power, unplug])
+@pytest.mark.parametrize("sleeps", [True, False])
+def test_all_groups_accept_writes_within_three_seconds_of_a_node_failure(
+    strike: Callable[[Cluster, SimNode], None], sleeps: bool
+) -> None:
+    with running(1, sleeps=sleeps) as cluster:
+        client = cluster._make_idle_client()
+        cluster.world.run_until(cluster.world.now + 0.5)
+        victim = cluster.nodes[1 + client.node % 3]
+        assert victim.node in leaders(cluster).values()
+        strike(cluster, victim)
+        client.ask(cluster.workload.probes())
+        cluster.world.run_until(cluster.world.now + FAILOVER_SECONDS)
+        assert len(client.succeeded) == GROUPS
 
 
 def test_a_sleeping_group_answers_at_once() -> None:

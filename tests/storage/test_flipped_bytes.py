@@ -16,6 +16,7 @@ from rafter_storage.group_metadata import GroupMetadata
 from rafter_storage.record import RecordKind, align
 from rafter_storage.segment import HEADER_BYTES, decode_header, segment_path
 from rafter_storage.segment_manager import SegmentManager
+from tests.scale import scaled
 from tests.storage.histories import (
     History,
     Record,
@@ -162,7 +163,7 @@ class FlippedLog:
         )
 
 
-@pytest.mark.parametrize("has_dump", [True, False])
+@pytest.mark.parametrize("has_dump", scaled([True], [True, False]))
 def test_every_flipped_byte_of_a_proved_log_is_harmless_or_reported(
     tmp_path: Path, has_dump: bool
 ) -> None:

@@ -1,6 +1,7 @@
 """Tests of rafter_transport.peer_counters, and of what the exchanger tells of each node."""
 
 import socket
+import time
 
 from rafter_transport import Channel
 from rafter_transport.peer_counters import round_trip_seconds
@@ -10,6 +11,7 @@ from tests.transport.support import QUICK, Peer, addresses, every_loop, make_hel
 @every_loop
 def test_each_node_has_its_own_counts_and_its_links_a_round_trip(loop_kind: str) -> None:
     async def main() -> None:
+        began = time.monotonic()
         nodes = addresses(1, 2, 3)
         limits = QUICK._replace(frame_bytes_max=4096, pending_bytes_max=8192)
         async with (
@@ -29,7 +31,8 @@ def test_each_node_has_its_own_counts_and_its_links_a_round_trip(loop_kind: str)
             assert counters.bytes_sent_total == first.exchanger.counters.bytes_sent_total > 800
             assert state.links_up == 1
             assert state.round_trip_seconds is not None
-            assert 0 < state.round_trip_seconds < 1
+            # The kernel may round a sample up to its timer resolution.
+            assert 0 < state.round_trip_seconds < time.monotonic() - began + 0.02
             counters, state = told[3]
             assert (counters.frames_sent_total, counters.refused_total) == (0, 1)
             assert state == (0, 0, None)

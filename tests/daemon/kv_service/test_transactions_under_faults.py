@@ -11,8 +11,9 @@ from rafter_kv.results import CHANGED
 from rafterd.kv_service import locked_keys as held_keys
 from rafterd.library.routing.router import READ_LOST
 from tests.daemon.transaction_simulation import STEP_WAITS_MILLISECONDS, run
+from tests.scale import scaled
 
-SEEDS = 8
+SEEDS = scaled(2, 8)
 
 
 @pytest.fixture

@@ -217,11 +217,11 @@ def test_the_next_endpoint_is_tried_when_one_refuses_connections(other: RespServ
 def test_an_endpoint_that_hangs_leaves_time_for_the_next(other: RespServer) -> None:
     with (
         hanging_endpoint() as hanging,
-        Client([hanging, other.endpoint], timeout_seconds=1) as client,
+        Client([hanging, other.endpoint], timeout_seconds=4) as client,
     ):
-        started = time.monotonic()
+        # The timeout covers the whole call, which fails if the first endpoint uses it up.
         assert client.put("k", "v")
-        assert time.monotonic() - started < 1
+        assert client.endpoint == other.endpoint
 
 
 @pytest.mark.parametrize(

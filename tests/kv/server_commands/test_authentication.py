@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import socket
 import time
 from collections.abc import Iterator
@@ -12,6 +13,7 @@ import redis
 from rafter_kv.connection.routes import find_route_before_login
 from rafter_kv.password import Password
 from rafter_kv.server_commands.table import COMMANDS
+from tests.cluster.kit import wait_for
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.raw_client import RawClient, request
 from tests.kv.redis_oracle import redis_server
@@ -113,13 +115,23 @@ def test_a_wrong_password_is_answered_later_each_time_and_others_do_not_wait(
         waits.append(time.monotonic() - began)
     for wait, least in zip(waits, (0.1, 0.2, 0.4), strict=True):
         assert wait >= least * 0.99
-    client.send(request(b"AUTH", b"wrong"))
-    with RawClient(server.port, seconds=0.7) as other:  # the wait is 0.8 seconds by now
-        assert other.command(b"AUTH", SECRET) == b"+OK\r\n"
-        assert other.command(b"PING") == b"+PONG\r\n"
-    assert client.reply() == WRONG
+    failures = 3
+
+    def is_overtaken() -> bool:
+        nonlocal failures
+        failures += 1
+        client.send(request(b"AUTH", b"wrong"))
+        wait_for(lambda: server.front_end.failed_logins == failures, "the wait begins")
+        with RawClient(server.port) as other:
+            assert other.command(b"AUTH", SECRET) == b"+OK\r\n"
+            assert other.command(b"PING") == b"+PONG\r\n"
+        answered, _, _ = select.select([client.socket], [], [], 0)
+        assert client.reply() == WRONG
+        return not answered
+
+    wait_for(is_overtaken, "another client is served during a wait")
     assert client.command(b"AUTH", SECRET) == b"+OK\r\n"
-    assert server.front_end.failed_logins == 4
+    assert server.front_end.failed_logins == failures
 
 
 def test_passwords_that_are_sent_at_once_are_not_tried_at_once(
@@ -130,13 +142,12 @@ def test_passwords_that_are_sent_at_once_are_not_tried_at_once(
     assert not server.front_end.submitted
 
 
-def test_a_password_that_comes_during_a_wait_is_tried_behind_it(client: RawClient) -> None:
+def test_a_password_that_comes_during_a_wait_is_tried_behind_it(
+    server: FakeServer, client: RawClient
+) -> None:
     began = time.monotonic()
     client.send(request(b"AUTH", b"wrong"))
-    client.socket.settimeout(0.02)
-    with pytest.raises(TimeoutError):
-        client.reply()
-    client.socket.settimeout(10)
+    wait_for(lambda: server.front_end.failed_logins, "the wait begins")
     client.send(request(b"AUTH", b"wrong"))
     assert [client.reply(), client.reply()] == [WRONG, WRONG]
     assert time.monotonic() - began >= 0.1 + 0.2

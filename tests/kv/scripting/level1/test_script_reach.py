@@ -1,5 +1,3 @@
-import time
-
 import pytest
 
 from rafter_kv.scripting.level1.script_reach import learn, stays_in_group
@@ -75,14 +73,22 @@ def test_a_name_is_known_once_its_source_was_seen() -> None:
         b"[" * (1 << 20),
         b"--[[" * (1 << 18),
         b"'\\" * (1 << 19),
-        b"local a = KEYS[1] redis.call('del'" + b",a" * 2000 + b")",
-        b"".join(b"local a%d=KEYS[1] " % number for number in range(200)),
     ],
+    ids=["brackets", "comments", "escapes"],
 )
-def test_no_script_takes_long_to_look_at(source: bytes) -> None:
-    began = time.process_time()
-    learn(script_name(source), source)
-    assert time.process_time() - began < 1
+def test_a_megabyte_of_unterminated_text_is_scanned(source: bytes) -> None:
+    """A quadratic scan would take hours."""
+    assert learn(script_name(source), source)
+
+
+@pytest.mark.parametrize(
+    ("names", "uses", "is_analysed"),
+    [(16, 4, True), (17, 1, False), (1, 5, False), (200, 1, False), (1, 2000, False)],
+)
+def test_the_analysis_of_variables_is_bounded(names: int, uses: int, is_analysed: bool) -> None:
+    source = b"".join(b"local a%d=KEYS[1] " % number for number in range(names - 1))
+    source += b"local a = KEYS[1] redis.call('del'" + b",a" * uses + b")"
+    assert learn(script_name(source), source) == is_analysed
 
 
 @pytest.mark.parametrize("name", ["keys", "SCAN", "dbsize", "flushdb"])

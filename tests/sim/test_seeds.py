@@ -1,12 +1,13 @@
-"""A hundred simulated clusters, the other half of them."""
+"""Simulated clusters of random shapes, under random faults."""
 
 import pytest
 
+from tests.scale import scaled
 from tests.sim.campaign import run_seed
 from tests.sim.plans import quick
 
 
-@pytest.mark.parametrize("seed", range(2, 101, 2))
+@pytest.mark.parametrize("seed", range(1, 1 + scaled(12, 100)))
 def test_no_simulated_cluster_breaks_a_promise(seed: int) -> None:
     run = run_seed(seed, quick)
     assert not run.violation, (
