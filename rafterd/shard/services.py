@@ -83,7 +83,7 @@ class ShardServices:
         self._config = config = boot.config
         self._loop = loop
         self._shared = shared = boot.shared
-        self._counters = shared.counter_words(boot.shard)
+        self._counters = counters = shared.counter_words(boot.shard)
         self._deadlines = GroupDeadlines()
         self._map: ShardMap
         self.places = places = Places(config)
@@ -114,10 +114,8 @@ class ShardServices:
         self._status = self._make_status(slices)
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
         self._evictor = Evictor(self.host, self._counters, seed=config.node.id << 16 | boot.shard)
-        self._memory = self._make_memory()
-        self._group_metrics = GroupMetrics(
-            engine=self.engine, counters=self._counters, memory=self._memory
-        )
+        self._memory = memory = self._make_memory()
+        self._group_metrics = GroupMetrics(engine=self.engine, counters=counters, memory=memory)
         self._messages = self._make_messages(slices)
         self._images = self._make_images()
         self._archive_parts = self._make_archive_parts()
