@@ -68,6 +68,12 @@ def parsed(source: str) -> ast.Module:
     return ast.parse(source)
 
 
+@functools.lru_cache(maxsize=1)
+def nodes_of(source: str) -> list[ast.AST]:
+    """Walk a module once for all rules."""
+    return [*ast.walk(parsed(source))]
+
+
 # ---- the rules -------------------------------------------------------------------------------
 
 
@@ -81,7 +87,7 @@ def long_parts(source: str) -> list[str]:
     ]
     if len(lines) > MODULE_LINES_MAX:
         complaints.append(f"{len(lines)} lines")
-    for node in ast.walk(parsed(source)):
+    for node in nodes_of(source):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             length = (node.end_lineno or node.lineno) - node.lineno + 1
             if length > FUNCTION_LINES_MAX:
@@ -125,7 +131,7 @@ def forbidden_words(source: str) -> list[str]:
         for line, name in _imports(source)
         if name.partition(".")[0] in FORBIDDEN_MODULES
     ]
-    calls = (node for node in ast.walk(parsed(source)) if isinstance(node, ast.Call))
+    calls = (node for node in nodes_of(source) if isinstance(node, ast.Call))
     return complaints + [
         f"line {call.lineno}: {call.func.id}()"
         for call in calls
@@ -134,7 +140,7 @@ def forbidden_words(source: str) -> list[str]:
 
 
 def _imports(source: str) -> Iterator[tuple[int, str]]:
-    for node in ast.walk(parsed(source)):
+    for node in nodes_of(source):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name) for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -149,7 +155,7 @@ def imported_modules(source: str, package: str) -> set[str]:
     there is one, the caller knows.
     """
     found = set()
-    for node in ast.walk(parsed(source)):
+    for node in nodes_of(source):
         if isinstance(node, ast.Import):
             found |= {alias.name for alias in node.names}
         elif isinstance(node, ast.ImportFrom) and node.module:
@@ -183,7 +189,7 @@ def declared_again(sources: Iterable[str]) -> list[str]:
     classes = {
         node.name: node
         for source in sources
-        for node in ast.walk(parsed(source))
+        for node in nodes_of(source)
         if isinstance(node, ast.ClassDef)
     }
     return [
@@ -221,7 +227,7 @@ def impure_core(source: str) -> list[str]:
         is_allowed = top in sys.stdlib_module_names or top in CORE_THIRD_PARTY | {"rafter_core", ""}
         if top in CORE_FORBIDDEN or not is_allowed:
             complaints.append(f"line {line}: import of {name}")
-    for node in ast.walk(parsed(source)):
+    for node in nodes_of(source):
         # The generator is handed in; the module's own functions share one that is seeded by chance.
         is_chance = (
             isinstance(node, ast.Attribute)
@@ -242,7 +248,7 @@ def impure_core(source: str) -> list[str]:
 def unnamed_events(source: str) -> list[str]:
     """Complain of a logger that is not below `rafter`, and of a message with facts in its text."""
     complaints = []
-    for call in (node for node in ast.walk(parsed(source)) if isinstance(node, ast.Call)):
+    for call in (node for node in nodes_of(source) if isinstance(node, ast.Call)):
         function, arguments = ast.unparse(call.func), [ast.unparse(each) for each in call.args]
         logger, _, method = function.rpartition(".")
         if function == "logging.getLogger":
@@ -267,7 +273,7 @@ def misnamed_facts(source: str, taken: set[str] = LOG_LINE_FIELDS) -> list[str]:
     """Complain of a fact of a log event that would hide a field of the line."""
     return [
         f"line {call.lineno}: {fact.arg}"
-        for call in ast.walk(parsed(source))
+        for call in nodes_of(source)
         if isinstance(call, ast.Call) and _is_event(call)
         for fact in call.keywords
         if fact.arg in taken

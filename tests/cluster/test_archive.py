@@ -73,7 +73,6 @@ class Archive:
         return restored
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_each_moment_comes_back_however_the_cluster_and_the_archiver_fared(tmp_path: Path) -> None:
     with running_cluster(

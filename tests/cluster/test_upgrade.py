@@ -178,7 +178,7 @@ def test_an_old_node_gets_long_values_whole_from_a_new_one(
             node.start(packages=packages)
         for node in cluster:
             node.wait_ready()
-        assert cluster.leader_of(1) == 3 - follower
+        assert wait_for(lambda: cluster.leader_of(1), "group 1 has a leader") == 3 - follower
         value = b"v" * (2 << 20)
         with connect(cluster[follower].client_port) as client:
             assert client.set("k", value)

@@ -127,6 +127,7 @@ def test_a_machine_that_raises_stops_its_group_and_no_other(tmp_path: Path) -> N
         async with Node(configs(tmp_path, 1)[1]) as node:
             failing = await node.open_group(1, Failing)
             other = await node.open_group(2, Counter)
+            await failing.read("value")  # the election must not use up the short timeout
             events = node.events()
             with pytest.raises(GroupError):
                 await failing.propose(b"0", timeout=0.5)
