@@ -13,13 +13,7 @@ from rafter_kv.evaluation.script_run import ELAPSED_FACTOR, ScriptEnvironment, S
 from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.steps import ABORTED, BEHIND_SCRIPT, HELD, TOO_LATE
-from rafter_kv.results import (
-    OK,
-    OUT_OF_MEMORY,
-    PagedArray,
-    Result,
-    in_parts,
-)
+from rafter_kv.results import OK, OUT_OF_MEMORY, PagedArray, Result, in_parts
 from rafter_kv.script_requests import CROSS_GROUP, EFFECTS_LEVEL, LOCKED_KEYS_MAX, RUN
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.slot_table import MOVED

@@ -326,7 +326,7 @@ class KvService(GroupService):
         for request, outcome in zip(requests, outcomes, strict=True):
             status = STATUS_OF_OUTCOME[outcome.status]
             self.replica.add_slow_read(
-                long_answers.answer_portions(
+                long_answers.answer_in_pages(
                     self, self.machine, request, outcome.results, status=status
                 )
             )

@@ -17,7 +17,7 @@ from rafterd.kv_service.detours import (
     return_idle,
 )
 from rafterd.kv_service.inquiry import take_over
-from rafterd.kv_service.long_answers import take_portion, whole_results
+from rafterd.kv_service.long_answers import take_page, whole_results
 from rafterd.library.routing.batch_forming import (
     NO_WRITES,
 )
@@ -194,7 +194,7 @@ class KvRouter(Router):
             outbound.route.needs_recall = True
 
     def _take_page(self, outbound: OutboundBatch, reply: Reply) -> bool:
-        return take_portion(outbound, reply)
+        return take_page(outbound, reply)
 
     def _joined_results(self, outbound: OutboundBatch) -> list[Any]:
         return whole_results(outbound)

@@ -35,7 +35,7 @@ def read(service: GroupService, machine: KeyValueMachine, requests: list[Request
         count = len(results)
         if take_long_results(machine) or count < len(commands):
             is_last = count == len(commands)
-            replica.add_slow_read(answer_portions(service, machine, request, results, 0, is_last))
+            replica.add_slow_read(answer_in_pages(service, machine, request, results, 0, is_last))
             replica.add_slow_read(_read_rest(service, machine, request, count, now_ms))
             replica.add_slow_read(_read_in_slices(service, machine, requests[position + 1 :]))
             return
@@ -62,14 +62,14 @@ def _read_rest(
         results = machine.look_up_some(commands[begin:end], now_ms)
         is_last = begin + len(results) == len(commands)
         if take_long_results(machine):
-            yield from answer_portions(service, machine, request, results, begin, is_last)
+            yield from answer_in_pages(service, machine, request, results, begin, is_last)
         else:
             service.answer(request, ReplyStatus.DONE, results, begin, is_last)
         begin += len(results)
         yield steps
 
 
-def answer_portions(
+def answer_in_pages(
     service: GroupService,
     machine: KeyValueMachine,
     request: Request,
@@ -109,7 +109,7 @@ def take_long_results(machine: KeyValueMachine) -> bool:
     return has_long_results
 
 
-def take_portion(outbound: OutboundBatch, reply: Reply) -> bool:
+def take_page(outbound: OutboundBatch, reply: Reply) -> bool:
     """Take a piece of a reply if it is a page of one result; return whether it is."""
     page = reply.results[0] if len(reply.results) == 1 else None
     if type(page) is not list or not page or page[0] != PAGE:

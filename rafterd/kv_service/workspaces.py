@@ -34,7 +34,7 @@ from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.state.databases import without_mark
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.locked_keys import may_touch, refuse
-from rafterd.kv_service.long_answers import answer_portions
+from rafterd.kv_service.long_answers import answer_in_pages
 from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN
 from rafterd.library.routing.requests import ReplyStatus, Request
 
@@ -211,7 +211,7 @@ class Workspaces(LocalWorkspaces):
         except (CommandError, ScriptStopped) as error:
             results = [error.line] * len(commands)
         if any(isinstance(result, PagedArray) for result in results):
-            fiber.finish(answer_portions(service, service.machine, request, results))
+            fiber.finish(answer_in_pages(service, service.machine, request, results))
         else:
             service.answer(request, ReplyStatus.DONE, results)
         workspace.call, workspace.heard_ms = None, service.now_ms()

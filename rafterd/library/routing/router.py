@@ -424,10 +424,10 @@ class Router:
     def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
         results = reply.results
         if reply.start or not reply.is_last:
-            is_portion = self._take_page(outbound, reply)
+            is_page = self._take_page(outbound, reply)
             if not reply.is_last and outbound.target != (self._node, self._shard):
                 look_through_new_objects()  # as the slices do in the shard that makes the reply
-            if is_portion or not (results or reply.is_last):
+            if is_page or not (results or reply.is_last):
                 self._piece_arrived(outbound, reply)
                 return
             if not reply.start:

@@ -11,7 +11,7 @@ from rafter_core.sessions.batch import Batch
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import PagedArray
-from rafterd.kv_service.long_answers import take_portion, whole_results
+from rafterd.kv_service.long_answers import take_page, whole_results
 from rafterd.library.routing.outbound import OutboundBatch, Route
 from rafterd.library.routing.requests import (
     Reply,
@@ -106,7 +106,7 @@ def _gathered(replies: list[tuple[str, Reply]], name: str, count: int) -> list[A
         item, rest = encode_reply(reply)
         assert rest is None
         piece = decode_reply(msgpack.unpackb(msgpack.packb(item)))
-        if not take_portion(outbound, piece):
+        if not take_page(outbound, piece):
             assert piece.start == len(outbound.results)
             outbound.results += piece.results
     return [
