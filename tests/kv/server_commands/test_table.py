@@ -1,5 +1,5 @@
 from rafter_kv.server_commands.table import COMMANDS
-from tests.kv.commands_page import PAGE, page
+from tests.kv.commands_page import DIFFERENCES, PAGE, differences_page, page
 
 
 def test_the_keys_of_a_container_are_those_of_the_subcommand() -> None:
@@ -16,3 +16,4 @@ def test_what_clients_send_at_connect_is_there() -> None:
 
 def test_the_page_of_commands_is_that_of_the_table() -> None:
     assert PAGE.read_text(encoding="utf-8") == page(), "`make commands` regenerates it"
+    assert DIFFERENCES.read_text("utf-8") == differences_page(), "`make commands` regenerates it"
