@@ -256,8 +256,8 @@ def _lock(files: FileSystem, path: Path) -> int:
         if not files.lock(descriptor):
             holder = files.pread(descriptor, _PID_WIDTH, 0).decode("ascii", "replace").strip()
             raise LockedError(
-                f"the data directory {path} is in use by process {holder or 'unknown'}: "
-                "stop it first, or give this node a directory of its own"
+                f"the data directory {path} is in use by process {holder or 'unknown'}: stop it "
+                "first, or give this node its own directory"
             )
         _write_holder(files, descriptor)
     except BaseException:

@@ -82,9 +82,7 @@ def kind_of(files: FileSystem, path: Path) -> DirectoryKind:
     listing = list_log(files, path)
     if listing.segments or path.name == WAL_NAME:
         return DirectoryKind(is_log=True)
-    raise DataDirectoryError(
-        f"{path} is neither a node's data directory, nor a shard's, nor that of a log"
-    )
+    raise DataDirectoryError(f"{path} is not a data, shard or log directory")
 
 
 def data_directory_above(files: FileSystem, path: Path) -> Path | None:
@@ -158,11 +156,11 @@ def _verify_parts(
     try:
         layout, shards = _read_identity(files, path / IDENTITY_NAME)
     except DataDirectoryError as error:
-        reason = f"{error}; without it nothing says which logs are valid"
+        reason = f"{error}; without it the valid logs are unknown"
         report.damages.append(Damage(path / IDENTITY_NAME, 0, reason))
         return
     if not layout:
-        report.notes.append(f"{path} has no logs yet; the next start makes them")
+        report.notes.append(f"{path} has no logs yet; the next start creates them")
     present = layout_directory(path, layout)
     for name in files.names(path):
         if _LAYOUT_NAME.fullmatch(name) and path / name != present:
@@ -190,7 +188,7 @@ def _verify_snapshots(files: FileSystem, path: Path, report: NodeReport) -> dict
     """Return the term of each published snapshot by its directory, None for a damaged one."""
     root = snapshots_directory(path)
     if not is_directory(files, root):
-        report.damages.append(Damage(root, 0, "the directory of the snapshots is missing"))
+        report.damages.append(Damage(root, 0, "the snapshot directory is missing"))
         return {}
     found: dict[Path, int | None] = {}
     for parent in (root / name for name in files.names(root)):
@@ -218,7 +216,9 @@ def _missing_snapshots(
             continue
         directory = group_directory(snapshots_directory(path), group) / published_name(index)
         if directory not in snapshots:
-            reason = f"the snapshot at {index} of group {group} is missing, which the log names"
+            reason = (
+                f"the snapshot at {index} of group {group} is missing, but the log refers to it"
+            )
             yield Damage(directory, 0, reason)
         elif snapshots[directory] not in (None, term):
             reason = f"the snapshot has term {snapshots[directory]}, the log says {term}"

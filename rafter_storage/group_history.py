@@ -220,14 +220,14 @@ class GroupHistory:
 
     def _reset(self, metadata: GroupMetadata, commit: int) -> Iterator[str]:
         if not self._is_new and metadata.base_index < commit:
-            yield (f"the log is reset to begin behind {metadata.base_index}, {commit} is committed")
+            yield (f"the log is reset to begin after {metadata.base_index}, {commit} is committed")
         self._terms = Terms()
         self._appended_index = metadata.base_index
 
     def _describe(self, metadata: GroupMetadata) -> Iterator[str]:
         base, before = metadata.base_index, self.metadata
         if base < before.base_index:
-            yield f"the log begins behind {base}, and began behind {before.base_index} before"
+            yield f"the log begins after {base}, but previously began after {before.base_index}"
         if metadata.snapshot_index < before.snapshot_index:
             yield (
                 f"the newest snapshot is at {metadata.snapshot_index}, "
@@ -235,7 +235,7 @@ class GroupHistory:
             )
         term = self._terms.at(base)
         if term not in (None, metadata.base_term):
-            yield f"the log begins behind {base} of term {metadata.base_term}, its term is {term}"
+            yield f"the log begins after {base} of term {metadata.base_term}, its term is {term}"
         self._terms.compact(base)
 
     def damages(self) -> Iterator[Damage]:
@@ -254,8 +254,8 @@ class GroupHistory:
             )
         if not base <= commit <= self.last_index:
             reason = (
-                f"{name}: the commit index is {commit}, the log begins behind {base} "
-                f"and ends at {self.last_index}"
+                f"{name}: the commit index is {commit}, the log begins after {base} and ends at "
+                f"{self.last_index}"
             )
             yield Damage(*self._location, reason)
         for reason in self._snapshot_faults():
@@ -264,7 +264,7 @@ class GroupHistory:
     def _snapshot_faults(self) -> Iterator[str]:
         base, base_term, _, index, term = self.metadata
         if index < base:
-            yield f"the log begins behind {base}, the newest snapshot is at {index}"
+            yield f"the log begins after {base}, the newest snapshot is at {index}"
         expected = base_term if index == base else self._terms.at(index)
         if index and expected not in (None, term):
             yield f"the snapshot at {index} has term {term}, the log has term {expected} there"

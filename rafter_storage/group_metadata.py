@@ -82,7 +82,7 @@ def unpack_metadata(data: bytes | memoryview) -> GroupMetadata:
     if type(items) is not list or not items or items[0] != METADATA_FORMAT:
         raise DecodeError(f"a group's metadata is not of format {METADATA_FORMAT}")
     if len(items) != _ITEMS or type(items[3]) is not list:
-        raise DecodeError(f"a group's metadata has not {_ITEMS} items")
+        raise DecodeError(f"a group's metadata does not have {_ITEMS} items")
     _, base_index, base_term, pairs, snapshot_index, snapshot_term = items
     memberships = []
     last_index = -1
@@ -105,5 +105,5 @@ def unpack_metadata(data: bytes | memoryview) -> GroupMetadata:
 
 def _number(item: object) -> int:
     if type(item) is not int or not 0 <= item <= _NUMBER_MAX:
-        raise DecodeError(f"a group's metadata has {item!r:.50} in the place of a number")
+        raise DecodeError(f"a group's metadata has {item!r:.50} instead of a number")
     return item

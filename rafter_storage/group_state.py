@@ -228,8 +228,9 @@ class GroupLogState:
     def _compacted(self, metadata: GroupMetadata, index: int) -> GroupMetadata:
         if index > metadata.snapshot_index or index > self.index.last_index:
             raise InvalidWrite(
-                f"group {self.group}: the log cannot be cut up to {index}, the newest snapshot is "
-                f"at {metadata.snapshot_index} and the log ends at {self.index.last_index}"
+                f"group {self.group}: the log cannot be compacted up to {index}, the newest "
+                f"snapshot is at {metadata.snapshot_index} and the log ends at "
+                f"{self.index.last_index}"
             )
         return metadata.with_base(index, self.index.term(index))
 
@@ -337,7 +338,7 @@ class GroupLogState:
         commit, last_index = self.hard_state.commit, self.index.last_index
         if not self.metadata.base_index <= commit <= last_index:
             return (
-                f"group {self.group} has the commit index {commit}, but its log begins behind "
+                f"group {self.group} has the commit index {commit}, but its log begins after "
                 f"{self.metadata.base_index} and ends at {last_index}"
             )
         return None
@@ -405,9 +406,7 @@ def _runs(group: int, entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
     before = 0
     for term, run in groupby(entries, key=lambda entry: entry.term):
         if term <= before:
-            raise InvalidWrite(
-                f"group {group}: an entry of term {term} behind one of term {before}"
-            )
+            raise InvalidWrite(f"group {group}: an entry of term {term} after one of term {before}")
         before = term
         yield list(run)
 

@@ -101,7 +101,7 @@ class Identity(NamedTuple):
             directory.files.sync_directory(directory.path)
         except OSError as error:
             raise DataDirectoryError(
-                f"cannot read or make the identity in {directory.path}: {error}"
+                f"cannot read or create the identity in {directory.path}: {error}"
             ) from error
         return found
 
@@ -157,7 +157,7 @@ def _check_unused(directory: DataDirectory) -> None:
         if names:
             raise DataDirectoryError(
                 f"{directory.identity_path} is missing, but {place / names[0]} exists: restore "
-                "the identity, or move the directory away and have the node replaced"
+                "the identity, or move the directory away and replace the node"
             )
 
 
@@ -228,8 +228,8 @@ def _check(directory: DataDirectory, found: Identity, configured: Identity) -> N
     for name in _FIXED:
         if getattr(found, name) != getattr(configured, name):
             raise OtherIdentityError(
-                f"{directory.identity_path}: {name} is {getattr(found, name)!r}, "
-                f"configured is {getattr(configured, name)!r}",
+                f"{directory.identity_path}: {name} is {getattr(found, name)!r}, but the "
+                f"configuration has {getattr(configured, name)!r}",
                 found,
                 configured,
             )
@@ -243,8 +243,8 @@ def _check(directory: DataDirectory, found: Identity, configured: Identity) -> N
 
 def _lost(what: str, content: str) -> DataDirectoryError:
     return DataDirectoryError(
-        f"{what}. {content.capitalize()} of this node were there: restore them, or move the "
-        "data directory away and have the node replaced"
+        f"{what}. {content.capitalize()} of this node were there: restore them, or move the data "
+        "directory away and replace the node"
     )
 
 

@@ -163,11 +163,11 @@ def _section_to_wire(group: int, section: Section) -> list[object]:
 
 def _section_from_wire(item: list[object], sequence: int) -> tuple[int, Section]:
     if type(item) is not list or len(item) != _SECTION_ITEMS:
-        raise DecodeError(f"a section has not {_SECTION_ITEMS} items")
+        raise DecodeError(f"a section does not have {_SECTION_ITEMS} items")
     group, flags, term, vote, commit, metadata, truncated_from, fault, appended, copies = item
     numbers = (group, flags, term, vote, commit, truncated_from)
     if not all(type(number) is int for number in numbers):
-        raise DecodeError("a section has something else in the place of a number")
+        raise DecodeError("a section has a non-numeric value where a number is expected")
     assert isinstance(group, int)
     assert isinstance(flags, int)
     assert isinstance(truncated_from, int)
@@ -199,7 +199,7 @@ def _fill(columns: SlotColumns, items: object) -> None:
         if sys.byteorder == "big":
             column.byteswap()
     if len({len(column) for column in columns.columns()}) != 1:
-        raise DecodeError("the columns of a section are not of one length")
+        raise DecodeError("the columns of a section differ in length")
 
 
 def _bytes_of(column: array[int]) -> bytes:

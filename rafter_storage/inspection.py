@@ -100,7 +100,7 @@ def list_log(files: FileSystem, directory: Path) -> LogListing:
 def _read_segment_file(files: FileSystem, path: Path, sequence: int) -> SegmentFile:
     status = files.status(path)
     if status is None or not status.is_file:
-        return SegmentFile(path, sequence, 0, None, "this is not an ordinary file")
+        return SegmentFile(path, sequence, 0, None, "this is not a regular file")
     descriptor = files.open(path, os.O_RDONLY)
     try:
         block = read_exactly(files, descriptor, HEADER_BYTES, 0)

@@ -20,10 +20,10 @@ def create_log(files: FileSystem, directory: Path, header: SegmentHeader) -> Non
         # Also if the directory exists: an earlier try may have been killed before its sync.
         files.sync_directory(directory.parent)
         if any(sequence_of(name) for name in files.names(directory)):
-            raise StorageError(f"there is a log in {directory} already")
+            raise StorageError(f"a log already exists in {directory}")
         files.close(create_segment(files, directory, header))
     except OSError as error:
-        raise StorageError(f"cannot make the log in {directory}: {error}") from error
+        raise StorageError(f"cannot create the log in {directory}: {error}") from error
 
 
 def restart_log(files: FileSystem, directory: Path, seed: int, segment_bytes: int) -> list[Path]:

@@ -28,7 +28,7 @@ def find_loss(files: FileSystem, directory: Path) -> Damage | None:
     try:
         names = files.names(directory)
     except FileNotFoundError:
-        return Damage(directory, 0, "the directory of the log is missing")
+        return Damage(directory, 0, "the log directory is missing")
     sequences = [number for name in names if (number := sequence_of(name)) is not None]
     dumps = [number for name in names if (number := dumped_sequence_of(name)) is not None]
     return loss_among(directory, sequences, dumps)
@@ -39,13 +39,13 @@ def loss_among(
 ) -> Damage | None:
     """Return what is missing, given the sequences of the segments and of the dumped indexes."""
     if not sequences:
-        reason = "the log has no segment left, and a log has had one since it was made"
+        reason = "the log has no segment left; a valid log has at least one"
         return Damage(directory, 0, reason)
     dumped = max(dumps, default=0)
     if dumped < max(sequences):
         return None
     reason = (
-        f"the segment is missing, though segment {dumped} has an index, "
-        "which is made once there is a segment behind it"
+        f"the segment is missing, though segment {dumped} has an index, which implies a later "
+        "segment"
     )
     return Damage(segment_path(directory, dumped + 1), 0, reason)

@@ -79,10 +79,10 @@ def _note_others(report: LogReport, listing: LogListing) -> None:
     for sequence in listing.dumps:
         if sequence not in sequences:
             path = dump_path(report.directory, sequence)
-            report.notes.append(f"{path} is the index of a segment that has gone")
+            report.notes.append(f"{path} is the index of a deleted segment")
     for name in listing.others:
         if spare_number_of(name) is None:
-            report.notes.append(f"{report.directory / name} is no part of the log")
+            report.notes.append(f"{report.directory / name} is not part of the log")
 
 
 class _Verification:
@@ -176,8 +176,8 @@ class _Verification:
                 first_sequence = prefix.first_index
         if walk.torn_bytes:
             report.notes.append(
-                f"{segment.path}, offset {walk.end}: {walk.torn_bytes} bytes of a torn tail, which "
-                "was never synced; the next start cuts it"
+                f"{segment.path}, offset {walk.end}: {walk.torn_bytes} bytes of a torn tail, "
+                "which was never synced; the next start truncates it"
             )
         if not is_tail and end is not None:
             is_whole = len(report.damages) == damages_before
@@ -194,7 +194,7 @@ class _Verification:
         if before is None or before.header is None or before.sequence < self._report.first_sequence:
             return
         if before.header.seed != header.previous_seed:
-            reason = f"the segment does not continue segment {before.sequence} beside it"
+            reason = f"the segment does not continue segment {before.sequence}"
             self._report.damage(segment.path, 0, reason)
         elif sealed_end(before, segment) is None:
             reason = f"the segment before it cannot end at {header.previous_end}"
@@ -250,15 +250,13 @@ class _Verification:
             return
         path = dump_path(self._report.directory, segment.sequence)
         if found is True:
-            reason = "the index is damaged: remove it, the next start makes it anew"
+            reason = "the index is damaged: remove it, and the next start rebuilds it"
             self._report.damage(path, 0, reason)
         elif scanned is not None:
             assert isinstance(found, SegmentIndex)
             for group in sorted({*found.sections, *scanned.sections}):
                 if _fields(found, group) != _fields(scanned, group):
-                    reason = (
-                        f"group {group}: the index says other things than the segment's records"
-                    )
+                    reason = f"group {group}: the index does not match the segment's records"
                     self._report.damage(path, 0, reason)
 
 

@@ -62,7 +62,7 @@ def check_data_directory_private(
 
     Returns the status of `path` if it must be closed to others, None if it may stay as it is.
     """
-    own = f"name a directory of its own, such as {path / 'rafterd'}"
+    own = f"use a dedicated directory, such as {path / 'rafterd'}"
     if path == path.parent:
         raise DataDirectoryError(f"{path} cannot be a data directory: {own}")
     status = _status_of(files, path)
@@ -72,13 +72,13 @@ def check_data_directory_private(
         return None
     if not is_shared:
         # The path may be a directory of the system, such as /var/lib: `chown -R` would harm it.
-        cure = f"{own}; run chown -R {user} {path} only if nothing but a node's data is there"
+        cure = f"{own}; run chown -R {user} {path} only if it contains nothing but node data"
         _check(path, status, user, cure)
     if not is_shared and is_only_ours():
         return status
     if status.mode & (_WRITABLE_BY_GROUP | _WRITABLE_BY_ALL):
         raise DataDirectoryError(
-            f"{path} has mode {status.mode:04o}: others could replace what is in it; {own}"
+            f"{path} has mode {status.mode:04o}: other users could replace its contents; {own}"
         )
     return None
 
@@ -86,7 +86,7 @@ def check_data_directory_private(
 def access_fault(path: Path, status: FileStatus) -> str | None:
     """Return why even its owner cannot use `path`, None if the owner can."""
     if not (status.is_directory or status.is_file):
-        return "is neither a directory nor an ordinary file"
+        return "is neither a directory nor a regular file"
     expected = _expected_mode(status)
     if status.mode & expected != expected:
         return f"has mode {status.mode:04o}, expected {expected:04o}: run chmod {expected:o} {path}"
@@ -115,8 +115,8 @@ def _close_to_others(files: FileSystem, path: Path, status: FileStatus) -> None:
     mode = _status_of(files, path).mode
     if mode & _OF_OTHERS:
         raise DataDirectoryError(
-            f"{path} keeps mode {mode:04o}, so others can get at it: its file system has no modes "
-            "of its own; mount it with umask=077, or use another one"
+            f"{path} keeps mode {mode:04o}, so other users can access it: its file system does "
+            "not support modes; mount it with umask=077, or use another one"
         )
 
 

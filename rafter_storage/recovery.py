@@ -120,7 +120,7 @@ class Recovery:
                 return
             if previous is not None and previous.seed != header.previous_seed:
                 path = segment_path(self._directory, sequence)
-                reason = f"the segment does not continue segment {previous.sequence} beside it"
+                reason = f"the segment does not continue segment {previous.sequence}"
                 self._damage_shard(Damage(path, 0, reason))
                 return
             self.headers[sequence] = previous = header

@@ -66,7 +66,7 @@ def apply_shard_count(
         raise DataDirectoryError(
             f"{what if identity.layout else 'the making of the logs'} could not be completed: "
             f"{directory.identity_path} could not be replaced: {error}\n"
-            "nothing is lost: the next start goes on from here, or tries again"
+            "nothing is lost: the next start resumes or retries"
         ) from error
     remove_other_layouts(directory, target.layout)
     return target
@@ -79,7 +79,7 @@ def _refusal(
     if not identity.layout:
         space = f"; they take {wanted_bytes} bytes" if wanted_bytes else ""
         return DataDirectoryError(
-            f"the logs of this node cannot be made: {error}{space}\n"
+            f"the logs of this node cannot be created: {error}{space}\n"
             "there is nothing to lose yet: the next start tries again"
         )
     space = f"; the copy of the logs takes about {wanted_bytes} bytes" if wanted_bytes else ""
@@ -165,7 +165,7 @@ class _Resharding:
                 if owner != shard:
                     wal = self._directory.wal_directory(identity.layout, shard)
                     raise DataDirectoryError(
-                        f"{wal} has the group {group}, whose place is in shard "
-                        f"{owner}: which of them is true is not known"
+                        f"{wal} has the group {group}, which belongs to shard {owner}: the valid "
+                        "copy is unknown"
                     )
             yield manager

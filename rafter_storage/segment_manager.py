@@ -83,8 +83,8 @@ class SegmentManager:
     ) -> None:
         if not SEGMENT_BYTES_MIN <= segment_bytes <= SEGMENT_BYTES_MAX:
             raise ValueError(
-                f"segment_bytes is {segment_bytes}, "
-                f"allowed are {SEGMENT_BYTES_MIN} to {SEGMENT_BYTES_MAX}"
+                f"segment_bytes is {segment_bytes}, but must be from {SEGMENT_BYTES_MIN} to "
+                f"{SEGMENT_BYTES_MAX}"
             )
         if tail_bytes_max < 0 or spares_max < 0:
             raise ValueError(
@@ -142,7 +142,7 @@ class SegmentManager:
         finds the room that spares took.
         """
         if self._is_opened:
-            raise StorageError("the log is open already, or has been")
+            raise StorageError("the log was already opened")
         self._is_opened = True
         try:
             remove_unfinished(self._files, self._directory)
@@ -344,7 +344,7 @@ class SegmentManager:
                 writer, self._begun_jobs, drafts, first_sequence, must_sync=must_sync
             )
         except BaseException as error:
-            writer.poison = writer.poison or f"an impossible write was asked for: {error}"
+            writer.poison = writer.poison or f"invalid write request: {error}"
             raise
 
     def complete(self, job: WriteJob) -> None:

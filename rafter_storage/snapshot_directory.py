@@ -140,7 +140,7 @@ def _load_group(files: FileSystem, group: int, path: Path) -> LoadedGroup:
         if snapshots and snapshots[-1].index >= index:
             _remove(files, moved)
         else:
-            damage = Damage(moved, 0, "it was damaged, and its replacement did not come")
+            damage = Damage(moved, 0, "it was damaged, and no replacement arrived")
             damaged.append(DamagedSnapshot(group, index, moved, damage))
     partial = _choose_partial(files, group, snapshots[-1].index if snapshots else 0, received)
     return LoadedGroup(group, snapshots, damaged, partial, last_number)

@@ -181,7 +181,7 @@ def check_file(files: FileSystem, path: Path, file: SnapshotFile) -> None:
     if status is None:
         reason = "the file is missing"
     elif not status.is_file:
-        reason = "this is not an ordinary file"  # and to open it might hang
+        reason = "this is not a regular file"  # and to open it might hang
     elif status.size != file.size:
         offset = min(status.size, file.size)
         reason = f"the file has {status.size} bytes, expected {file.size}"
@@ -240,7 +240,7 @@ def _read_bounded(files: FileSystem, path: Path) -> bytes:
     if status is None:
         raise InvalidManifest(0, "the manifest is missing")
     if not status.is_file:
-        raise InvalidManifest(0, "this is not an ordinary file")
+        raise InvalidManifest(0, "this is not a regular file")
     if status.size > MANIFEST_BYTES_MAX:
         raise InvalidManifest(0, f"a manifest cannot have {status.size} bytes")
     descriptor = files.open(path, os.O_RDONLY)

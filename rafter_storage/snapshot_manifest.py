@@ -112,7 +112,7 @@ class Manifest:
 def name_fault(name: str) -> str | None:
     """Return why a snapshot cannot have a file of this name, None if it can."""
     if name == MANIFEST_NAME:
-        return f"the name {name!r} is the manifest's"
+        return f"the name {name!r} is reserved for the manifest"
     if _NAME.fullmatch(name) is None:
         return f"{name[:300]!r} is not a valid name of a snapshot's file"
     return None
@@ -152,7 +152,7 @@ def _files_fault(files: tuple[SnapshotFile, ...]) -> str | None:
         if fault is not None:
             return fault
         if file.name in names:
-            return f"the file {file.name} is there twice"
+            return f"the file {file.name} is listed twice"
         names.add(file.name)
         if not 1 <= file.chunk_bytes <= CHUNK_BYTES_MAX:
             return f"{file.name} has chunks of {file.chunk_bytes} bytes"

@@ -158,7 +158,7 @@ def _unknown_files(files: FileSystem, path: Path, manifest: Manifest) -> Iterato
     known = {MANIFEST_NAME, *(file.name for file in manifest.files)}
     for name in _names(files, path):
         if name not in known:
-            yield Damage(path / name, 0, "the manifest knows no such file")
+            yield Damage(path / name, 0, "the manifest does not list this file")
 
 
 def _names(files: FileSystem, path: Path) -> list[str]:
@@ -186,5 +186,5 @@ def _file_faults(files: FileSystem, directory: Path, file: SnapshotFile) -> Iter
     finally:
         reader.close()
     if is_whole and whole.intdigest() != file.checksum:
-        reason = "the chunks are sound, the checksum of the whole file is not theirs"
+        reason = "the chunks are valid, but the checksum of the whole file does not match"
         yield Damage(directory / file.name, 0, reason)

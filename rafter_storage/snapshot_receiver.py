@@ -91,7 +91,7 @@ class SnapshotReceiver(SnapshotDraft):
             self._check_recovered()
             if self.next_chunk != (name, number):
                 raise SnapshotRefused(
-                    f"chunk {number} of {name[:300]!r} came, {self.next_chunk} is due"
+                    f"received chunk {number} of {name[:300]!r}, expected {self.next_chunk}"
                 )
             self._end_whole_files()
             file = self._manifest.files[self._file_number]
@@ -113,7 +113,7 @@ class SnapshotReceiver(SnapshotDraft):
         with self._guarded("finish"):
             self._check_recovered()
             if self.next_chunk is not None:
-                raise SnapshotRefused(f"the snapshot is not whole, {self.next_chunk} is due")
+                raise SnapshotRefused(f"the snapshot is incomplete, expected {self.next_chunk}")
             self._end_whole_files()
             self._make()
             return self._publish(self._manifest)
@@ -137,7 +137,7 @@ class SnapshotReceiver(SnapshotDraft):
 
     def _check_recovered(self) -> None:
         if self._is_recovering:
-            raise SnapshotRefused(f"what is in {self.paths.temporary} has not been looked at")
+            raise SnapshotRefused(f"the contents of {self.paths.temporary} have not been checked")
 
     def _chunks_in_current(self) -> int:
         if self._current is None:
@@ -155,7 +155,7 @@ class SnapshotReceiver(SnapshotDraft):
     def _end(self, file: SnapshotFile, current: ChunkWriter) -> None:
         if current.finish() != file:
             raise InvariantError(
-                f"{file.name} is not what the manifest says, though each of its chunks is"
+                f"{file.name} does not match the manifest, though each of its chunks does"
             )
         self._current = None
         self._file_number += 1

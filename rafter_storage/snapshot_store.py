@@ -197,8 +197,8 @@ class SnapshotStore:
         newest = self.newest(group)
         if newest is not None and newest.index >= index:
             raise SnapshotRefused(
-                f"group {group} has a snapshot of index {newest.index}, "
-                f"one of index {index} is of no use"
+                f"group {group} has a snapshot of index {newest.index}, so one of index {index} "
+                "is obsolete"
             )
         paths = self._paths(group, index, kind)
         writer = SnapshotWriter(self._files, paths, manifest, self._chunk_bytes)
@@ -218,8 +218,8 @@ class SnapshotStore:
             if (newest.index, newest.term) == (index, manifest.term):
                 return newest
             raise SnapshotRefused(
-                f"group {group} has a snapshot of index {newest.index} and term {newest.term}, "
-                f"one of index {index} and term {manifest.term} is of no use"
+                f"group {group} has a snapshot of index {newest.index} and term {newest.term}, so "
+                f"one of index {index} and term {manifest.term} is obsolete"
             )
         paths = self._paths(group, index, SnapshotKind.RECEIVING)
         kept = self._kept.get(group)
@@ -350,7 +350,7 @@ class SnapshotStore:
 
     def _displace(self, info: SnapshotInfo, displaced: Path) -> None:
         """Record that a damaged snapshot was renamed, since a sound one has taken its name."""
-        damage = Damage(info.path, 0, "a sound one came in its place")
+        damage = Damage(info.path, 0, "a valid snapshot replaced it")
         for number, damaged in enumerate(self.damaged):
             if damaged.path == info.path:
                 self.damaged[number] = damaged._replace(path=displaced)

@@ -40,7 +40,7 @@ def export_snapshot(
     try:
         for path in (target, temporary):
             if files.status(path) is not None:
-                raise SnapshotRefused(f"{path} exists: remove it, or export to another place")
+                raise SnapshotRefused(f"{path} exists: remove it, or export to another path")
         if not is_directory(files, target.parent):
             raise SnapshotRefused(f"{target.parent} is not a directory to export into")
     except OSError as error:
@@ -119,12 +119,12 @@ def verify_path(path: Path, *, files: FileSystem = REAL_FILE_SYSTEM) -> Snapshot
         raise SnapshotRefused(f"there is no {path}")
     directory, only = (path, None) if status.is_directory else (path.parent, path.name)
     if is_unfinished(directory):
-        raise SnapshotRefused(f"{directory} holds a part of a snapshot, which was being written")
+        raise SnapshotRefused(f"{directory} holds an incomplete snapshot")
     group, index = group_and_index_of(directory) or (None, None)
     try:
         return verify_directory(files, directory, group=group, index=index, only=only)
     except KeyError:
-        raise SnapshotRefused(f"the manifest in {directory} knows no file {only}") from None
+        raise SnapshotRefused(f"the manifest in {directory} does not list {only}") from None
 
 
 @contextlib.contextmanager

@@ -114,7 +114,7 @@ class SnapshotDraft:
         files.sync_directory(paths.temporary)
         if files.status(paths.published) is not None:
             if paths.displaced is None:
-                raise FileExistsError(errno.EEXIST, "there is something already")
+                raise FileExistsError(errno.EEXIST, "the path already exists")
             files.rename(paths.published, paths.displaced)
             self.displaced = paths.displaced
         files.rename(paths.temporary, paths.published)
@@ -129,7 +129,7 @@ class SnapshotDraft:
         """Abort the draft if the disk fails, and raise `SnapshotFailed`."""
         if self.is_over:
             raise SnapshotRefused(
-                f"the snapshot in {self.paths.published} is over: cannot {action}"
+                f"the snapshot in {self.paths.published} is closed: cannot {action}"
             )
         try:
             yield

@@ -183,7 +183,7 @@ class SegmentWriter:
         except OSError as error:
             path = segment_path(self._directory, header.sequence)
             if error.errno in _FULL and self._files.status(path) is None:
-                raise DiskFull(f"no room for another segment in {self._directory}") from error
+                raise DiskFull(f"no space for another segment in {self._directory}") from error
             raise self._poisoned("roll to the segment after", error) from error
         except BaseException as error:
             raise self._poisoned("roll to the segment after", error) from error
@@ -199,7 +199,7 @@ class SegmentWriter:
         """Return the error to raise for a failed write or sync."""
         if isinstance(error, OSError) and error.errno in _FULL:
             self._must_rewrite = True
-            return DiskFull(f"no room to {action} {self._path}")
+            return DiskFull(f"no space to {action} {self._path}")
         return self._poisoned(action, error)
 
     def _poisoned(self, action: str, error: BaseException) -> Poisoned:

@@ -55,7 +55,7 @@ def _fault(data: bytes) -> str | None:
     if _BEGIN not in data:
         return "has no line that begins with -----BEGIN"
     if b"\n" not in data and b"\r" in data:
-        return "has lines that end in CR alone: save it with line ends of Unix (LF)"
+        return "has lines that end in CR alone: save it with Unix line endings (LF)"
     if _SHIFTED.search(data):
-        return "has something in front of -----BEGIN: it must be at the start of its line"
+        return "has text before -----BEGIN, which must start its line"
     return None

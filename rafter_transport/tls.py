@@ -56,7 +56,7 @@ class TlsContexts(NamedTuple):
 def check_name_pattern(pattern: str) -> str | None:
     """Return the rule that a pattern for names of nodes breaks, or None."""
     if pattern.count("{id}") != 1:
-        return "a host name with {id} in it once, where the node's id stands"
+        return "a host name that contains {id} exactly once"
     name = pattern.replace("{id}", "65535")
     if len(name) > NAME_CHARACTERS_MAX or not set(name.lower()) <= _ALPHABET:
         return "a host name of letters, digits, '-', '_' and '.', with {id} in it"
@@ -174,7 +174,7 @@ def _context(files: TlsFiles, protocol: int, version: ssl.TLSVersion) -> ssl.SSL
         context.load_cert_chain(certificate, key, password=_no_password)
     except _EncryptedError:
         raise TlsError(
-            f"{section}.tls_key = {key}: the key has a passphrase, and nobody could enter it"
+            f"{section}.tls_key = {key}: the key has a passphrase, which is not supported"
         ) from None
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
@@ -217,8 +217,8 @@ def _check_private(setting: str, status: os.stat_result, reader: int) -> None:
     mode = stat.S_IMODE(status.st_mode)
     if is_exposed(mode, status.st_uid, reader):
         raise TlsError(
-            f"{setting}: others than its owner may read it (mode {mode:04o}); "
-            "it must have the mode 0600 or 0400"
+            f"{setting}: is accessible to other users (mode {mode:04o}); it must have mode 0600 "
+            "or 0400"
         )
 
 

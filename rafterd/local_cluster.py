@@ -173,7 +173,7 @@ class LocalCluster:
                 elif verb == "stop":
                     node.signal(signal.SIGTERM)
                 else:
-                    click.echo(f"node {number} runs already")
+                    click.echo(f"node {number} is already running")
             case _:
                 click.echo("kill N, stop N, start N (N is 1, 2 or 3), or quit")
 
@@ -231,7 +231,7 @@ Here: kill 1 (as kill -9), start 1, stop 1, quit. Ctrl-C stops all; the data sta
     type=FileName(path_type=Path, file_okay=False),
     default=Path("data/cluster"),
     show_default=True,
-    help="Where configurations and data go.",
+    help="Directory for configuration files and data.",
 )
 @click.option("--shards", type=click.IntRange(1, 16), default=1, show_default=True)
 @click.option("--base-port", type=click.IntRange(1024, 50_000), default=7379, show_default=True)

@@ -1,6 +1,14 @@
 import pytest
 
-from tests.reference_pages import PAGES, ROOT
+from rafter_kv.cli.commands import cli
+from rafterd.main import main
+from tests.reference_pages import PAGES, ROOT, commands, options
+
+
+def test_every_command_and_option_has_help() -> None:
+    for name, command in (*commands("rafterd", main), *commands("rafter-cli", cli)):
+        assert command.help, name
+        assert [option for option, text in options(command) if not text[:1].isupper()] == [], name
 
 
 @pytest.mark.parametrize("path", PAGES)

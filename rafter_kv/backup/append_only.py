@@ -54,7 +54,7 @@ def listed_files(path: Path) -> list[Path]:
                 names[fields["type"]].append(fields["file"])
         files = [manifests[0].with_name(name) for name in names["b"] + names["i"]]
     except (KeyError, ValueError) as error:
-        raise RdbError(f"{manifests[0].name} is not a manifest of Redis") from error
+        raise RdbError(f"{manifests[0].name} is not a Redis manifest") from error
     if not files:
         raise RdbError(f"{manifests[0].name} lists no files")
     return files

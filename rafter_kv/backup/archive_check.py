@@ -66,7 +66,9 @@ def open_moment(folder: ArchiveFolder, to_ms: int | None) -> ArchivedMoment:
     Damage in the newest copies before it makes older ones serve. Raises BackupError and OSError.
     """
     if not folder.pieces:
-        raise BackupError("there is no archive, or none that has come to its first moment")
+        raise BackupError(
+            "no restore point: the archive is missing or its first copy is incomplete"
+        )
     if to_ms is None and len(spans := cluster_spans(folder)) > 1:
         raise BackupError(f"{spans_text(spans)}: choose one with --to")
     moments = [each for each in folder.pieces if to_ms is None or each <= to_ms]

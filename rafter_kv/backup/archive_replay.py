@@ -112,7 +112,9 @@ class ArchivedMoment:
         reached = copy.position.index
         for name, header, since, end, _ in self._stretches[copy.group]:
             if header.history != copy.history:
-                raise BackupError(f"{name}: it is of another cluster than the copies before it")
+                raise BackupError(
+                    f"{name}: it belongs to a different cluster than the preceding copies"
+                )
             if since.index > reached:
                 raise BackupError(
                     f"{name}: the log of group {copy.group} is missing from entry "
@@ -166,7 +168,7 @@ class ArchivedMoment:
                 f"{self._header.version} that wrote it"
             ) from error
         if not images:
-            raise BackupError(f"the log of group {group} does not have the mark of the moment")
+            raise BackupError(f"the log of group {group} lacks the barrier of the restore point")
         yield from machine.save_snapshot(images[-1])
 
     def _replay(self, group: int, machine: KeyValueMachine, position: Position) -> None:

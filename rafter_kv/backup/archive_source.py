@@ -41,9 +41,7 @@ class LogGone(Exception):
     """The cluster does not have the log of a group behind a position any more."""
 
     def __init__(self, group: int) -> None:
-        super().__init__(
-            f"the cluster has cut the log of group {group} further than it is archived"
-        )
+        super().__init__(f"the log of group {group} was compacted beyond the archived position")
         self.group = group
 
 
@@ -200,7 +198,7 @@ class ArchiveSource:
         data, end = self._part(group, since, last)
         if end.position.index == since.index < last:
             self._look()
-            raise Unavailable(f"the leader of group {group} does not know yet what is committed")
+            raise Unavailable(f"the leader of group {group} does not know its commit index yet")
         return data, end
 
     def _part(self, group: int, since: Position, last: int) -> tuple[bytes, GroupEnd]:
@@ -282,4 +280,4 @@ def _patiently(ask: Callable[[], Value]) -> Value:
 
 
 def _unexpected(reply: object) -> ServerError:
-    return ServerError(f"ERR unexpected reply to a command of archives: {reply!r:.100}")
+    return ServerError(f"ERR unexpected reply to an archive command: {reply!r:.100}")

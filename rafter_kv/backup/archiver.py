@@ -100,7 +100,7 @@ class Archiver:
             except LogGone as gone:
                 self._jump(gone)
         raise Unavailable(
-            "the cluster cuts its logs faster than they are read: raise its snapshot.log_bytes"
+            "the cluster compacts its logs faster than they are read: raise its snapshot.log_bytes"
         )
 
     # Where the archive ends -------------------------------------------------------------------
@@ -117,7 +117,7 @@ class Archiver:
                 with folder.store.read(name) as file:
                     take(file)
             except BackupError as error:
-                self._tell(f"{name}: {error}; full copies begin anew")
+                self._tell(f"{name}: {error}; starting a new full copy")
                 self._must_copy = True
                 return
 
@@ -151,8 +151,8 @@ class Archiver:
         """Begin a new history if this is another cluster than before."""
         if self._is_other_cluster(view):
             self._tell(
-                "this is another cluster than before: full copies begin anew, and the files of the "
-                "earlier cluster stay until you remove them"
+                "the cluster has changed: starting a new full copy; the files of the earlier "
+                "cluster are kept until you remove them"
             )
             self._history = ""
             self._positions = {}
@@ -171,7 +171,7 @@ class Archiver:
         if self._is_copying and self._positions != self._copied:
             self._positions = self._copied.copy()
             return
-        self._tell(f"{gone}: full copies begin anew")
+        self._tell(f"{gone}: starting a new full copy")
         self._positions = {}
         self._must_copy = True
 

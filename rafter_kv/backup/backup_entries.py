@@ -89,7 +89,7 @@ def _sound_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
     try:
         yield from read_frames(chunks)
     except SnapshotError as error:
-        raise BackupError(f"the image of a group cannot be read: {error}") from error
+        raise BackupError(f"the snapshot data of a group cannot be read: {error}") from error
 
 
 def _values(

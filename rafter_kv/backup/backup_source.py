@@ -95,7 +95,7 @@ class BackupSource:
             except (Unavailable, UnknownOutcome, TimedOut) as error:
                 # A leader has changed, slots have moved, or many transactions are in flight.
                 if time.monotonic() > end:
-                    raise Unavailable(f"no images of one moment can be made: {error}") from error
+                    raise Unavailable(f"cannot take a consistent snapshot: {error}") from error
                 time.sleep(RETRY_SECONDS)
 
     def ahead_ms(self, group: int) -> int:
@@ -178,7 +178,9 @@ class BackupSource:
                 continue
             else:
                 return node
-        raise Unavailable(f"no node keeps an image of group {group}: its leader or slots changed")
+        raise Unavailable(
+            f"no node holds the snapshot of group {group}: its leader or slots changed"
+        )
 
     def _part(self, group: int, offset: int) -> ImagePart:
         node = self._nodes[group]
@@ -188,8 +190,8 @@ class BackupSource:
             if error.code != "NOIMAGE":
                 raise
             raise Unavailable(
-                f"node {node} has lost its image of group {group}: it was started anew, or nobody "
-                "has read for a minute; begin the backup again"
+                f"node {node} has lost its snapshot of group {group} after a restart or a minute "
+                "without reads; run the backup again"
             ) from error
 
     def _keep_others(self) -> None:
@@ -229,4 +231,4 @@ def _members(status: ClusterStatus) -> dict[int, list[int]]:
 
 
 def _unexpected(reply: object) -> ServerError:
-    return ServerError(f"ERR unexpected reply to a command of backups: {reply!r:.100}")
+    return ServerError(f"ERR unexpected reply to a backup command: {reply!r:.100}")

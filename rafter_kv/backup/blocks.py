@@ -22,7 +22,7 @@ BLOCK_BYTES_MAX: Final = 1 << 20
 
 _PREFIX: Final = struct.Struct("<BIIQ")
 _CHECKED: Final = _PREFIX.size - 8
-_CUT_SHORT: Final = "is cut short"
+_CUT_SHORT: Final = "is truncated"
 _LEVEL: Final = 1
 """That of zlib: a third of the time of its default, for a tenth more bytes."""
 
@@ -124,7 +124,7 @@ class BlockReader:
         """Read the next block, which there must be."""
         block = next(self._blocks, None)
         if block is None:
-            raise BackupError(f"it ends at byte {self.offset:,}, before its end: it is cut short")
+            raise BackupError(f"unexpected end at byte {self.offset:,}: it is truncated")
         if block.fault:
             raise BackupError(str(damage_of(block)))
         self.offset = block.end
@@ -143,7 +143,7 @@ class BlockReader:
             raise BackupError(f"there is a block of an unknown kind at byte {self.block.begin:,}")
         totals = self.block.decoded(kind)
         if next(self._blocks, None) is not None:
-            raise BackupError(f"something follows its end at byte {self.block.end:,}")
+            raise BackupError(f"unexpected data after its end at byte {self.block.end:,}")
         return totals
 
 
@@ -177,13 +177,13 @@ def damage_in(file: BinaryIO, magic: bytes) -> Iterator[Damage]:
             damage = None
             continue
         if damage is not None:
-            yield Damage(damage.end, file.seek(0, 2), "nothing in there can be read any more")
+            yield Damage(damage.end, file.seek(0, 2), "this range is unreadable")
             return
         damage = damage_of(block)
         yield damage
     if damage is None and (block is None or block.kind != Kind.END):
         size_bytes = file.seek(0, 2)
-        yield Damage(size_bytes, size_bytes, "the end is missing: the file is cut short")
+        yield Damage(size_bytes, size_bytes, "the end is missing: the file is truncated")
 
 
 def damage_of(block: Block) -> Damage:
@@ -197,7 +197,7 @@ def read_blocks(file: BinaryIO, magic: bytes) -> Iterator[Block]:
     offset = len(magic)
     if _read(file, offset) != magic:
         name = magic.decode().strip()
-        raise BackupError(f"this is no {name.split()[1]} of rafter: these begin with {name!r}")
+        raise BackupError(f"not a rafter {name.split()[1]}: it must start with {name!r}")
     number = 0
     while prefix := _read(file, _PREFIX.size):
         if len(prefix) < _PREFIX.size:

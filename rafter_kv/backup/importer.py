@@ -245,7 +245,7 @@ class Importer:
             _settle(outcome, entry.key, reply)
         except (Unavailable, UnknownOutcome) as error:
             # Parts cannot be repeated: a list would have them twice.
-            outcome.fail(entry.key, f"{error}; begin the import again")
+            outcome.fail(entry.key, f"{error}; run the import again")
         finally:
             self._free.put((sender, outcome))
 

@@ -36,7 +36,7 @@ _TRIES: Final = 5
 _CONNECT_SECONDS: Final = 10
 
 _CAUSES: Final = {
-    "NoSuchBucket": (errno.ENOENT, "there is no bucket {bucket} at {host}: make it first"),
+    "NoSuchBucket": (errno.ENOENT, "there is no bucket {bucket} at {host}: create it first"),
     "NoSuchKey": (errno.ENOENT, "there is no such object in the bucket {bucket} at {host}"),
     "AccessDenied": (
         errno.EACCES,
@@ -45,10 +45,10 @@ _CAUSES: Final = {
     "InvalidAccessKeyId": (errno.EACCES, "{host} does not know the access key"),
     "SignatureDoesNotMatch": (
         errno.EACCES,
-        "{host} knows the access key, but with another secret key",
+        "{host} rejects the secret key for this access key",
     ),
     "ExpiredToken": (errno.EACCES, "the credentials for {host} have expired: get new ones"),
-    "PreconditionFailed": (errno.EIO, "another object has taken its place: begin again"),
+    "PreconditionFailed": (errno.EIO, "the object was replaced during the read: try again"),
     "RequestTimeTooSkewed": (errno.EACCES, "the clock of this machine differs from {host}'s"),
 }
 """What is wrong, by the code of an error, in words that also say what helps."""
@@ -57,12 +57,10 @@ _NO_CREDENTIALS: Final = (
     "AWS_PROFILE"
 )
 _UNTRUSTED: Final = (
-    "the certificate of {host} is not trusted: AWS_CA_BUNDLE names the file with its authority"
+    "the certificate of {host} is not trusted: set AWS_CA_BUNDLE to its CA certificate"
 )
-_NO_TLS: Final = "{host} does not speak TLS as it should: does its address begin with http://?"
-_UNREACHABLE: Final = (
-    "{host} cannot be reached, or does not answer: is it the right one? AWS_ENDPOINT_URL names it"
-)
+_NO_TLS: Final = "the TLS handshake with {host} failed: should its address start with http://?"
+_UNREACHABLE: Final = "{host} cannot be reached, or does not answer: check AWS_ENDPOINT_URL"
 
 
 class Bucket:
@@ -82,9 +80,11 @@ class Bucket:
         try:
             self._client: Any = boto3.Session().client("s3", config=config)
         except exceptions.BotoCoreError as error:
-            raise OSError(errno.EINVAL, f"the settings for S3 are wrong: {error}") from None
+            raise OSError(errno.EINVAL, f"invalid S3 settings: {error}") from None
         except ValueError:
-            raise OSError(errno.EINVAL, "AWS_ENDPOINT_URL is no URL, as http://HOST:PORT") from None
+            raise OSError(
+                errno.EINVAL, "AWS_ENDPOINT_URL is not a URL such as http://HOST:PORT"
+            ) from None
         self._host = urlsplit(self._client.meta.endpoint_url).netloc.rpartition("@")[2]
 
     def ask(self, operation: str, **arguments: Any) -> Any:  # noqa: ANN401 - as in boto3
@@ -281,7 +281,7 @@ class _Download(io.RawIOBase):
                     self._body_offset = self._offset
                     return len(data)
             self._drop_body()
-        raise OSError(errno.EIO, "the connection breaks again and again")
+        raise OSError(errno.EIO, "the connection failed repeatedly")
 
     def close(self) -> None:
         """Let the connection go."""

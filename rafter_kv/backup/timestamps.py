@@ -46,7 +46,7 @@ class Moment(_MomentType):
             return round(datetime.fromisoformat(text).timestamp() * 1000)
         except (ValueError, OverflowError):
             self.fail(
-                f"{text!r} is no time: write 2026-12-20T14:30:00 in the time of this machine, "
+                f"{text!r} is not a valid time: use 2026-12-20T14:30:00 (local time), "
                 "2026-12-20T14:30:00Z, 2026-12-20T15:30:00+01:00, or a Unix time",
                 param,
                 ctx,

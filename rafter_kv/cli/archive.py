@@ -30,14 +30,16 @@ _RETRY_SECONDS_MAX: Final = 60.0
 
 @click.command()
 @click.argument("name", metavar="FOLDER", type=Location())
-@click.option("--once", is_flag=True, help="Archive what has changed, and end: for a timer.")
+@click.option(
+    "--once", is_flag=True, help="Archive pending changes and exit, for use with a timer."
+)
 @click.option(
     "--every",
     "every_seconds",
     type=SECONDS,
     default=EVERY_SECONDS,
     show_default=True,
-    help="Between two moments that can be restored.",
+    help="Interval between restore points.",
 )
 @click.option(
     "--full-every",
@@ -46,19 +48,19 @@ _RETRY_SECONDS_MAX: Final = 60.0
     type=click.FloatRange(min=0, min_open=True, max=1e6),
     default=FULL_HOURS,
     show_default=True,
-    help="Between two full copies of the cluster.",
+    help="Interval between full copies of the cluster.",
 )
 @click.option(
     "--keep",
     metavar="N",
     type=click.IntRange(1),
-    help="Keep at least the newest N full copies and what follows them; without this, all.",
+    help="Keep at least the newest N full copies and all later changes. Default: keep everything.",
 )
 @click.option(
     "--keep-hours",
     metavar="HOURS",
     type=click.FloatRange(min=0, max=1e6),
-    help="Keep at least the restore points of so many hours. By default N times --full-every.",
+    help="Keep restore points for at least this many hours. Default: N times --full-every.",
 )
 @common_options(top=False)
 @click.pass_obj
@@ -71,10 +73,10 @@ def archive(
     keep: int | None,
     keep_hours: float | None,
 ) -> None:
-    """Archive all changes of the cluster in FOLDER, until it is stopped.
+    """Archive all changes continuously for point-in-time recovery.
 
-    `rafter-cli restore FOLDER --to TIME` brings the cluster of that time into an empty one. It
-    begins with a full copy, and goes on where it has ended, however it did.
+    Writes a full copy to FOLDER, then every change until stopped. It resumes from its last
+    position, even after a crash. Restore with `rafter-cli restore FOLDER --to TIME`.
     """
     from rafter_kv.backup.archive_folder import ArchiveFolder, is_archive_name
     from rafter_kv.backup.archive_source import ArchiveSource
@@ -132,7 +134,7 @@ def _work(
             pause_seconds = min(2 * pause_seconds, max(every_seconds, _RETRY_SECONDS_MAX))
         else:
             if fault:
-                complain(f"archived again, up to {exact_text(folder.newest_piece_ms)}")
+                complain(f"archiving resumed, up to {exact_text(folder.newest_piece_ms)}")
                 fault = ""
             pause_seconds = every_seconds
         time.sleep(max(0.0, started + pause_seconds - time.monotonic()))

@@ -21,7 +21,10 @@ def verify_archive(settings: Settings, name: str) -> None:
     except OSError as error:
         fail(f"{printable(name)} cannot be read: {error.strerror}")
     if not stretches:
-        fail(f"{printable(name)} has no archive, or none that has come to its first moment")
+        fail(
+            f"{printable(name)} has no restore point: the archive is missing or its first copy is "
+            "incomplete"
+        )
     output = settings.output()
     if output.format == "json":
         output.json(
@@ -44,8 +47,8 @@ def verify_archive(settings: Settings, name: str) -> None:
     lost = sum(each.moments for each in stretches if each.is_lost)
     if lost or check.damages:
         fail(
-            f"{printable(name)} is damaged in {len(check.damages):,} files; {lost:,} of "
-            f"{len(folder.pieces):,} moments cannot be restored"
+            f"{printable(name)} has {len(check.damages):,} damaged files; {lost:,} of "
+            f"{len(folder.pieces):,} restore points are lost"
         )
 
 
@@ -60,9 +63,9 @@ def _stretch_text(stretch: Stretch) -> str:
     text = exact_text(stretch.first_ms)
     if stretch.moments > 1:
         text += f" to {exact_text(stretch.last_ms)}"
-    text += f": {stretch.moments:,} moment{'s' * (stretch.moments > 1)}"
+    text += f": {stretch.moments:,} restore point{'s' * (stretch.moments > 1)}"
     if stretch.is_lost:
-        return f"{text} lost: something that leads there is damaged or missing"
+        return f"{text} lost: a required file is damaged or missing"
     if stretch.moments > 1:
         text += f", {stretch.longest_ms / 1000:,.1f} s apart at most"
     return text

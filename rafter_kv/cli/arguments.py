@@ -38,7 +38,7 @@ class TextCommand(click.Command):
         try:
             return super().parse_args(ctx, [*options, "--", *arguments])
         except click.NoSuchOption as error:
-            hint = "text that begins with '-' goes behind '--'"
+            hint = "put '--' before arguments that start with '-'"
             raise click.UsageError(f"{error.format_message()} ({hint})", ctx) from error
 
     def _options_with_value(self, ctx: click.Context) -> frozenset[str]:

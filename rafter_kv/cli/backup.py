@@ -43,22 +43,22 @@ class _BackupGroup(PrintingGroup):
 
 @click.group(cls=_BackupGroup, subcommand_metavar="FILE | verify FILE")
 def backup() -> None:
-    """Back up the whole cluster into FILE, or `-` for standard output.
+    """Write a consistent backup of the cluster to FILE.
 
-    The backup is of one moment, and has all databases, times to live, scripts and functions, while
-    the cluster goes on serving. `rafter-cli restore` brings it into an empty cluster. FILE is there
-    when it is whole, and takes the place of an older one; until then there is FILE.partial.
+    The backup holds all databases, TTLs, scripts, functions and users. The cluster keeps serving,
+    and the data is from one point in time. It is written to FILE.partial, which replaces FILE when
+    complete. Restore it with `rafter-cli restore`.
 
-    With --keep N it is a directory, where the backup gets its moment as its name, and the newest N
-    of this cluster stay. Backups of other clusters are never removed.
+    With --keep N, FILE is a directory of timestamped backups, and the newest N of this cluster are
+    kept. Backups of other clusters are never removed.
 
-    FILE may be in S3, or storage like it: s3://BUCKET/KEY.
+    FILE may be `-` for standard output, or s3://BUCKET/KEY for S3-compatible storage.
     """
 
 
 @backup.command(_TAKE, hidden=True)
 @click.argument("name", metavar="FILE", type=Location(allow_dash=True))
-@click.option("--keep", metavar="N", type=click.IntRange(1))
+@click.option("--keep", metavar="N", type=click.IntRange(1), help="Keep the newest N backups.")
 @common_options(top=False)
 @click.pass_obj
 def take(settings: Settings, name: str, keep: int | None) -> None:
@@ -70,9 +70,9 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
     from rafter_kv.version import RAFTER_VERSION
 
     if name == "-" and sys.stdout.isatty():
-        raise click.UsageError("a backup is not for a terminal: name a file, or use a pipe")
+        raise click.UsageError("cannot write a backup to a terminal: name a file, or use a pipe")
     if _may_be_folder(name, keep is not None) != (keep is not None):
-        raise click.UsageError("--keep N belongs to a directory, and a directory needs it")
+        raise click.UsageError("--keep N requires a directory, and a directory requires --keep N")
     started = time.monotonic()
     try:
         store = None if keep is None else file_store(name)
@@ -91,20 +91,24 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
             try:
                 keys = _copy(source, writer)
             except BackupError as error:
-                fail(f"{error}; begin the backup again")
+                fail(f"{error}; run the backup again")
         record_backup(client, moment_ms)
-    seconds = time.monotonic() - started
-    text = (
-        f"{keys:,} keys of {moment_text(moment_ms)} in {writer.size_bytes:,} bytes, {seconds:.1f} s"
-    )
-    if name == "-":
-        complain(text)
-    else:
-        record = {"keys": keys, "moment_ms": moment_ms, "bytes": writer.size_bytes}
-        settings.output().fields({**record, "seconds": round(seconds, 3)}, plain=text)
+    print_summary(settings, name, keys, moment_ms, writer.size_bytes, time.monotonic() - started)
     written = os.path.basename(name)
     if store and keep and not prune_backups(store, keep, written, moment_ms, source.nodes):
         fail("the backup is complete, but older ones could not be removed")
+
+
+def print_summary(
+    settings: Settings, name: str, keys: int, moment_ms: int, size_bytes: int, seconds: float
+) -> None:
+    """Report a written file; on standard error if the file went to standard output."""
+    text = f"{keys:,} keys as of {moment_text(moment_ms)} in {size_bytes:,} bytes, {seconds:.1f} s"
+    if name == "-":
+        complain(text)
+    else:
+        record = {"keys": keys, "moment_ms": moment_ms, "bytes": size_bytes}
+        settings.output().fields({**record, "seconds": round(seconds, 3)}, plain=text)
 
 
 def _may_be_folder(name: str, expected: bool) -> bool:
@@ -145,9 +149,10 @@ def _copy(source: BackupSource, writer: BackupWriter) -> int:
 @common_options(top=False)
 @click.pass_obj
 def verify(settings: Settings, name: str) -> None:
-    """Read all of FILE, and say what is in it, or what is damaged and where. Asks no server.
+    """Verify a backup or archive offline.
 
-    Of FOLDER, made by `rafter-cli archive`, list the restore points, FLUSHALLs and FLUSHDBs.
+    Reads all of FILE, and reports its contents or the damaged ranges. For an archive FOLDER, lists
+    the restore points and each FLUSHALL and FLUSHDB.
     """
     from rafter_kv.backup.backup_entries import ImageCounts
     from rafter_kv.backup.backup_file import BackupReader
@@ -185,9 +190,9 @@ def verify(settings: Settings, name: str) -> None:
     types = ", ".join(f"{kind}: {keys:,}" for kind, keys in sorted(counts.by_type.items()))
     settings.output().fields(
         record,
-        plain=f"sound: {counts.keys:,} keys of {moment_text(header.moment_ms)}"
+        plain=f"valid: {counts.keys:,} keys as of {moment_text(header.moment_ms)}"
         + (f" ({databases}; {types})" if counts.keys else "")
-        + f", {len(counts.scripts):,} scripts, {len(counts.libraries):,} libraries of functions",
+        + f", {len(counts.scripts):,} scripts, {len(counts.libraries):,} function libraries",
     )
 
 

@@ -26,13 +26,13 @@ _LOAD_FIELDS: Final = ("data_bytes", "writes_per_second", "commands_per_second")
 
 
 @click.command()
-@click.option("--nodes", is_flag=True, help="Show what each node has, now and afterwards.")
+@click.option("--nodes", is_flag=True, help="Show each node's current and planned share.")
 @common_options(top=False)
 @click.pass_obj
 def balance(settings: Settings, nodes: bool) -> None:
-    """Show which replicas and leaders the cluster is going to move, and the data that go with them.
+    """Show the planned replica and leader moves.
 
-    It does so by itself; nothing has to be started. Groups that are moving already are not shown.
+    Rebalancing is automatic; this command changes nothing. Moves in progress are not shown.
     """
     with settings.client() as client:
         status = fetch_status(client)
@@ -62,8 +62,8 @@ def balance(settings: Settings, nodes: bool) -> None:
         output.records(MOVE_COLUMNS, [row for move in moves for row in _move_rows(move, groups)])
     if moves and not _is_followed(status):
         complain(
-            "The cluster stays as it was founded. "
-            f"To have it follow this plan from now on: rafter-cli replicas {copies}"
+            "The cluster keeps its initial placement. To enable rebalancing, run: rafter-cli "
+            f"replicas {copies}"
         )
 
 

@@ -57,7 +57,7 @@ TABLE_ROWS_MAX: Final = 1000
 """A table is laid out as a whole, so without --limit it ends here; other formats stream."""
 
 _LOGIN_HINT: Final = (
-    "the server asks for a password: use RAFTERCLI_PASSWORD, --password-file or --ask-password"
+    "authentication required: use RAFTERCLI_PASSWORD, --password-file or --ask-password"
 )
 
 
@@ -111,7 +111,8 @@ def _print_version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
 @click.group(
     cls=_RafterGroup,
     context_settings={"help_option_names": ["-h", "--help"]},
-    epilog='Completion: eval "$(_RAFTER_CLI_COMPLETE=bash_source rafter-cli)"; zsh and fish alike.',
+    epilog='Shell completion: `eval "$(_RAFTER_CLI_COMPLETE=bash_source rafter-cli)"`. zsh and '
+    "fish are also supported.",
 )
 @common_options(top=True)
 @click.option(
@@ -123,7 +124,13 @@ def _print_version(ctx: click.Context, _: click.Parameter, value: bool) -> None:
     help="Print the version and exit.",
 )
 def cli() -> None:
-    """Talk to a rafter cluster."""
+    """Query and administer a rafter cluster.
+
+    Connection and output options may precede or follow the command; the last one wins.
+
+    Exit codes: 0 success, 1 error, 2 usage error, 3 key not found, 4 condition not met, 5
+    unavailable or no leader, 6 timeout or unknown outcome.
+    """
     for variable, near in misspelt(os.environ, "RAFTERCLI_", VARIABLES):
         if near is not None:
             complain(f"warning: {printable(variable)} is ignored; did you mean {near}?")
@@ -134,7 +141,10 @@ def cli() -> None:
 @common_options(top=False)
 @click.pass_obj
 def get(settings: Settings, key: bytes) -> None:
-    """Print the value of KEY, byte for byte; exit code 3 if there is none."""
+    """Print the raw value of KEY.
+
+    Exits with code 3 if the key does not exist.
+    """
     with settings.client() as client:
         value = client.get(key)
     output = settings.output()
@@ -153,9 +163,9 @@ def get(settings: Settings, key: bytes) -> None:
 @click.argument("key", type=BYTES)
 @click.argument("value", type=BYTES, required=False)
 @click.option("-x", "from_stdin", is_flag=True, help="Read the value from standard input.")
-@click.option("--ttl", type=SECONDS, help="Let the key expire after this time.")
-@click.option("--nx", is_flag=True, help="Only if the key does not exist; else exit code 4.")
-@click.option("--xx", is_flag=True, help="Only if the key exists; else exit code 4.")
+@click.option("--ttl", type=SECONDS, help="Expire the key after this time.")
+@click.option("--nx", is_flag=True, help="Set only a new key; otherwise exit with code 4.")
+@click.option("--xx", is_flag=True, help="Set only an existing key; otherwise exit with code 4.")
 @common_options(top=False)
 @click.pass_obj
 def put(
@@ -167,9 +177,12 @@ def put(
     nx: bool,
     xx: bool,
 ) -> None:
-    """Store VALUE at KEY; `-` (or -x) takes the value from standard input, byte for byte."""
+    """Set KEY to VALUE.
+
+    With `-` as VALUE, or with -x, the raw value is read from standard input.
+    """
     if nx and xx:
-        raise click.UsageError("--nx and --xx exclude each other")
+        raise click.UsageError("--nx and --xx are mutually exclusive")
     if from_stdin and value not in {None, b"-"}:
         raise click.UsageError("-x reads the value from standard input: leave VALUE out")
     if from_stdin or value == b"-":
@@ -210,7 +223,7 @@ def _read_stdin() -> bytes:
 @common_options(top=False)
 @click.pass_obj
 def delete(settings: Settings, keys: tuple[bytes, ...]) -> None:
-    """Remove KEYS and print how many of them existed."""
+    """Delete KEYS and print how many existed."""
     with settings.client() as client:
         deleted = client.delete(*keys)
     settings.output().fields({"deleted": deleted}, plain=str(deleted))
@@ -222,7 +235,10 @@ def delete(settings: Settings, keys: tuple[bytes, ...]) -> None:
 @common_options(top=False)
 @click.pass_obj
 def incr(settings: Settings, key: bytes, by: int) -> None:
-    """Add BY (default 1, may be negative) to the number at KEY and print the sum."""
+    """Increment KEY and print the new value.
+
+    BY defaults to 1 and may be negative.
+    """
     with settings.client() as client:
         value = client.increment(key, by)
     settings.output().fields({"key": key, "value": value}, plain=str(value))
@@ -231,7 +247,7 @@ def incr(settings: Settings, key: bytes, by: int) -> None:
 @cli.command()
 @click.option("--match", "pattern", type=BYTES, help="Only keys that match this glob pattern.")
 @click.option(
-    "--count", type=click.IntRange(1, 1_000_000), help="Keys to look at per request (a hint)."
+    "--count", type=click.IntRange(1, 1_000_000), help="Keys to examine per request (a hint)."
 )
 @click.option("--limit", type=click.IntRange(1), help="Stop after this many keys.")
 @click.option("--values", is_flag=True, help="Print the values too.")
@@ -240,11 +256,11 @@ def incr(settings: Settings, key: bytes, by: int) -> None:
 def scan(
     settings: Settings, pattern: bytes | None, count: int | None, limit: int | None, values: bool
 ) -> None:
-    r"""List keys, in no order, while others may write.
+    r"""List keys in no particular order.
 
-    Keys and values are printed escaped: \n, \t, \r, \\, and \xNN for control characters and for
-    bytes that are not UTF-8; JSON has {"base64": …} for the latter. A key that comes or goes
-    during the scan may be missing.
+    Output is escaped: \n, \t, \r, \\, and \xNN for control characters and invalid UTF-8. JSON
+    output uses {"base64": …} for invalid UTF-8. Keys created or deleted during the scan may be
+    missing.
     """
     output = settings.output()
     columns = ["key", "value"] if values else ["key"]
@@ -277,7 +293,10 @@ def _scan_rows(
 @common_options(top=False)
 @click.pass_obj
 def status(settings: Settings) -> None:
-    """Show nodes, shards and groups; exit code 5 if a group has no leader."""
+    """Show nodes, shards and groups.
+
+    Exits with code 5 if a group has no leader.
+    """
     with settings.client() as client:
         found = fetch_status(client)
     write_status(found, settings.output(default="table"))
@@ -288,7 +307,7 @@ def status(settings: Settings) -> None:
         names = ", ".join(cell_text(group.get("group")) for group in leaderless)
         fail(f"no leader for group {names}", EXIT_UNAVAILABLE)
     if not found.groups:
-        fail("the server knows of no group", EXIT_UNAVAILABLE)
+        fail("the server reports no groups", EXIT_UNAVAILABLE)
 
 
 cli.add_command(archive)

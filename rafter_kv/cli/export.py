@@ -7,10 +7,9 @@ import time
 
 import click
 
-from rafter_kv.backup.timestamps import moment_text
+from rafter_kv.cli.backup import print_summary
 from rafter_kv.cli.opened_files import Location, fail, opened_output
 from rafter_kv.cli.settings import Settings, common_options
-from rafter_kv.command_line.printing import complain
 
 
 @click.command()
@@ -18,7 +17,7 @@ from rafter_kv.command_line.printing import complain
 @click.option(
     "--valkey",
     is_flag=True,
-    help="Write the format of Valkey 9, which it needs if hash fields expire.",
+    help="Use the Valkey 9 format, which Valkey needs for hash field TTLs.",
 )
 @common_options(top=False)
 @click.pass_obj
@@ -33,7 +32,7 @@ def export(settings: Settings, name: str, valkey: bool) -> None:
     from rafter_kv.rdb.file_writer import RdbWriter
 
     if name == "-" and sys.stdout.isatty():
-        raise click.UsageError("an RDB file is not for a terminal: name a file, or use a pipe")
+        raise click.UsageError("cannot write an RDB file to a terminal: name a file, or use a pipe")
     started = time.monotonic()
     with settings.client() as client, opened_output(name) as file:
         writer = RdbWriter(file.write, for_valkey=valkey)
@@ -41,12 +40,4 @@ def export(settings: Settings, name: str, valkey: bool) -> None:
             keys, moment_ms = export_cluster(client, writer)
         except BackupError as error:
             fail(f"{error}; run the export again")
-    seconds = time.monotonic() - started
-    text = (
-        f"{keys:,} keys of {moment_text(moment_ms)} in {writer.size_bytes:,} bytes, {seconds:.1f} s"
-    )
-    if name == "-":
-        complain(text)
-    else:
-        record = {"keys": keys, "moment_ms": moment_ms, "bytes": writer.size_bytes}
-        settings.output().fields({**record, "seconds": round(seconds, 3)}, plain=text)
+    print_summary(settings, name, keys, moment_ms, writer.size_bytes, time.monotonic() - started)

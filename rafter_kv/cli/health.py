@@ -31,11 +31,16 @@ _ALARMS: Final = {
 
 
 @click.command()
-@click.option("--backup-age-max", type=SECONDS, help="Also fail without so recent a backup.")
+@click.option(
+    "--backup-age-max", type=SECONDS, help="Also fail if the last backup is older than this."
+)
 @common_options(top=False)
 @click.pass_obj
 def health(settings: Settings, backup_age_max: float | None) -> None:
-    """Exit with code 1 if a node is down or has an alarm, or a group lacks a leader or replica."""
+    """Check the health of the cluster.
+
+    Exits with code 1 if a node is down or has an alarm, or a group lacks a leader or replica.
+    """
     with settings.client() as client:
         status = fetch_status(client)
     problems = problems_of(status)

@@ -91,26 +91,28 @@ class _Choice:
     help="Replicate a live server into an empty cluster: redis://USER:PASSWORD@HOST:PORT, with TLS "
     "rediss://. Ctrl-C or SIGTERM finishes with a comparison.",
 )
-@click.option("--source-cacert", type=FileName(), help="Authority of that server's certificate.")
-@click.option("--source-password-file", type=FileName(), help="File with that server's password.")
-@click.option("--replace", is_flag=True, help="Overwrite keys that exist; else they stay.")
+@click.option("--source-cacert", type=FileName(), help="CA certificate of the source server.")
+@click.option(
+    "--source-password-file", type=FileName(), help="File with the source server's password."
+)
+@click.option("--replace", is_flag=True, help="Overwrite existing keys instead of keeping them.")
 @click.option(
     "--db",
     "databases",
     metavar="N",
     type=_DATABASE,
     multiple=True,
-    help="Only the keys of this database; may be repeated.",
+    help="Import only this database. Repeatable.",
 )
 @click.option(
     "--to-db",
     "target",
     metavar="N",
     type=_DATABASE,
-    help="Put all keys into this database, not into that of the same number.",
+    help="Import all keys into this database instead of their original one.",
 )
 @click.option("--match", "pattern", type=BYTES, help="Only keys that match this glob pattern.")
-@click.option("--dry-run", is_flag=True, help="Read all of the file, and change nothing.")
+@click.option("--dry-run", is_flag=True, help="Validate the file without importing it.")
 @common_options(top=False)
 @click.pass_obj
 def import_file(
@@ -127,12 +129,12 @@ def import_file(
 ) -> None:
     """Import keys and functions from Redis 2 to 8 or Valkey.
 
-    FILE is a dump.rdb, an append-only directory or an append-only file. It is checked before
+    FILE is a dump.rdb, an append-only directory or an append-only file. It is validated before
     anything is written, unless it is a pipe.
 
     `-` is standard input: redis-cli --rdb - | rafter-cli import -
 
-    An import that was interrupted can be begun again: keys that are there stay as they are.
+    To resume an interrupted import, run it again: existing keys are kept.
     """
     choice = _Choice(databases, target, pattern)
     if source is None:
@@ -180,7 +182,8 @@ def _import(settings: Settings, name: str, choice: _Choice, replace: bool, dry_r
         except RafterError:
             if report.outcome.imported:
                 complain(
-                    f"{report.outcome.imported:,} keys were imported; begin again for the others"
+                    f"{report.outcome.imported:,} keys were imported; run the import again for "
+                    "the rest"
                 )
             raise
     if not is_checked:
@@ -254,7 +257,7 @@ class _Report:
             plain=f"{outcome.imported:,} keys {done} in {seconds:.1f} s ({speed:,.0f} keys/s)",
         )
         if outcome.existing:
-            complain(f"{outcome.existing:,} keys exist and stay as they are; --replace overwrites")
+            complain(f"{outcome.existing:,} existing keys were kept; --replace overwrites them")
         if self.expired:
             complain(f"{self.expired:,} keys have expired")
         if self.libraries:

@@ -15,14 +15,14 @@ COLUMNS: Final = ("group", "leader", "preferred", "members")
 
 @click.group()
 def leader() -> None:
-    """See and choose which node leads each group."""
+    """List and transfer group leadership."""
 
 
 @leader.command(name="list")
 @common_options(top=False)
 @click.pass_obj
 def list_leaders(settings: Settings) -> None:
-    """Show who leads each group, and who is to when nothing stands against it."""
+    """Show the current and preferred leader of each group."""
     with settings.client() as client:
         groups = fetch_status(client).groups
     output = settings.output(default="table")
@@ -39,9 +39,10 @@ def list_leaders(settings: Settings) -> None:
 @common_options(top=False)
 @click.pass_obj
 def move(settings: Settings, group: int, node: int) -> None:
-    """Let NODE lead GROUP. Commands wait for it and do not fail.
+    """Transfer leadership of GROUP to NODE.
 
-    The group stays there until its next election, or until it is moved again.
+    Client commands wait during the transfer and do not fail. NODE leads until the next election or
+    transfer.
     """
     with settings.client() as client:
         client.call(b"RAFTER.LEAD", group, node)

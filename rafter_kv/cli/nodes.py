@@ -24,20 +24,20 @@ from rafter_kv.command_line.printing import complain
 COLUMNS: Final = ("id", "state", "stage", "zone", "replicas", "address", "version")
 POLL_SECONDS: Final = 0.5
 _NODE: Final = click.IntRange(1, 65535)
-_force = click.option("--force", is_flag=True, help="Go on although a quorum may be lost.")
+_force = click.option("--force", is_flag=True, help="Proceed even if quorum may be lost.")
 _no_wait = click.option("--no-wait", is_flag=True, help="Do not wait until all replicas are moved.")
 
 
 @click.group()
 def node() -> None:
-    """Look after the nodes of a cluster."""
+    """Add, drain, remove and replace nodes."""
 
 
 @node.command(name="list")
 @common_options(top=False)
 @click.pass_obj
 def list_nodes(settings: Settings) -> None:
-    """Show the nodes, and how many replicas each is to have."""
+    """List the nodes and their target replica counts."""
     with settings.client() as client:
         nodes = fetch_status(client).nodes
     settings.output(default="table").records(COLUMNS, nodes)
@@ -48,9 +48,10 @@ def list_nodes(settings: Settings) -> None:
 @common_options(top=False)
 @click.pass_obj
 def add(settings: Settings, address: str) -> None:
-    """Let a new node join, which the others will reach at HOST:PORT, its `peer.listen`.
+    """Add a node whose peer address is HOST:PORT.
 
-    Prints what its configuration needs. Start it then: it gets its share of the replicas.
+    Prints the settings that the new node needs. Once started, it receives its share of the
+    replicas.
     """
     _invite(settings, b"ADD", address)
 
@@ -60,9 +61,9 @@ def add(settings: Settings, address: str) -> None:
 @common_options(top=False)
 @click.pass_obj
 def token(settings: Settings, number: int) -> None:
-    """Print what the configuration of node ID needs to join again, as `add` did.
+    """Print the join settings of node ID again.
 
-    A founder that has it in the place of its section [cluster] never founds a cluster anew.
+    An initial member that uses them as its [cluster] section never bootstraps a new cluster.
     """
     _invite(settings, b"TOKEN", number)
 
@@ -83,15 +84,16 @@ def _invite(settings: Settings, action: bytes, argument: str | int) -> None:
 
 @node.command()
 @click.argument("number", metavar="ID", type=_NODE)
-@click.option("--undo", is_flag=True, help="Let it have replicas again.")
+@click.option("--undo", is_flag=True, help="Allow replicas on the node again.")
 @_no_wait
 @_force
 @common_options(top=False)
 @click.pass_obj
 def drain(settings: Settings, number: int, undo: bool, no_wait: bool, force: bool) -> None:
-    """Move all replicas of node ID to others. It stays a node, and clients may use it.
+    """Move all replicas off node ID.
 
-    May be interrupted and repeated: the cluster goes on by itself.
+    The node remains a member and still serves clients. The command is safe to interrupt and repeat:
+    the moves continue.
     """
     with settings.client() as client:
         action = b"SERVE" if undo else b"DRAIN"
@@ -108,9 +110,9 @@ def drain(settings: Settings, number: int, undo: bool, no_wait: bool, force: boo
 @common_options(top=False)
 @click.pass_obj
 def remove(settings: Settings, number: int, no_wait: bool, force: bool) -> None:
-    """Move all replicas of node ID to others, and take it out of the cluster for good.
+    """Drain node ID and remove it permanently.
 
-    Stop it when this is done. May be interrupted and repeated: the cluster goes on by itself.
+    Stop the node afterwards. The command is safe to interrupt and repeat: the removal continues.
     """
     with settings.client() as client:
         _change(client, b"RAFTER.NODE", b"REMOVE", number, force=force)
@@ -128,17 +130,17 @@ def remove(settings: Settings, number: int, no_wait: bool, force: bool) -> None:
 @click.option(
     "--incarnation",
     metavar="HEX",
-    help="Only if it is this one, as `status -o json` shows it: so a script can ask again.",
+    help="Replace only this incarnation (see `status -o json`), which makes retries safe.",
 )
 @_force
 @common_options(top=False)
 @click.pass_obj
 def replace(settings: Settings, number: int, incarnation: str | None, force: bool) -> None:
-    """Give up node ID, whose data are lost, so that an empty one can take its place.
+    """Replace node ID after it has lost its data.
 
-    Stop the lost node first. Start the empty one at once or later, under the same id: it is let in
-    when all groups have taken the lost one out, and is then brought up to date. `status -o json`
-    shows how far that has come. Without a majority in each group nothing happens.
+    Stop the lost node first. Start an empty node with the same ID at any time: it is admitted once
+    all groups have removed the old one, and then catches up. `status -o json` shows the progress.
+    Every group needs a quorum.
     """
     named = [] if incarnation is None else [incarnation]
     with settings.client() as client:
@@ -153,7 +155,7 @@ def replace(settings: Settings, number: int, incarnation: str | None, force: boo
 @common_options(top=False)
 @click.pass_obj
 def replicas(settings: Settings, count: int, no_wait: bool, force: bool) -> None:
-    """Let each group have COUNT replicas, on as many nodes."""
+    """Set the number of replicas per group to COUNT."""
 
     def left(status: ClusterStatus) -> str:
         groups = [each for each in status.groups if len(members_of(each)) != count]
@@ -206,7 +208,7 @@ def _wait(client: Client, progress: Callable[[ClusterStatus], str]) -> None:
         except (ServerError, NodeRemoved):
             raise
         except RafterError as error:
-            text = f"no status at present: {error}"
+            text = f"status unavailable: {error}"
         if not text:
             return
         if text != shown:

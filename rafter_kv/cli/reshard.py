@@ -40,13 +40,14 @@ Show = Callable[[int, str], None]
 @click.command()
 @click.argument("groups", metavar="[N | auto]", required=False)
 @click.option("--dry-run", "is_dry", is_flag=True, help="Show what would move; change nothing.")
-@click.option("--cancel", is_flag=True, help="Stop a resharding. Slots that have moved stay moved.")
+@click.option("--cancel", is_flag=True, help="Cancel resharding. Completed moves are not undone.")
 @common_options(top=False)
 @click.pass_obj
 def reshard(settings: Settings, groups: str | None, is_dry: bool, cancel: bool) -> None:
-    """Spread the slots evenly over N groups and keep that layout, or let the load decide (auto).
+    """Reshard to N groups, or enable automatic sharding.
 
-    Waits until the slots have moved. May be interrupted and repeated: the cluster continues.
+    N spreads the slots evenly and keeps that layout; `auto` follows the load. The command waits
+    until the slots have moved. It is safe to interrupt and repeat: resharding continues.
     """
     if (groups is None and not cancel) or (is_dry and cancel):
         raise click.UsageError("give N or auto, with or without --dry-run; or give --cancel")

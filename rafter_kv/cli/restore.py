@@ -55,16 +55,17 @@ class _Backup(Protocol):
     "--to",
     "to_ms",
     type=Moment(),
-    help="From FOLDER, the last moment that is not later: 2026-12-20T14:30:00, with or without "
-    "offset, a Unix time, or as `backup verify` prints it. By default the newest.",
+    help="Use the archive's last restore point at or before this time: 2026-12-20T14:30:00 with "
+    "an optional UTC offset, a Unix time, or a time from `backup verify`. Default: the "
+    "newest.",
 )
 @click.option(
     "--continue",
     "goes_on",
     is_flag=True,
-    help="Into a cluster that has keys: they stay. For a restore that was interrupted.",
+    help="Keep existing keys, for example to resume an interrupted restore.",
 )
-@click.option("--replace", is_flag=True, help="Into a cluster that has keys: overwrite them.")
+@click.option("--replace", is_flag=True, help="Overwrite existing keys.")
 @click.option(
     "--match",
     "pattern",
@@ -89,12 +90,13 @@ def restore(
     pattern: bytes | None,
     with_users: bool,
 ) -> None:
-    """Bring FILE, made by `rafter-cli backup`, into a running cluster; `-` is standard input.
+    """Restore a backup or archive into a running cluster.
 
-    Or a moment of FOLDER, made by `rafter-cli archive`.
+    FILE is from `rafter-cli backup`, or `-` for standard input. FOLDER is from `rafter-cli
+    archive`, and allows point-in-time recovery.
 
-    The cluster may have another number of nodes and groups than the one that was backed up. It has
-    to be empty, unless an option says otherwise. Keys that have expired since stay away.
+    The number of nodes and groups may differ from the original. The cluster must be empty unless
+    --continue or --replace is given. Expired keys are skipped.
     """
     from rafter_kv.backup.blocks import BackupError
 
@@ -102,7 +104,7 @@ def restore(
     connect = settings.connector()
     from_archive = is_archive(name)
     if to_ms is not None and not from_archive:
-        raise click.UsageError("--to is for the folder of an archive: a backup has one moment")
+        raise click.UsageError("--to requires an archive: a backup has only one restore point")
     with (
         _opened_archive(name, to_ms) if from_archive else _opened_file(name) as (source, size_bytes)
     ):
@@ -118,7 +120,7 @@ def restore(
             except BackupError as error:
                 fail(f"{printable(name)}: {error}")
             except RafterError:
-                complain("Interrupted: begin again with --continue")
+                complain("Interrupted: resume with --continue")
                 raise
     if users and with_users:
         with connect(0) as client:
@@ -162,8 +164,8 @@ def _opened_archive(name: str, to_ms: int | None) -> Iterator[tuple[_Backup, int
         fail(f"{printable(name)}: {error}; see rafter-cli backup verify {printable(name)}")
     except OSError as error:
         fail(
-            f"{printable(name)} cannot be read, or not be kept in {printable(gettempdir())} "
-            f"meanwhile: {error.strerror}"
+            f"{printable(name)} cannot be read, or cannot be buffered in "
+            f"{printable(gettempdir())}: {error.strerror}"
         )
 
 
@@ -174,7 +176,7 @@ def _refuse_keys(connect: Callable[[int], Client]) -> None:
         if keys:
             fail(
                 f"the cluster is not empty: database {database} has {keys:,} keys. Use --continue "
-                "to keep them, and go on with a restore that was interrupted, or --replace"
+                "to keep them and resume an interrupted restore, or --replace to overwrite them"
             )
 
 
@@ -236,10 +238,10 @@ class _Restoring:
             "failed": outcome.failed,
             "seconds": round(seconds, 3),
         }
-        plain = f"{outcome.imported:,} keys of {moment} restored in {seconds:.1f} s"
+        plain = f"{outcome.imported:,} keys as of {moment} restored in {seconds:.1f} s"
         settings.output().fields(record, plain=plain)
         if outcome.existing:
-            complain(f"{outcome.existing:,} keys were there and stay as they are")
+            complain(f"{outcome.existing:,} existing keys were kept")
         if self._expired:
             complain(f"{self._expired:,} keys have expired since the backup")
         for key, reason in outcome.failures:

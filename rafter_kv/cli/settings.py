@@ -97,7 +97,7 @@ class Settings:
         import ssl
 
         if bool(self.tls_cert) != bool(self.tls_key):
-            raise click.UsageError("--cert and --key belong together")
+            raise click.UsageError("--cert and --key must be used together")
         if self.tls_cacert:
             # Only this authority, not also those of the machine.
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -177,110 +177,47 @@ def _keep_password(ctx: click.Context, param: click.Parameter, value: bytes | No
     _keep(ctx, param, value)
 
 
-_TLS_FILES: Final = {
-    "cacert": "Authority of the servers' certificates (PEM); without it, the machine's own.",
-    "cert": "Certificate to show to servers that ask for one (PEM).",
-    "key": "The private key of --cert (PEM).",
-}
-
-
-def _file_option(name: str, text: str, top: bool) -> Callable[[Any], Any]:
-    return click.option(
-        f"--{name}",
-        f"tls_{name}",  # a command's own argument may be called key
-        type=FileName(),
-        envvar=f"RAFTERCLI_{name.upper()}" if top else None,
-        show_envvar=top,
-        help=text,
-        callback=_keep,
-        expose_value=False,
-    )
-
-
-def _login_options(top: bool) -> list[Callable[[Any], Any]]:
-    return [
-        click.option(
-            "--user",
-            type=BYTES,
-            envvar="RAFTERCLI_USER" if top else None,
-            show_envvar=top,
-            help="User to log in as, with a password; by default that is 'default'.",
-            callback=_keep,
-            expose_value=False,
-        ),
-        click.option(
-            "--password",
-            type=BYTES,
-            envvar="RAFTERCLI_PASSWORD" if top else None,
-            show_envvar=top,
-            help="Password of the servers. Others may see a command line: better use the variable, "
-            "or one of the next two.",
-            callback=_keep_password,
-            expose_value=False,
-        ),
-        click.option(
-            "--password-file",
-            type=FileName(),
-            help="Read the password from this file.",
-            callback=_keep,
-            expose_value=False,
-        ),
-        click.option(
-            "--ask-password",
-            is_flag=True,
-            default=None,
-            help="Ask for the password.",
-            callback=_keep,
-            expose_value=False,
-        ),
-    ]
-
-
 def common_options(top: bool) -> Callable[[Any], Any]:
     """Add the options of every command; defaults and environment belong to the `top` alone."""
+
+    def option(names: str, text: str, **more: Any) -> Callable[[Any], Any]:  # noqa: ANN401
+        variable = f"RAFTERCLI_{names.split(maxsplit=1)[0][2:].upper()}"
+        more = {"callback": _keep, "default": None, **more}
+        if not top:
+            more["default"] = None
+        elif variable in VARIABLES:
+            more |= {"envvar": variable, "show_envvar": True}
+        return click.option(
+            *names.split(), help=text, show_default=True, expose_value=False, **more
+        )
+
+    file = FileName()
     options = [
-        click.option(
+        option(
             "--endpoints",
+            "Comma-separated servers, tried in order, or a URL: "
+            "redis://USER:PASSWORD@HOST:PORT[,…] (rediss:// for TLS).",
             type=ENDPOINTS,
-            default=ENDPOINTS_DEFAULT if top else None,
-            envvar="RAFTERCLI_ENDPOINTS" if top else None,
-            show_envvar=top,
-            show_default=top,
-            help="Servers to ask, comma separated; the next is tried when one fails. Or a URL: "
-            "redis://USER:PASSWORD@HOST:PORT[,…], with TLS rediss://.",
+            default=ENDPOINTS_DEFAULT,
             callback=_keep_servers,
-            expose_value=False,
         ),
-        click.option(
-            "--timeout",
-            "timeout_seconds",
-            type=SECONDS,
-            default=5.0 if top else None,
-            show_default=top,
-            help="Bound of each request, all endpoints included.",
-            callback=_keep,
-            expose_value=False,
+        option("--timeout timeout_seconds", "Total timeout per request.", type=SECONDS, default=5),
+        option("--tls", "Use TLS. Implied by --cacert, --cert and --key.", is_flag=True),
+        option("--cacert tls_cacert", "Trust this CA (PEM) instead of the system's.", type=file),
+        option("--cert tls_cert", "Client certificate for mutual TLS (PEM).", type=file),
+        option("--key tls_key", "Private key of --cert (PEM).", type=file),
+        option("--user", "ACL user name, if not 'default'.", type=BYTES),
+        option(
+            "--password",
+            "Password. Other users may see the command line; prefer the environment variable, "
+            "--password-file or --ask-password.",
+            type=BYTES,
+            callback=_keep_password,
         ),
-        click.option(
-            "--tls",
-            is_flag=True,
-            default=None,
-            envvar="RAFTERCLI_TLS" if top else None,
-            show_envvar=top,
-            help="Encrypt; implied by the three that follow.",
-            callback=_keep,
-            expose_value=False,
-        ),
-        *(_file_option(name, text, top) for name, text in _TLS_FILES.items()),
-        *_login_options(top),
-        click.option(
-            "-o",
-            "--output",
-            "format",
-            type=click.Choice(["table", "json", "plain"]),
-            help="How to print results.",
-            callback=_keep,
-            expose_value=False,
+        option("--password-file", "Read the password from this file.", type=file),
+        option("--ask-password", "Prompt for the password.", is_flag=True),
+        option(
+            "-o --output format", "Output format.", type=click.Choice(["table", "json", "plain"])
         ),
     ]
 

@@ -93,8 +93,8 @@ def _held_keys(status: ClusterStatus) -> Iterator[str]:
                 row, ("node", "shard", "transactions_holding", "waiting_for_keys")
             )
             yield (
-                f"Node {node}, shard {shard}: transactions that hold keys: {holding}; "
-                f"batches that wait for them: {waiting}."
+                f"Node {node}, shard {shard}: transactions holding locks: {holding}; batches "
+                f"waiting for locks: {waiting}."
             )
 
 
@@ -109,10 +109,10 @@ def _troubles(status: ClusterStatus) -> Iterator[str]:
     if older:
         yield (
             f"Commands that need feature level {level} are refused until every node is up and "
-            f"knows that level. Upgrade or start: node {', '.join(older)}."
+            f"supports that level. Upgrade or start: node {', '.join(older)}."
         )
     for node in dict.fromkeys(row.get("node") for row in status.shards if row.get("disk_full")):
-        yield f"Node {cell_text(node)}: its disk is full. It refuses writes until there is room."
+        yield f"Node {cell_text(node)}: its disk is full. It refuses writes until space is freed."
     # Group 0, the cluster's map, is not among those of clients.
     damaged = {cell_text(row.get("node")): ["0"] for row in status.shards if row.get("map_damaged")}
     for group in status.groups:

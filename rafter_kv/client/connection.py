@@ -236,7 +236,7 @@ class Connection:
                 unsent = unsent[self._socket.send(unsent) :]
         # A server cannot execute a command whose end the kernel never took from us.
         except (TimeoutError, DeadlineError) as error:
-            raise NotSentError("it did not take the command in time") from error
+            raise NotSentError("sending the command timed out") from error
         except OSError as error:
             raise NotSentError(reason_of(error)) from error
 

@@ -97,7 +97,7 @@ class RdbFile:
         except RdbError:
             magic = None
         if magic is None:
-            raise RdbFileError("this is no RDB file: these begin with REDIS or VALKEY", 0, None)
+            raise RdbFileError("not an RDB file: it must start with REDIS or VALKEY", 0, None)
         return int(magic[1])
 
     def _entries(self) -> Iterator[Entry]:

@@ -37,7 +37,7 @@ _NAME_PATTERN_OPTION = click.option(
     default=NAME_PATTERN,
     show_default=True,
     callback=_name_pattern,
-    help="As peer.tls_name of the nodes.",
+    help="The nodes' peer.tls_name.",
 )
 
 
@@ -47,25 +47,29 @@ def _days_option(default: int) -> Callable[[Any], Any]:
         type=click.IntRange(1, DAYS_MAX),
         default=default,
         show_default=True,
-        help="How long it is valid.",
+        help="Validity period in days.",
     )
 
 
 @click.group(cls=PrintingGroup)
 def cert() -> None:
-    """Make certificates for TLS. No file is overwritten; keys get the mode 0600.
+    """Create TLS certificates.
 
-    Begin with `rafterd cert authority`, then make one for each node. Keep ca.key away from the
-    nodes: anyone who has it can pose as a node.
+    Run `rafterd cert authority` first, then create a certificate for each node. Keep ca.key off the
+    nodes: anyone who has it can impersonate a node. Keys get mode 0600, and existing files are
+    never overwritten.
     """
 
 
 @cert.command("authority")
 @_DIRECTORY
-@click.option("--name", default="rafter", show_default=True, help="What it is called.")
+@click.option("--name", default="rafter", show_default=True, help="Common name of the CA.")
 @_days_option(AUTHORITY_DAYS)
 def cert_authority(directory: Path, name: str, days: int) -> None:
-    """Make an authority: DIRECTORY/ca.crt and DIRECTORY/ca.key."""
+    """Create a certificate authority (CA).
+
+    Writes ca.crt and ca.key to DIRECTORY.
+    """
 
     def make() -> CertificateFiles:
         from rafterd.commands.certificates import make_authority
@@ -77,19 +81,22 @@ def cert_authority(directory: Path, name: str, days: int) -> None:
 
 @cert.command("node")
 @_DIRECTORY
-@click.option("--id", "node", type=click.IntRange(1, 65535), required=True, help="Its node.id.")
+@click.option("--id", "node", type=click.IntRange(1, 65535), required=True, help="The node's ID.")
 @click.option(
     "--host",
     "hosts",
     multiple=True,
-    help="A host name or address under which clients connect to it. Repeatable.",
+    help="Host name or IP address that clients connect to. Repeatable.",
 )
 @_NAME_PATTERN_OPTION
 @_days_option(NODE_DAYS)
 def cert_node(
     directory: Path, node: int, hosts: tuple[str, ...], name_pattern: str, days: int
 ) -> None:
-    """Make the certificate of a node with the authority in DIRECTORY: node-1.crt and node-1.key."""
+    """Create a node certificate.
+
+    Signs it with the CA in DIRECTORY, and writes node-ID.crt and node-ID.key.
+    """
     name = name_pattern.replace("{id}", str(node))
 
     def make() -> CertificateFiles:
@@ -106,13 +113,14 @@ def cert_node(
 @_NAME_PATTERN_OPTION
 @_days_option(NODE_DAYS)
 def cert_client(directory: Path, name: str, name_pattern: str, days: int) -> None:
-    """Make the certificate of a client with the authority in DIRECTORY: NAME.crt and NAME.key.
+    """Create a client certificate.
 
-    A client cannot be called as a node is: it could dial the others as that one.
+    Signs it with the CA in DIRECTORY, and writes NAME.crt and NAME.key. NAME must not be a node
+    name, which would let the client impersonate that node.
     """
     node_name = re.escape(name_pattern).replace(re.escape("{id}"), r"\d+")
     if re.fullmatch(node_name, name, re.IGNORECASE):
-        raise click.UsageError(f"NAME {name}: a node is called so")
+        raise click.UsageError(f"NAME {name}: is reserved for a node")
 
     def make() -> CertificateFiles:
         from rafterd.commands.certificates import open_authority

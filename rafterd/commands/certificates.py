@@ -92,7 +92,7 @@ def make_authority(directory: Path, common_name: str, days: int) -> CertificateF
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
-        raise CertificateError(f"{directory}: cannot be made: {error.strerror}") from error
+        raise CertificateError(f"{directory}: cannot be created: {error.strerror}") from error
     key = _new_key()
     subject = _subject(common_name)
     builder = (
@@ -112,8 +112,8 @@ def open_authority(directory: Path) -> Authority:
         key = serialization.load_pem_private_key(key_path.read_bytes(), None)
     except OSError as error:
         raise CertificateError(
-            f"{error.filename}: cannot be read: {error.strerror}; "
-            "an authority is made with: rafterd cert authority"
+            f"{error.filename}: cannot be read: {error.strerror}; create a CA with: rafterd cert "
+            "authority"
         ) from error
     except (ValueError, TypeError) as error:
         fault = pem_fault([certificate_path, key_path])
@@ -135,7 +135,7 @@ def _subject(common_name: str) -> x509.Name:
     try:
         return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     except ValueError as error:
-        raise CertificateError(f"{common_name!r}: cannot be a name: {error}") from error
+        raise CertificateError(f"{common_name!r}: is not a valid name: {error}") from error
 
 
 def _general_name(text: str) -> x509.GeneralName:
@@ -144,7 +144,7 @@ def _general_name(text: str) -> x509.GeneralName:
     try:
         return x509.DNSName(text)
     except ValueError as error:
-        raise CertificateError(f"{text!r}: cannot be a name: {error}") from error
+        raise CertificateError(f"{text!r}: is not a valid name: {error}") from error
 
 
 def _builder(
@@ -185,7 +185,7 @@ def _write_pair(
     directory: Path, name: str, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey
 ) -> CertificateFiles:
     if not name or "/" in name or name.startswith("."):
-        raise CertificateError(f"{name!r}: cannot be the name of a file")
+        raise CertificateError(f"{name!r}: is not a valid file name")
     paths = _paths(directory, name)
     private = key.private_bytes(
         serialization.Encoding.PEM,
@@ -201,7 +201,7 @@ def _write_pair(
             try:
                 _write_new(path, mode, data, written)
             except FileExistsError:
-                raise CertificateError(f"{path}: is there already, and stays as it is") from None
+                raise CertificateError(f"{path}: already exists and was not overwritten") from None
             except OSError as error:
                 raise CertificateError(f"{path}: cannot be written: {error.strerror}") from error
     return paths

@@ -25,9 +25,11 @@ EXIT_DAMAGED = 1
 EXIT_UNUSABLE = 2
 
 FORCE_OPTION = click.option(
-    "--force", is_flag=True, help="Look although the node is running; what it writes may look bad."
+    "--force", is_flag=True, help="Inspect a running node. Writes in progress may look like damage."
 )
-ALL_OPTION = click.option("--all", "list_all", is_flag=True, help="List all damage, not the first.")
+ALL_OPTION = click.option(
+    "--all", "list_all", is_flag=True, help="List all faults, not only the first."
+)
 PATH = FileName(path_type=Path)
 
 
@@ -40,7 +42,7 @@ def check_node_stopped(path: Path, *, force: bool) -> None:
     if holder is not None:
         raise StorageError(
             f"the data directory {data_directory} is in use by process {holder}: stop it first, "
-            "or look with --force, and do not trust what is said to be damaged"
+            "or use --force, which may report false damage"
         )
 
 
@@ -65,7 +67,7 @@ def finish_verification(
     more = len(damages) - 1
     if is_incomplete:
         click.echo(
-            f"rafterd: there may be more, no more than {FAULTS_MAX} are looked for", err=True
+            f"rafterd: there may be more; the check stops after {FAULTS_MAX} faults", err=True
         )
     elif more and not list_all:
         click.echo(f"rafterd: and {more} more; --all lists them", err=True)

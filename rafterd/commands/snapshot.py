@@ -24,7 +24,7 @@ from rafterd.commands.inspection import (
 
 @click.group(cls=PrintingGroup)
 def snapshot() -> None:
-    """Verify snapshots. Nothing is ever written."""
+    """Verify snapshots (read-only)."""
 
 
 @snapshot.command("verify")
@@ -32,10 +32,10 @@ def snapshot() -> None:
 @ALL_OPTION
 @FORCE_OPTION
 def snapshot_verify(path: Path, list_all: bool, force: bool) -> None:
-    """Check every byte of a snapshot: its directory, its manifest alone, or one of its files.
+    """Verify a snapshot directory, manifest or data file.
 
-    It may be one of a node or an exported one. Exit code 1: the place of the first damage is on
-    standard error.
+    Works on a node's snapshots and on exported ones. On damage, prints the first location to
+    standard error and exits with code 1.
     """
     path = path.resolve()
     try:

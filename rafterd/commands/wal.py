@@ -53,21 +53,25 @@ _KIND_NAMES = {int(kind): kind.name for kind in RecordKind}
 
 @click.group(cls=PrintingGroup)
 def wal() -> None:
-    """Print, verify or repair the logs of a node that is not running. Only skip writes."""
+    """Inspect or repair the write-ahead log of a stopped node.
+
+    Only `skip` writes.
+    """
 
 
 @wal.command("dump")
 @click.argument("directory", type=PATH)
-@click.option("--group", type=int, help="Records of this group alone.")
-@click.option("--segment", "sequence", type=int, help="This segment alone, by its number.")
+@click.option("--group", type=int, help="Print only the records of this group.")
+@click.option("--segment", "sequence", type=int, help="Print only the segment with this number.")
 @click.option("--entries", "show_entries", is_flag=True, help="Print each entry as well.")
 @FORCE_OPTION
 def wal_dump(
     directory: Path, group: int | None, sequence: int | None, show_entries: bool, force: bool
 ) -> None:
-    """Print the records in DIRECTORY: a node's data directory, a shard's, or a log's.
+    """Print the records of a write-ahead log.
 
-    Bad records are printed with flags and do not change the exit code: wal verify judges.
+    DIRECTORY is a data, shard or log directory. Damaged records are flagged but do not change the
+    exit code; use `wal verify` for that.
     """
     path = directory.resolve()
     try:
@@ -86,10 +90,11 @@ def wal_dump(
 @ALL_OPTION
 @FORCE_OPTION
 def wal_verify(directory: Path, list_all: bool, force: bool) -> None:
-    """Read every byte in DIRECTORY, as of wal dump, and check it against all that must hold.
+    """Verify the checksums and invariants of a write-ahead log.
 
-    Of a data directory also the identity, the modes, and that snapshots are there. Exit code 1:
-    the place of the first damage is on standard error.
+    DIRECTORY is a data, shard or log directory. For a data directory, also checks the identity,
+    file modes and presence of snapshots. On damage, prints the first location to standard error and
+    exits with code 1.
     """
     path = directory.resolve()
     try:
@@ -162,7 +167,7 @@ def _dump_log(
         if walk.torn_bytes:
             yield f"  torn offset={walk.end} bytes={walk.torn_bytes}"
     if sequence is not None and sequence not in {segment.sequence for segment in segments}:
-        yield f"segment {sequence} is not there"
+        yield f"segment {sequence} does not exist"
 
 
 def _segment_line(directory: Path, segment: SegmentFile, walk: SegmentWalk, end: int | None) -> str:

@@ -59,14 +59,14 @@ def read_token(text: str) -> JoinToken:
     try:
         data = base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
     except (binascii.Error, ValueError) as error:
-        raise ValueError("it has characters that no token has, or some are missing") from error
+        raise ValueError("it has invalid or missing characters") from error
     packed, checksum = data[:-_CHECKSUM_BYTES], data[-_CHECKSUM_BYTES:]
     if xxh32_digest(packed) != checksum:
         raise ValueError("a part of it is missing or mistyped")
     try:
         version, token = _decoder.decode(packed)
     except msgspec.MsgspecError as error:
-        raise ValueError(f"a later version of rafter has made it: {error}") from error
+        raise ValueError(f"it is from a later version of rafter: {error}") from error
     if version != TOKEN_FORMAT:
-        raise ValueError("a later version of rafter has made it")
+        raise ValueError("it is from a later version of rafter")
     return token

@@ -32,7 +32,7 @@ def read_secret_file(path: str, what: str, bytes_max: int, reader: int | None = 
         reader = os.geteuid() if reader is None else reader
         if is_exposed(stat.S_IMODE(status.st_mode), status.st_uid, reader):
             raise SecretFileError(
-                f"{what}: others than its owner may read it; it must have the mode 0600 or 0400"
+                f"{what}: is accessible to other users; it must have mode 0600 or 0400"
             )
         return os.read(descriptor, bytes_max)
     finally:

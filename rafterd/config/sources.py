@@ -41,7 +41,9 @@ def read_file(path: Path, problems: list[str]) -> dict[str, Setting]:
         problems.append(f"{path}: cannot be read: {error.strerror}")
         return {}
     if len(data) > FILE_BYTES_MAX:
-        problems.append(f"{path}: is larger than {FILE_BYTES_MAX} bytes, so not a configuration")
+        problems.append(
+            f"{path}: is larger than {FILE_BYTES_MAX} bytes, the limit for a configuration file"
+        )
         return {}
     try:
         text = decode_text(data)

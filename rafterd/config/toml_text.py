@@ -49,13 +49,13 @@ def _hint(line: str) -> str | None:
     """Return the likely mistake in an invalid line; None if it is none of the usual mistakes."""
     if "\r" in line:
         return (
-            "lines end in a control character (U+000D) alone: save it with line ends of Unix (LF)"
+            "lines end in a control character (U+000D) alone: save it with Unix line endings (LF)"
         )
     if _CODE_FENCE.match(line):
-        return "this line marks a block of code on the page it was copied from: remove it"
+        return "this line is a Markdown code fence: remove it"
     if bare := _UNQUOTED_VALUE.fullmatch(line):
         if bare[1].lower() in {"true", "false"}:
-            return "true and false are written in small letters"
+            return "true and false must be lowercase"
         return 'the value is text and needs quotes around it: key = "value"'
     for found in _NOT_ASCII.finditer(line):
         if found[1]:
@@ -70,4 +70,4 @@ def _describe_character(character: str) -> str:
         return f'there is a typographic quotation mark ({code}): use "'
     if character == "\xa0":
         return f"there is a non-breaking space ({code}): use an ordinary one"
-    return f"there is a character that only text in quotes may have: {name} ({code})"
+    return f"this character is allowed only in quoted strings: {name} ({code})"

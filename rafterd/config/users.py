@@ -42,7 +42,7 @@ def read_users(config: Config, *, reader: int | None = None) -> dict[bytes, User
         raise UsersError(f"{what}: {error}") from None
     if DEFAULT_USER not in users and not config.client.has_password:
         raise UsersError(
-            f"{what}: needs a line for `user default`, or a client.requirepass_file beside it: "
-            "without a password everybody may do everything"
+            f"{what}: needs a line for `user default`, or set client.requirepass_file: without a "
+            "password anyone has full access"
         )
     return users

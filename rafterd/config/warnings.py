@@ -16,9 +16,9 @@ def config_warnings(config: Config) -> list[str]:
     seconds = config.client.request_timeout_seconds
     if seconds >= CLIENT_TIMEOUT_SECONDS:
         warnings.append(
-            f"client.request_timeout_seconds is {seconds:g}: many clients give up after "
-            f"{CLIENT_TIMEOUT_SECONDS:g} s and send the command again, which may then be executed "
-            "twice; 4 ends before that"
+            f"client.request_timeout_seconds is {seconds:g}: many clients time out after "
+            f"{CLIENT_TIMEOUT_SECONDS:g} s and retry, so a command may be executed twice; use 4 "
+            "or less"
         )
     return warnings
 
@@ -28,13 +28,13 @@ def _warnings_about_ports(config: Config) -> list[str]:
     client, peer = config.client, config.peer
     if not (client.address.is_loopback or client.has_password or client.tls_ca):
         warnings.append(
-            f"client.listen is {client.listen}: who reaches this port can read and change all "
-            "data; set client.requirepass_file, or client.tls_ca to ask for certificates"
+            f"client.listen is {client.listen}: anyone who reaches this port can read and change "
+            "all data; set client.requirepass_file, or client.tls_ca to require certificates"
         )
     if client.has_password and not (peer.address.is_loopback or peer.has_tls):
         warnings.append(
-            f"peer.listen is {peer.listen}: who reaches this port needs no password to read and "
-            "change all data; set peer.tls_certificate, peer.tls_key and peer.tls_ca"
+            f"peer.listen is {peer.listen}: anyone who reaches this port needs no password to "
+            "read and change all data; set peer.tls_certificate, peer.tls_key and peer.tls_ca"
         )
     return warnings
 
@@ -44,7 +44,7 @@ def password_warnings(config: Config, path: Path) -> list[str]:
     if not (config.client.requirepass and path.stat().st_mode & 0o004):
         return []
     warning = (
-        "client.requirepass can be read here by everybody on this machine: put it into a file of "
-        "its own, with the mode 0600, and name that in client.requirepass_file"
+        "client.requirepass is in a world-readable file: move it to a file with mode 0600, and "
+        "set client.requirepass_file"
     )
     return [warning]

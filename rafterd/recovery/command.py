@@ -46,7 +46,7 @@ def run_recovery(config: Config, *, is_dry: bool, is_agreed: bool, is_forced: bo
     nodes that are not lost.
     """
     if not (is_dry or is_agreed or _is_terminal()):
-        complain("rafterd: recover asks before it changes anything: it needs a terminal, or --yes")
+        complain("rafterd: recover requires confirmation: it needs a terminal, or --yes")
         return EXIT_USAGE
     try:
         path = _path_as_owner(Path(os.path.realpath(config.node.data_dir)))
@@ -65,8 +65,8 @@ def run_recovery(config: Config, *, is_dry: bool, is_agreed: bool, is_forced: bo
                 return EXIT_FAILED
             recovery.run()
         announce(
-            f"{_ALONE.format(config.node.id)}: start it. The other nodes have to come back empty, "
-            "and are let in one after the other.\n"
+            f"{_ALONE.format(config.node.id)}: start it. The other nodes must rejoin with empty "
+            "data directories, and are admitted one at a time.\n"
         )
         return EXIT_OK
     except OtherIdentityError as error:
@@ -81,7 +81,7 @@ def run_recovery(config: Config, *, is_dry: bool, is_agreed: bool, is_forced: bo
 def run_skip(config: Config, group: int, index: int, *, is_dry: bool, is_agreed: bool) -> int:
     """Print what skipping a log entry drops, ask, and skip it. Returns the exit code."""
     if not (is_dry or is_agreed or _is_terminal()):
-        complain("rafterd: wal skip asks before it changes anything: it needs a terminal, or --yes")
+        complain("rafterd: wal skip requires confirmation: it needs a terminal, or --yes")
         return EXIT_USAGE
 
     def confirm(entry: Entry, dropped: list[str]) -> bool:
@@ -113,9 +113,9 @@ def _is_wanted(node: int, objections: list[str], is_agreed: bool, is_forced: boo
     """Ask what the options have not answered. Without a terminal, objections end it."""
     if objections and not is_forced:
         if is_agreed:
-            complain("rafterd: nothing was changed; --force goes on all the same")
+            complain("rafterd: nothing was changed; use --force to proceed anyway")
             return False
-        if not click.confirm("Go on all the same?"):
+        if not click.confirm("Proceed anyway?"):
             return False
     return is_agreed or click.confirm(f"Make node {node} the only member of the cluster?")
 
@@ -146,7 +146,7 @@ def _findings(config: Config, recovery: Recovery) -> Iterator[str]:
     """Yield what there is of each group, and what a recovery does to it."""
     node = config.node.id
     others = ", ".join(str(record.node) for record in recovery.others)
-    yield f"Node {node} of the cluster {config.cluster.name} has in {config.node.data_dir}:"
+    yield f"Data of node {node} of cluster {config.cluster.name} in {config.node.data_dir}:"
     yield ""
     yield _ROW.format("group", "last term", "last index", "committed", "uncertain")
     for salvaged, *_ in recovery.groups:
@@ -163,14 +163,14 @@ def _findings(config: Config, recovery: Recovery) -> Iterator[str]:
     if not others:
         return
     yield (
-        f"This is for a cluster whose majority is lost for good. It makes node {node} the only "
-        "member of all groups, with all that it has: also the uncertain entries, which may never "
-        "have been acknowledged. Acknowledged writes that only other nodes had are lost."
+        f"Use this only after permanent quorum loss. It makes node {node} the only member of all "
+        "groups and commits its whole log, including uncertain entries that may never have been "
+        "acknowledged. Acknowledged writes that only other nodes had are lost."
     )
     yield (
-        f"The other nodes are given up with their data: {others}. Does one of them still have its "
-        "data? Then compare: run this with --dry-run there, and recover the node with the highest "
-        "last term in the groups, and among equal terms the highest last index."
+        f"These nodes and their data are abandoned: {others}. If one of them still has its data, "
+        "run this command there with --dry-run. Recover the node whose groups have the highest "
+        "last term and, among equal terms, the highest last index."
     )
 
 
@@ -205,6 +205,6 @@ def _answering(config: Config, others: list[NodeRecord]) -> Iterator[str]:
             except OSError:
                 continue
             yield (
-                f"Node {record.node} answers at {format_address(*address)}. Stop it first: the "
-                "majority may not be lost, and its data count no more once this node goes on alone."
+                f"Node {record.node} answers at {format_address(*address)}. Stop it first: quorum "
+                "may not be lost, and recovery abandons its data."
             )

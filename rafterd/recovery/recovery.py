@@ -208,7 +208,7 @@ def open_recovery(
     `OtherIdentityError` for the data of another node.
     """
     if files.status(path / IDENTITY_NAME) is None:
-        raise DataDirectoryError(f"{path} has no data of a node")
+        raise DataDirectoryError(f"{path} contains no node data")
     with contextlib.ExitStack() as stack:
         directory = DataDirectory.acquire(path, files=files)
         stack.callback(directory.release)

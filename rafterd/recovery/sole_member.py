@@ -188,7 +188,7 @@ class AloneMap:
         payload = pack_command(command)
         (refusal,) = self._machine.update([Update(0, payload, None)])
         if refusal is not None:
-            raise CannotRecover(f"the cluster's map does not allow it: {refusal}")
+            raise CannotRecover(f"the cluster map does not allow it: {refusal}")
         self.proposals.append((EntryKind.NORMAL, payload))
 
     def _incarnation(self, node: int) -> int:

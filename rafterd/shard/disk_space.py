@@ -52,7 +52,7 @@ def wait_for_disk_space(
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     counters = boot.shared.counter_words(boot.shard)
     counters[Counter.WAL_IS_DISK_FULL] = 1
-    effect = "the shard starts when there is room"
+    effect = "the shard starts when space is freed"
     logger.error(LogEvent("disk is full", effect=effect, error=error))
     # If this process is killed, the next start removes the file.
     path = own_directory(boot) / "wal" / "room.tmp"

@@ -219,8 +219,9 @@ class ShardMap:
                     "node takes no part",
                     reason="other nodes know another incarnation of it",
                     peers=sorted(rejecting),
-                    advice=f"give that one up: rafter-cli node replace {self._own_identity[0]}; "
-                    "if that is done, nodes before this one are being let in",
+                    advice="replace that incarnation: rafter-cli node replace "
+                    f"{self._own_identity[0]}; if already done, other nodes are being "
+                    "admitted first",
                 )
             )
         self.is_shut_out = is_shut_out
@@ -243,7 +244,7 @@ class ShardMap:
         elif not shared.is_removed and self._exchanger.nodes_forgetting_us():
             shared.set_removed()
             logger.warning(
-                LogEvent("node was removed", advice="stop it; its data are not needed any more")
+                LogEvent("node was removed", advice="stop it; its data is no longer needed")
             )
 
     def _look_whether_given_up(self) -> None:
@@ -254,7 +255,7 @@ class ShardMap:
             logger.error(
                 LogEvent(
                     "node takes no part",
-                    reason="it was given up, and the cluster has gone on without its data",
+                    reason="it was replaced, and the cluster has continued without its data",
                     peers=sorted(giving_up),
                     advice="move its data directory away and start it again, empty",
                 )

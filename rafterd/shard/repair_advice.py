@@ -5,7 +5,7 @@ from pathlib import Path
 
 NO_MAJORITY = (
     "a repair needs a healthy majority of this group and of group 0: start the nodes that are "
-    "down; if a majority is lost for good, run `rafterd recover` on the node with the best data"
+    "down; after permanent quorum loss, run `rafterd recover` on the node with the newest data"
 )
 NOT_UPGRADED = "a repair needs feature level 2: upgrade and start all nodes, or replace this node"
 
@@ -15,7 +15,7 @@ def repair_advice(node: int, members: Collection[int]) -> str:
     if not {*members} - {node}:
         return (
             "no other node has its data: restore the data directory, or stop the node and run "
-            "`rafterd recover`, to go on with what can be read"
+            "`rafterd recover` to keep the readable data"
         )
     return "none needed: it is rebuilt from the other replicas if a majority is healthy"
 

@@ -101,7 +101,7 @@ def _node_problem(shared: SharedState, is_stopping: bool) -> str:
     if is_stopping:
         return "it is stopping"
     if shared.is_removed:
-        return "it was removed from the cluster: stop it, its data are not needed any more"
+        return "it was removed from the cluster: stop it, its data is no longer needed"
     return ""
 
 

@@ -40,6 +40,6 @@ def make_http_handler(config: Config, shared: SharedState, source: HealthSource)
                 is_stopping=source.is_stopping,
             )
             return health_response("readyz", checks, request)
-        raise HttpError(HTTPStatus.NOT_FOUND, "here are /, /livez, /readyz and /metrics")
+        raise HttpError(HTTPStatus.NOT_FOUND, "available paths: /, /livez, /readyz and /metrics")
 
     return handle

@@ -244,7 +244,7 @@ def parse_request(head: bytes) -> HttpRequest:
         raise HttpError(HTTPStatus.BAD_REQUEST, "malformed request line")
     method, target, version = parts
     if version not in {"HTTP/1.0", "HTTP/1.1"}:
-        raise HttpError(HTTPStatus.HTTP_VERSION_NOT_SUPPORTED, "only HTTP/1.1 is spoken here")
+        raise HttpError(HTTPStatus.HTTP_VERSION_NOT_SUPPORTED, "only HTTP/1.1 is supported")
     if method not in {"GET", "HEAD"}:
         raise HttpError(HTTPStatus.METHOD_NOT_ALLOWED, "only GET and HEAD are allowed")
     headers: dict[str, str] = {}

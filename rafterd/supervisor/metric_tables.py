@@ -104,9 +104,7 @@ SHARD_COUNTERS = (
         "Proposals refused by the raft core.",
     ),
     ShardMetric("rafter_raft_proposals_applied", Counter.ENTRIES_APPLIED_TOTAL, "Entries applied."),
-    ShardMetric(
-        "rafter_raft_leader_changes", Counter.LEADER_CHANGES_TOTAL, "Changes of leader seen."
-    ),
+    ShardMetric("rafter_raft_leader_changes", Counter.LEADER_CHANGES_TOTAL, "Leader changes seen."),
     ShardMetric(
         "rafter_raft_leaders_lost",
         Counter.LEADERS_LOST_TOTAL,
@@ -147,7 +145,7 @@ SHARD_COUNTERS = (
     ShardMetric(
         "rafter_peer_handshakes_refused",
         Counter.HANDSHAKES_REFUSED_TOTAL,
-        "Links refused: another cluster, an unknown node, another version.",
+        "Peer connections refused for a wrong cluster, node or version.",
     ),
     ShardMetric(
         "rafter_peer_tls_refused",
@@ -173,9 +171,7 @@ SHARD_COUNTERS = (
         Counter.CHECKSUM_FAILURES_TOTAL,
         "Damaged logs and snapshots that integrity checks found.",
     ),
-    ShardMetric(
-        "rafter_snapshots_taken", Counter.SNAPSHOTS_TAKEN_TOTAL, "Snapshots taken of groups here."
-    ),
+    ShardMetric("rafter_snapshots_taken", Counter.SNAPSHOTS_TAKEN_TOTAL, "Snapshots taken."),
     ShardMetric(
         "rafter_snapshots_failed",
         Counter.SNAPSHOTS_FAILED_TOTAL,
@@ -212,7 +208,7 @@ SHARD_COUNTERS = (
     ShardMetric(
         "rafter_cpu_seconds",
         Counter.CPU_MICROSECONDS_TOTAL,
-        "Processor time of the shard process.",
+        "CPU time of the shard process.",
         MICROSECONDS,
     ),
     ShardMetric("rafter_repairs", Counter.REPAIRS_TOTAL, "Replicas rebuilt from peers."),
@@ -223,7 +219,7 @@ SHARD_GAUGES = (
     ShardMetric(
         "rafter_clients_blocked", Counter.CLIENTS_BLOCKED, "Clients in a blocking command."
     ),
-    ShardMetric("rafter_blocking_keys", Counter.BLOCKING_KEYS, "Keys that clients wait for."),
+    ShardMetric("rafter_blocking_keys", Counter.BLOCKING_KEYS, "Keys with blocked clients."),
     ShardMetric(
         "rafter_tracking_clients", Counter.TRACKING_CLIENTS, "Clients with CLIENT TRACKING on."
     ),
@@ -250,14 +246,14 @@ SHARD_GAUGES = (
     ShardMetric(
         "rafter_cross_group_commands_per_second",
         Counter.CROSS_GROUP_PER_SECOND,
-        "Recent commands in operations that used several groups; estimated from samples.",
+        "Recent commands in cross-group operations; estimated from samples.",
     ),
     ShardMetric(
         "rafter_settings_version",
         Counter.SETTINGS_VERSION,
         "Applied version of users and settings.",
     ),
-    ShardMetric("rafter_monitors", Counter.MONITORS, "Clients that see all commands (MONITOR)."),
+    ShardMetric("rafter_monitors", Counter.MONITORS, "Clients in MONITOR mode."),
     ShardMetric("rafter_channels", Counter.CHANNELS, "Channels with subscribers."),
     ShardMetric("rafter_patterns", Counter.PATTERNS, "Channel patterns with subscribers."),
     ShardMetric(
@@ -266,12 +262,10 @@ SHARD_GAUGES = (
     ShardMetric(
         "rafter_raft_proposals_pending",
         Counter.PROPOSALS_PENDING,
-        "Proposals neither applied nor failed yet.",
+        "Proposals in flight.",
     ),
     ShardMetric("rafter_wal_segments", Counter.WAL_SEGMENTS, "Segment files of the WAL."),
-    ShardMetric(
-        "rafter_wal_disk_bytes", Counter.WAL_DISK_BYTES, "Bytes that the WAL takes on disk."
-    ),
+    ShardMetric("rafter_wal_disk_bytes", Counter.WAL_DISK_BYTES, "Size of the WAL on disk."),
     ShardMetric(
         "rafter_wal_live_bytes", Counter.WAL_LIVE_BYTES, "Bytes of WAL records still needed."
     ),
@@ -310,7 +304,7 @@ SHARD_GAUGES = (
         Counter.INTEGRITY_ALARMS,
         "Groups here that failed a check and have no healthy majority to rebuild from.",
     ),
-    ShardMetric("rafter_sessions", Counter.SESSIONS, "Sessions remembered by state machines."),
+    ShardMetric("rafter_sessions", Counter.SESSIONS, "Sessions held by state machines."),
     ShardMetric("rafter_peer_links_up", Counter.PEER_LINKS_UP, "Links to other nodes that are up."),
     ShardMetric("rafter_memory_bytes", Counter.MEMORY_BYTES, "Resident memory of the process."),
     ShardMetric(
@@ -321,7 +315,7 @@ SHARD_GAUGES = (
     ShardMetric(
         "rafter_memory_used_bytes",
         Counter.MEMORY_USED_BYTES,
-        "Memory in use, which node.maxmemory bounds over all shards.",
+        "Memory in use; node.maxmemory limits the sum over all shards.",
     ),
     ShardMetric(
         "rafter_wal_tail_bytes",

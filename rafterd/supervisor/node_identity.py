@@ -41,7 +41,7 @@ def describe_mismatch(config: Config, error: OtherIdentityError) -> str:
     found, configured = error.found, error.configured
     if config.cluster.is_automatic and found.groups != configured.groups:
         configured = configured._replace(groups=0)
-    place = f"the data in {config.node.data_dir} were made with"
+    place = f"the data in {config.node.data_dir} was created with"
     lines = [
         f"{key} is {json.dumps(new)}, but {place} {json.dumps(old)}"
         for name, key in _KEYS.items()
@@ -51,8 +51,7 @@ def describe_mismatch(config: Config, error: OtherIdentityError) -> str:
         ids = ", ".join(map(str, config.nodes))
         lines.append(f"cluster.initial has the node ids {ids}, but {place} others")
     lines.append(
-        "node.id and [cluster] are fixed by the first start: put them back, or name another "
-        "directory in node.data_dir"
+        "node.id and [cluster] are fixed at first start: restore them, or use another node.data_dir"
     )
     return "\n".join(lines)
 

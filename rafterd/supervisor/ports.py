@@ -102,7 +102,7 @@ def _describe(port: Port, error: OSError) -> str:
     elif error.errno == errno.EADDRINUSE:
         reason = "the port is in use by another process"
     elif error.errno == errno.EADDRNOTAVAIL:
-        reason = "the address is not one of this machine"
+        reason = "the address does not belong to this machine"
     elif error.errno == errno.EACCES:
         reason = "ports below 1024 need a privilege that this process does not have"
     else:

@@ -76,8 +76,8 @@ class Probation:
     def advice(self) -> str:
         """Why the node has stood down, and what helps."""
         return (
-            f"node {self._node} started empty and founded a new cluster, but a node of its former "
-            "cluster has called. If its disk is only unmounted, mount it.\n"
+            f"node {self._node} started empty and bootstrapped a new cluster, but a node of its "
+            "former cluster has contacted it. If its disk is only unmounted, mount it.\n"
             f"To rejoin: move {self._directory.path} away, run `rafter-cli node replace "
             f"{self._node}` at another node, and start with --join ADDRESS.\n"
             f"To keep the new cluster instead: delete {self._stood_down}."

@@ -70,7 +70,7 @@ def check_start(config: Config) -> Findings:
     if found.problems and not all(
         name == config.node.data_dir or os.path.isabs(name) for name in missing
     ):
-        found.problems.append(f"names without a / in front are looked up in {Path.cwd()}")
+        found.problems.append(f"relative paths are resolved in {Path.cwd()}")
     return found
 
 
@@ -84,7 +84,7 @@ def _without_credentials(config: Config, found: Findings) -> Config:
     """Return the configuration without the files that exist only while the service runs."""
     for (section, key), name in _configured_files(config).items():
         if name.startswith(CREDENTIALS) and not os.path.exists(name):
-            found.warnings.append(f"{section}.{key} = {name}: is there when the service runs")
+            found.warnings.append(f"{section}.{key} = {name}: exists only while the service runs")
             config = _without(config, section, TLS_KEYS if key in TLS_KEYS else [key])
     return config
 
@@ -104,7 +104,7 @@ def _check_data_directory(config: Config, found: Findings) -> bool:
             if not is_running:
                 _check_owners(path, what, found)
         if not os.access(above, os.W_OK | os.X_OK):
-            found.problems.append(f"{what}: no right to write to {above}")
+            found.problems.append(f"{what}: no permission to write to {above}")
             return is_running
         identity = None
         if above == path:
@@ -126,8 +126,8 @@ def _check_free_space(config: Config, place: Path, what: str, found: Findings) -
     free = REAL_FILE_SYSTEM.free_bytes(place)
     if free < wanted:
         found.warnings.append(
-            f"{what}: the next start makes new logs, which take at least {wanted} bytes, "
-            f"and {free} are free"
+            f"{what}: the next start creates new logs, which need at least {wanted} bytes, and "
+            f"{free} are free"
         )
 
 

@@ -270,7 +270,7 @@ class Supervisor:
             text = arguments[0] if arguments else "no reason given"
             logger.error(LogEvent("shard gives up", shard=process.shard, reason=text))
             if process.on_fatal(time.monotonic()) and not self.is_stopping:
-                reason = "the shard keeps giving up"
+                reason = "the shard keeps failing"
                 logger.error(LogEvent("node fails", shard=process.shard, reason=reason))
                 self._fail()
 

@@ -209,7 +209,7 @@ def test_a_node_that_dies_with_an_image_ends_the_backup_and_not_the_cluster(tmp_
             cluster[leader].start()
             cluster[leader].wait_ready()
             images = (source.chunks(group) for group in source.groups)
-            with pytest.raises(Unavailable, match="begin the backup again"):
+            with pytest.raises(Unavailable, match="run the backup again"):
                 list(chain.from_iterable(images))
         done = cli(cluster, "backup", str(tmp_path / "backup"))
         assert done.returncode == 0, done.stderr

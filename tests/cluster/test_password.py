@@ -93,5 +93,5 @@ def test_a_file_that_others_can_read_keeps_the_node_from_starting(tmp_path: Path
     node.start()
     assert node.process is not None
     assert node.process.wait(30) == 1
-    assert "others than its owner may read it" in node.log()
+    assert "is accessible to other users" in node.log()
     assert SECRET not in node.log()

@@ -21,7 +21,7 @@ def test_a_removed_node_says_so_wherever_it_is_asked(tmp_path: Path) -> None:
         wait_for(lambda: removed.http("/readyz")[0] == 503, "it is not ready any more")
         assert removed.http("/readyz")[1] == (
             "[-]node failed: it was removed from the cluster: stop it, "
-            "its data are not needed any more\nreadyz check failed\n"
+            "its data is no longer needed\nreadyz check failed\n"
         )
         assert removed.http("/livez")[0] == 200, "a restart would change nothing"
         asked = [sys.executable, "-m", "rafter_kv.cli", "--endpoints", removed.endpoint, "status"]

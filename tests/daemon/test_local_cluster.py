@@ -148,7 +148,7 @@ def test_an_unknown_command_says_what_can_be_typed(run: Run) -> None:
     )
     assert status == 1, "the last node ended without a quit"
     assert lines.count("kill N, stop N, start N (N is 1, 2 or 3), or quit") == 2
-    assert "node 1 runs already" in lines
+    assert "node 1 is already running" in lines
 
 
 def test_sigterm_stops_the_cluster(run: Run) -> None:

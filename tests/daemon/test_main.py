@@ -68,7 +68,7 @@ def test_config_check_warns_of_a_file_that_sets_nothing(tmp_path: Path) -> None:
     path.write_text("# [node]\n")
     done = run("config", "check", str(path))
     assert done.exit_code == 0
-    assert f"{path}: warning: it sets nothing, so this is a node by itself" in done.stderr
+    assert f"{path}: warning: it sets nothing, so it configures a single node" in done.stderr
 
 
 def test_config_check_looks_at_the_file_alone(tmp_path: Path) -> None:
@@ -158,4 +158,4 @@ def test_the_supervisor_side_loads_no_event_loop() -> None:
 def test_restore_says_what_does_it() -> None:
     result = run("restore", "--any", "file")
     assert result.exit_code == 2
-    assert "start them, and then `rafter-cli restore FILE`" in result.stderr
+    assert "start the nodes, then run `rafter-cli restore FILE`" in result.stderr

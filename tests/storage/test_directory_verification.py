@@ -117,7 +117,7 @@ def test_node_whose_first_start_was_broken_off_has_no_logs_and_no_damage(tmp_pat
     directory.release()
     report = verify(tmp_path / "node")
     assert (report.damages, report.logs) == ([], [])
-    assert report.notes == [f"{tmp_path / 'node'} has no logs yet; the next start makes them"]
+    assert report.notes == [f"{tmp_path / 'node'} has no logs yet; the next start creates them"]
 
 
 def test_shard_that_was_never_written_to_is_sound(tmp_path: Path) -> None:
@@ -273,7 +273,7 @@ def test_what_a_start_would_refuse_comes_last_and_says_what_cures_it(node: Path)
     damages = verify(node).damages
     assert {damage.path: damage.reason for damage in damages} == {
         path: f"this has mode 0400, expected 0600: run chmod 600 {path}",
-        shard(node, 1) / "wal" / "link": "this is neither a directory nor an ordinary file",
+        shard(node, 1) / "wal" / "link": "this is neither a directory nor a regular file",
     }
     path.chmod(0o600)
     with flipped(path, 20):
@@ -337,7 +337,7 @@ def test_other_paths_are_refused_with_a_reason(tmp_path: Path) -> None:
     for path, reason in (
         (tmp_path / "nothing", "there is no"),
         (tmp_path / "file", "not a directory"),
-        (tmp_path, "is neither a node's data directory"),
+        (tmp_path, "is not a data, shard or log directory"),
     ):
         with pytest.raises(DataDirectoryError, match=reason):
             kind_of(FILES, path)

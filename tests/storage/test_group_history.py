@@ -107,7 +107,7 @@ def test_terms_of_entries_never_fall() -> None:
 def test_commit_index_lies_within_the_log(commit: int) -> None:
     told = Told().tell(RESET, state=(1, 0, commit), metadata=GroupMetadata(2, 1, (), 2, 1))
     told.tell(ENTRIES, (3, 5, 1), (1, 0, commit))
-    reason = f"group 1: the commit index is {commit}, the log begins behind 2 and ends at 5"
+    reason = f"group 1: the commit index is {commit}, the log begins after 2 and ends at 5"
     assert told.ends() == [reason]
     assert [damage[:2] for damage in told.history.damages()] == [(PATH, 16)]
 
@@ -117,7 +117,7 @@ def test_log_that_was_cut_is_not_put_back() -> None:
     told.tell(GROUP, state=(1, 0, 6), metadata=GroupMetadata(5, 1, (), 5, 1))
     told.tell(GROUP, state=(1, 0, 6), metadata=GroupMetadata(4, 1, (), 4, 1))
     assert told.faults == [
-        "the log begins behind 4, and began behind 5 before",
+        "the log begins after 4, but previously began after 5",
         "the newest snapshot is at 4, and was at 5 before",
     ]
 
@@ -125,7 +125,7 @@ def test_log_that_was_cut_is_not_put_back() -> None:
 @pytest.mark.parametrize(
     ("metadata", "fault"),
     [
-        (GroupMetadata(3, 1, (), 2, 1), "the log begins behind 3, the newest snapshot is at 2"),
+        (GroupMetadata(3, 1, (), 2, 1), "the log begins after 3, the newest snapshot is at 2"),
         (GroupMetadata(3, 1, (), 3, 2), "the snapshot at 3 has term 2, the log has term 1 there"),
         (GroupMetadata(3, 1, (), 5, 1), "the snapshot at 5 has term 1, the log has term 2 there"),
     ],
@@ -142,7 +142,7 @@ def test_snapshot_covers_the_base_and_has_the_term_of_its_entry(
 def test_base_has_the_term_of_its_entry() -> None:
     told = Told().tell(ENTRIES, (1, 4, 1), (2, 0, 4))
     told.tell(GROUP, state=(2, 0, 4), metadata=GroupMetadata(3, 2, (), 3, 2))
-    assert told.faults == ["the log begins behind 3 of term 2, its term is 1"]
+    assert told.faults == ["the log begins after 3 of term 2, its term is 1"]
 
 
 def test_reset_voids_the_log_and_nothing_that_is_committed() -> None:
@@ -151,7 +151,7 @@ def test_reset_voids_the_log_and_nothing_that_is_committed() -> None:
     assert (told.faults, told.ends()) == ([], [])
     assert (told.history.first_index, told.history.last_index) == (10, 9)
     told.tell(RESET, state=(2, 0, 9), metadata=GroupMetadata(8, 2, (), 8, 2))
-    assert told.faults == ["the log is reset to begin behind 8, 9 is committed"]
+    assert told.faults == ["the log is reset to begin after 8, 9 is committed"]
 
 
 def test_removed_group_has_no_past() -> None:

@@ -251,7 +251,7 @@ def test_change_that_changes_nothing_has_no_record() -> None:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        (GroupChange(1, compact_to=1), "cannot be cut up to 1, the newest snapshot is at 0"),
+        (GroupChange(1, compact_to=1), "cannot be compacted up to 1, the newest snapshot is at 0"),
         (GroupChange(1, snapshot=(2, 2), compact_to=3), "newest snapshot is at 2 and the log ends"),
         (GroupChange(1, snapshot=(9, 2), compact_to=4), "the log ends at 3"),
     ],
@@ -418,13 +418,11 @@ def test_hole_and_commit_index_outside_the_log_are_faults() -> None:
     index.section(2).append(HardState(3, 0, 7), 1, 2, 3, 4096, 200)
     beyond.absorb(2, index.section(2))
     assert beyond.fault() is not None
-    assert "has the commit index 7, but its log begins behind 0 and ends at 2" in str(
-        beyond.fault()
-    )
+    assert "has the commit index 7, but its log begins after 0 and ends at 2" in str(beyond.fault())
     below = GroupLogState(1, 0)
     index.section(3).reset(HardState(3, 0, 7), GroupMetadata(10, 2))
     below.absorb(2, index.section(3))
-    assert "has the commit index 7, but its log begins behind 10" in str(below.fault())
+    assert "has the commit index 7, but its log begins after 10" in str(below.fault())
 
 
 def test_fault_of_a_section_is_handed_on() -> None:

@@ -71,11 +71,11 @@ def test_cluster_id_may_be_given(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"cluster_name": "other"}, "cluster_name is 'demo', configured is 'other'"),
-        ({"cluster_id": 7}, r"cluster_id is \d+, configured is 7"),
-        ({"node_id": 2}, "node_id is 1, configured is 2"),
-        ({"groups": 16}, "groups is 8, configured is 16"),
-        ({"replication": 1}, "replication is 3, configured is 1"),
+        ({"cluster_name": "other"}, "cluster_name is 'demo', but the configuration has 'other'"),
+        ({"cluster_id": 7}, r"cluster_id is \d+, but the configuration has 7"),
+        ({"node_id": 2}, "node_id is 1, but the configuration has 2"),
+        ({"groups": 16}, "groups is 8, but the configuration has 16"),
+        ({"replication": 1}, "replication is 3, but the configuration has 1"),
     ],
 )
 def test_directory_of_another_node_is_refused(
@@ -291,5 +291,5 @@ def test_unreadable_identity_is_a_clear_error() -> None:
     files = FakeFileSystem()
     load(files.base / "n1", files)
     files.fail("pread", 1, errno.EIO)
-    with pytest.raises(DataDirectoryError, match=r"cannot read or make the identity .*Input"):
+    with pytest.raises(DataDirectoryError, match=r"cannot read or create the identity .*Input"):
         load(files.base / "n1", files)

@@ -205,7 +205,7 @@ def test_listing_tells_segments_dumps_and_the_rest(wal: Path) -> None:
     listing = list_log(FILES, wal)
     assert [segment.sequence for segment in listing.segments] == [1, 2, 3, 4, 5]
     assert [segment.header is not None for segment in listing.segments] == [True] * 3 + [False] * 2
-    assert listing.segments[3].fault == "this is not an ordinary file"
+    assert listing.segments[3].fault == "this is not a regular file"
     assert listing.segments[4].fault == "the segment's header is damaged"
     assert (listing.dumps, listing.others) == ([1, 2], ["other"])
 

@@ -29,7 +29,7 @@ def test_log_is_made_once() -> None:
     wal = files.base / "wal"
     create_log(files, wal, HEADER)
     before = files.contents(segment_path(wal, 1))
-    with pytest.raises(StorageError, match=r"there is a log in .*wal already"):
+    with pytest.raises(StorageError, match=r"a log already exists in .*wal"):
         create_log(files, wal, HEADER._replace(seed=5678))
     assert files.contents(segment_path(wal, 1)) == before
 
@@ -37,7 +37,7 @@ def test_log_is_made_once() -> None:
 def test_log_that_cannot_be_made_says_so_and_can_be_made_later() -> None:
     files = FakeFileSystem()
     files.fail("allocate", 1, EIO)
-    with pytest.raises(StorageError, match=r"cannot make the log in .*wal: .*Input/output"):
+    with pytest.raises(StorageError, match=r"cannot create the log in .*wal: .*Input/output"):
         create_log(files, files.base / "wal", HEADER)
     create_log(files, files.base / "wal", HEADER)
 

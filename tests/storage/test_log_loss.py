@@ -310,7 +310,7 @@ def test_first_start_without_room_for_its_logs_is_refused_with_their_size() -> N
     with pytest.raises(DataDirectoryError) as refused:
         start(path, files=files)
     text = str(refused.value)
-    assert text.startswith("the logs of this node cannot be made: this takes about ")
+    assert text.startswith("the logs of this node cannot be created: this takes about ")
     assert str(2 * SEGMENT_BYTES) in text
     assert text.endswith("there is nothing to lose yet: the next start tries again")
     files.capacity_bytes = None

@@ -376,7 +376,7 @@ def test_missing_index_is_nothing(small: Path) -> None:
 @pytest.mark.parametrize(
     ("fields", "reason"),
     [
-        ({"previous_seed": 7}, "the segment does not continue segment 2 beside it"),
+        ({"previous_seed": 7}, "the segment does not continue segment 2"),
         ({"previous_end": 1 << 40}, "the segment before it cannot end at"),
         ({"previous_end": 4097}, "the segment before it cannot end at"),
         ({"first_sequence": 9}, "the log is said to begin at segment 9"),
@@ -441,7 +441,7 @@ def test_mark_that_takes_back_where_the_log_begins_is_damage(small: Path) -> Non
         (1, 1, HardState(1, 3, 6), (0, 0, 0), b"", "term 1 after term 2"),
         (1, 1, HardState(2, 1, 6), (0, 0, 0), b"", "a vote for 1 in term 2 after one for 3"),
         (1, 1, HardState(2, 3, 5), (0, 0, 0), b"", "commit index 5 after 6"),
-        (1, 1, HardState(2, 3, 8), (0, 0, 0), b"", "the commit index is 8, the log begins behind"),
+        (1, 1, HardState(2, 3, 8), (0, 0, 0), b"", "the commit index is 8, the log begins after"),
         (4, 1, HardState(2, 3, 6), (0, 0, 0), b"?", "a group's metadata"),
     ],
 )

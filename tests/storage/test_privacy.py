@@ -11,8 +11,8 @@ from rafter_storage.errors import DataDirectoryError
 from rafter_storage.file_system import FileStatus, RealFileSystem
 
 ELSEWHERE = (
-    "name a directory of its own, such as {path}/rafterd; "
-    "run chown -R {user} {path} only if nothing but a node's data is there"
+    "use a dedicated directory, such as {path}/rafterd; "
+    "run chown -R {user} {path} only if it contains nothing but node data"
 )
 
 
@@ -129,8 +129,8 @@ def test_a_directory_that_others_write_to_is_refused_and_a_place_in_it_works(
     path.chmod(mode)
     with pytest.raises(DataDirectoryError) as refusal:
         acquire(path)
-    assert "others could replace what is in it" in str(refusal.value)
-    assert str(refusal.value).endswith(f"name a directory of its own, such as {path}/rafterd")
+    assert "other users could replace its contents" in str(refusal.value)
+    assert str(refusal.value).endswith(f"use a dedicated directory, such as {path}/rafterd")
     assert mode_of(path) == mode
     assert [below.name for below in path.iterdir()] == ["somebody"]
     acquire(path / "rafterd")
@@ -161,7 +161,7 @@ def test_a_volume_of_roots_that_the_nodes_group_may_write_to_will_do(
 @pytest.mark.parametrize(
     ("mode", "owner", "advice"),
     [
-        (0o2777, 0, "name a directory of its own, such as {path}/rafterd"),
+        (0o2777, 0, "use a dedicated directory, such as {path}/rafterd"),
         (0o755, 0, f"start it as that user, or {ELSEWHERE}"),
         (0o770, 4321, f"start it as that user, or {ELSEWHERE}"),
     ],

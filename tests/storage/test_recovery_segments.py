@@ -305,7 +305,7 @@ def test_commit_index_before_the_log_damages_its_group(tmp_path: Path) -> None:
     metadata = GroupMetadata(10, 2, ((10, MEMBERSHIP),), 10, 2)
     reset = metadata_record(RecordKind.RESET, 7, metadata)
     forged(tmp_path, reset._replace(hard_state=HardState(5, 1, 9)))
-    assert "its log begins behind 10 and ends at 10" in damage_of(tmp_path)
+    assert "its log begins after 10 and ends at 10" in damage_of(tmp_path)
 
 
 def test_segment_that_replaces_committed_entries_damages_its_group(tmp_path: Path) -> None:

@@ -515,7 +515,7 @@ def test_group_in_the_wrong_shard_is_refused(filled: FakeFileSystem) -> None:
     manager = open_shard(path, identity, 1, filled)
     write(manager, GroupWrite(2, HardState(1, 1, 0), entries(1, 1)))
     manager.close()
-    with pytest.raises(DataDirectoryError, match="00001/wal has the group 2, whose place is in sh"):
+    with pytest.raises(DataDirectoryError, match="00001/wal has the group 2, which belongs to sh"):
         start(path, 3, filled)
 
 

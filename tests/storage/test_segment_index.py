@@ -171,12 +171,12 @@ def test_commit_index_outside_of_the_log_is_a_fault_of_the_whole_log() -> None:
     section = Section()
     added(section, 1, 5, 100, commit=6)
     assert state.absorb(1, section) is None
-    assert "commit index 6, but its log begins behind 0 and ends at 5" in str(state.fault())
+    assert "commit index 6, but its log begins after 0 and ends at 5" in str(state.fault())
     state = GroupLogState(7, 0)
     section = Section()
     section.reset(STATE, METADATA)
     state.absorb(1, section)
-    assert "commit index 0, but its log begins behind 10 and ends at 10" in str(state.fault())
+    assert "commit index 0, but its log begins after 10 and ends at 10" in str(state.fault())
 
 
 @given(STEPS)

@@ -304,7 +304,7 @@ BROKEN_RULES: list[tuple[str, Callable[[SegmentManager], object]]] = [
         lambda m: m.begin([GroupWrite(1, None, [entry(4, 3), entry(5, 2)])]),
     ),
     (
-        "an entry of term 3 behind one of term 4",
+        "an entry of term 3 after one of term 4",
         lambda m: m.begin([GroupWrite(1, None, [entry(4, 2), entry(5, 4), entry(6, 3)])]),
     ),
     ("vote 1 in term 1", lambda m: m.begin([GroupWrite(1, HardState(1, 1, 2))])),
@@ -315,11 +315,11 @@ BROKEN_RULES: list[tuple[str, Callable[[SegmentManager], object]]] = [
         lambda m: m.begin([GroupWrite(1, None, (), Snapshot(2, 2, OTHER))]),
     ),
     (
-        "cannot be cut up to 3",
+        "cannot be compacted up to 3",
         lambda m: m.begin([], [GroupChange(1, snapshot=(2, 2), compact_to=3)]),
     ),
     (
-        "cannot be cut up to 4",
+        "cannot be compacted up to 4",
         lambda m: m.begin([], [GroupChange(1, snapshot=(4, 2), compact_to=4)]),
     ),
     (
@@ -344,7 +344,7 @@ def test_write_that_breaks_a_rule_of_the_log_is_refused_and_ends_the_manager(
     append(manager, 1, entries(1, 3, term=2), HardState(2, 1, 2))
     with pytest.raises(InvalidWrite, match=message):
         broken(manager)
-    with pytest.raises(Poisoned, match="an impossible write was asked for"):
+    with pytest.raises(Poisoned, match="invalid write request"):
         manager.begin([GroupWrite(2, None, entries(1, 1))])
     assert manager.chore() is None
     manager.close()

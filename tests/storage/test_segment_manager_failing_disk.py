@@ -160,7 +160,7 @@ def test_job_without_room_for_a_segment_waits_and_nothing_is_lost(number: int) -
     files.fail("allocate", 1, number, times=2)
     job = manager.begin([GroupWrite(1, HardState(4, 1, 2), [large(3)])])
     for _ in range(2):
-        with pytest.raises(DiskFull, match="no room for another segment"):
+        with pytest.raises(DiskFull, match="no space for another segment"):
             job.run()
         manager.disk_is_full(job)
         assert manager.statistics().is_disk_full

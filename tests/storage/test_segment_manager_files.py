@@ -145,7 +145,7 @@ def test_failing_open_is_a_storage_error_that_names_the_directory(tmp_path: Path
 
 def test_manager_is_opened_once_and_not_used_after_close() -> None:
     _, manager = on_fake_disk()
-    with pytest.raises(StorageError, match="open already"):
+    with pytest.raises(StorageError, match="already opened"):
         manager.open()
     manager.close()
     manager.close()
@@ -179,7 +179,7 @@ def test_clean_restarts_do_not_let_the_log_grow(is_direct: bool) -> None:
 def test_limits_are_checked() -> None:
     for segment_bytes in (1000, SEGMENT_BYTES_MAX + 1):
         with pytest.raises(
-            ValueError, match=f"segment_bytes is {segment_bytes}, allowed are 65536"
+            ValueError, match=f"segment_bytes is {segment_bytes}, but must be from 65536"
         ):
             SegmentManager(Path("x"), segment_bytes=segment_bytes)
     with pytest.raises(ValueError, match="tail_bytes_max is -1"):

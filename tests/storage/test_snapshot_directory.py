@@ -213,7 +213,7 @@ def test_links_are_refused(tmp_path: Path, depth: str) -> None:
     path = {"group": info.path.parent, "snapshot": info.path, "file": info.path / "state"}[depth]
     path.rename(tmp_path / "elsewhere")
     path.symlink_to(tmp_path / "elsewhere")
-    with pytest.raises(DataDirectoryError, match="neither a directory nor an ordinary file"):
+    with pytest.raises(DataDirectoryError, match="neither a directory nor a regular file"):
         [*load_groups(REAL_FILE_SYSTEM, tmp_path / "snapshots", None)]
 
 

@@ -105,7 +105,7 @@ def test_missing_and_unknown_files_are_reported() -> None:
     files.rename(info.path / "state", info.path / "other")
     faults = verify_directory(files, info.path).faults
     assert [(damage.path.name, damage.reason) for damage in faults] == [
-        ("other", "the manifest knows no such file"),
+        ("other", "the manifest does not list this file"),
         ("state", "the file is missing"),
     ]
 

@@ -140,10 +140,10 @@ def test_receiver_tells_what_it_has_and_goes_on_after_a_broken_link() -> None:
 @pytest.mark.parametrize(
     ("name", "number", "data", "message"),
     [
-        ("state", 0, chunk_of("state", 0), r"chunk 0 of 'state' came, \('state', 1\) is due"),
-        ("state", 2, chunk_of("state", 2), "is due"),
-        ("extra.1", 0, chunk_of("extra.1", 0), "is due"),
-        ("../x", 1, b"", "is due"),
+        ("state", 0, chunk_of("state", 0), r"chunk 0 of 'state', expected \('state', 1\)"),
+        ("state", 2, chunk_of("state", 2), "received chunk"),
+        ("extra.1", 0, chunk_of("extra.1", 0), "received chunk"),
+        ("../x", 1, b"", "received chunk"),
         ("state", 1, chunk_of("state", 1)[:-1], "has 15 bytes, expected 16"),
         ("state", 1, chunk_of("state", 1) + b"x", "has 17 bytes, expected 16"),
         ("state", 1, b"", "has 0 bytes"),
@@ -160,10 +160,10 @@ def test_wrong_chunk_is_refused_and_the_right_one_may_follow(
     receiver.write_chunk("state", 0, chunk_of("state", 0))
     with pytest.raises(SnapshotRefused, match=message):
         receiver.write_chunk(name, number, data)
-    with pytest.raises(SnapshotRefused, match=r"not whole, \('state', 1\) is due"):
+    with pytest.raises(SnapshotRefused, match=r"incomplete, expected \('state', 1\)"):
         receiver.finish()
     receive_chunks(receiver, contents(10))
-    with pytest.raises(SnapshotRefused, match="None is due"):
+    with pytest.raises(SnapshotRefused, match="expected None"):
         receiver.write_chunk("extra.1", 1, b"")
     assert read_all(files, receiver.finish()) == contents(10)
 
@@ -174,7 +174,7 @@ def test_manifest_that_contradicts_itself_publishes_nothing() -> None:
     wrong = replace(manifest, files=(state._replace(checksum=state.checksum ^ 1), extra))
     files = FakeFileSystem()
     receiver = receiver_on(files, wrong)
-    with pytest.raises(SnapshotFailed, match="state is not what the manifest says"):
+    with pytest.raises(SnapshotFailed, match="state does not match the manifest"):
         receive_chunks(receiver, contents(10))
     assert names(files) == []
     with pytest.raises(SnapshotRefused, match="is not valid"):
@@ -247,7 +247,7 @@ def test_nothing_is_written_or_published_before_the_draft_was_looked_at() -> Non
         lambda: receiver.write_chunk("state", 0, chunk_of("state", 0)),
         receiver.finish,
     ):
-        with pytest.raises(SnapshotRefused, match="has not been looked at"):
+        with pytest.raises(SnapshotRefused, match="have not been checked"):
             action()
     assert receiver.recover(CHUNK_BYTES)
 
@@ -321,7 +321,7 @@ def test_any_failure_to_recover_ends_the_draft(method: str, count: int, error: i
             receiver.recover(1000)
         assert caught.value.is_disk_full == (error != errno.EIO)
         assert names(files) == []
-        with pytest.raises(SnapshotRefused, match="is over"):
+        with pytest.raises(SnapshotRefused, match="is closed"):
             receiver.recover(1000)
 
 

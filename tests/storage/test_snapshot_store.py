@@ -208,7 +208,7 @@ def test_group_is_not_removed_under_a_writer() -> None:
 def test_older_or_equal_snapshot_is_not_taken() -> None:
     _, store = store_with(10)
     for index in (9, 10):
-        with pytest.raises(SnapshotRefused, match=f"one of index {index} is of no use"):
+        with pytest.raises(SnapshotRefused, match=f"one of index {index} is obsolete"):
             store.begin(GROUP, index, 3, MEMBERSHIP, 4)
 
 
@@ -311,7 +311,7 @@ def test_receiving_what_is_there_returns_it() -> None:
     _, store = store_with(10)
     receive(store, 20)
     assert store.receive(manifest_of(20)) == store.newest(GROUP)
-    with pytest.raises(SnapshotRefused, match="one of index 10 and term 3 is of no use"):
+    with pytest.raises(SnapshotRefused, match="one of index 10 and term 3 is obsolete"):
         store.receive(manifest_of(10))
     assert indexes(store) == [10, 20]
 
@@ -374,7 +374,7 @@ def test_what_is_in_the_place_and_not_listed_is_moved_aside() -> None:
         take(store, 20)
     assert indexes(store) == [10]
     take(store, 20)
-    assert [damaged.damage.reason for damaged in store.damaged] == ["a sound one came in its place"]
+    assert [damaged.damage.reason for damaged in store.damaged] == ["a valid snapshot replaced it"]
     store.retire(GROUP).run()
     assert store.damaged == []
 

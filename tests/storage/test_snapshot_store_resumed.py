@@ -97,7 +97,7 @@ def test_another_offer_gets_a_draft_of_its_own_and_the_kept_one_goes(
 
 def test_an_offer_that_is_refused_leaves_what_is_kept() -> None:
     _, store = restarted_after(2)
-    with pytest.raises(SnapshotRefused, match="of no use"):
+    with pytest.raises(SnapshotRefused, match="obsolete"):
         store.receive(manifest_of(5))
     assert store.kept() == [manifest_of(20)]
 

@@ -180,10 +180,10 @@ def test_check_by_path_of_something_else_says_so() -> None:
     files.make_directory(draft)
     write_manifest(files, draft, info.manifest)
     for path in (draft, draft / "manifest"):
-        with pytest.raises(SnapshotRefused, match="holds a part of a snapshot"):
+        with pytest.raises(SnapshotRefused, match="holds an incomplete snapshot"):
             verify_path(path, files=files)
     files.rename(info.path / "state", info.path / "other")
-    with pytest.raises(SnapshotRefused, match="knows no file other"):
+    with pytest.raises(SnapshotRefused, match="does not list other"):
         verify_path(info.path / "other", files=files)
     files.fail("status", 1, errno.EIO)
     with pytest.raises(StorageError, match="cannot read"):

@@ -126,7 +126,7 @@ def test_any_failure_ends_the_draft_and_leaves_nothing_behind(
         else:
             assert names(files) == []
         assert len(files.calls("open")) == len(files.calls("close")) + (method == "open")
-        with pytest.raises(SnapshotRefused, match="is over"):
+        with pytest.raises(SnapshotRefused, match="is closed"):
             writer.finish()
 
 
@@ -150,7 +150,7 @@ def test_aborted_draft_is_gone_and_refuses_everything() -> None:
     writer.abort()
     assert names(files) == []
     for action in (writer.finish, lambda: writer.write("state", b"x")):
-        with pytest.raises(SnapshotRefused, match="is over"):
+        with pytest.raises(SnapshotRefused, match="is closed"):
             action()
     assert len(files.calls("open")) == len(files.calls("close"))
 
@@ -181,6 +181,6 @@ def test_what_stands_in_the_place_is_moved_aside_or_is_an_error() -> None:
     assert files.contents(files.base / "group/displaced/state") == b"old"
     manifest = replace(manifest_of(), files=())
     third = SnapshotWriter(files, paths_in(files.base, None), manifest, CHUNK_BYTES)
-    with pytest.raises(SnapshotFailed, match="something already"):
+    with pytest.raises(SnapshotFailed, match="already exists"):
         third.finish()
     assert "temporary" not in names(files)

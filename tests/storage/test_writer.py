@@ -334,7 +334,7 @@ def test_roll_without_room_changes_nothing_and_can_be_done_again(method: str, nu
     writer.start(1)
     writer.write(buffer_of(b"one"), 4096)
     files.fail(method, 2 if method == "sync_data" else 1, number)
-    with pytest.raises(DiskFull, match="no room for another segment in /disk"):
+    with pytest.raises(DiskFull, match="no space for another segment in /disk"):
         writer.roll(2, SECOND, None)
     assert writer.poison is None
     assert not [name for name in files.names(files.base) if name.endswith(".tmp")]

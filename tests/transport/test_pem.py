@@ -14,13 +14,13 @@ GOOD = b"of our authority\n-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICA
         (b"\x30\x82\x01\x00\x00", "is binary (DER or PKCS #12): convert it to PEM with openssl"),
         (
             GOOD.replace(b"\n", b"\r"),
-            "has lines that end in CR alone: save it with line ends of Unix (LF)",
+            "has lines that end in CR alone: save it with Unix line endings (LF)",
         ),
         (b"", "has no line that begins with -----BEGIN"),
         (GOOD.replace(b"--B", b"-- B"), "has no line that begins with -----BEGIN"),
         (
             GOOD.replace(b"-----B", b"  -----B"),
-            "has something in front of -----BEGIN: it must be at the start of its line",
+            "has text before -----BEGIN, which must start its line",
         ),
     ],
 )

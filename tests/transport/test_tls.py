@@ -368,7 +368,7 @@ def encrypt_key(authority: Authority, files: TlsFiles) -> None:
 
 
 SPOILS = [
-    (spoil_key_mode, r"^peer.tls_key = .*node-1.key: others than its owner .* \(mode 0640\)"),
+    (spoil_key_mode, r"^peer.tls_key = .*node-1.key: is accessible to other users \(mode 0640\)"),
     (remove_ca, r"^peer.tls_ca = .*ca.pem: cannot be read: No such file or directory$"),
     (empty_ca, r"^peer.tls_ca = .*ca.pem: it holds no certificate"),
     (other_ca, r"^peer.tls_certificate = .*: other nodes would refuse it, .*issuer|signature"),

@@ -30,7 +30,7 @@ def test_what_is_there_stays_and_the_exit_code_says_so(tmp_path: Path) -> None:
     assert rafterd("authority", tmp_path).exit_code == 0
     result = rafterd("authority", tmp_path)
     assert result.exit_code == 1
-    assert result.stderr == f"rafterd: {tmp_path}/ca.key: is there already, and stays as it is\n"
+    assert result.stderr == f"rafterd: {tmp_path}/ca.key: already exists and was not overwritten\n"
 
 
 @pytest.mark.parametrize(

@@ -58,14 +58,14 @@ def test_nothing_is_ever_overwritten(directory: Path) -> None:
     authority = open_authority(directory)
     authority.issue_node("node-1", [], 10)
     before = {path.name: path.read_bytes() for path in directory.iterdir()}
-    with pytest.raises(CertificateError, match=r"node-1\.key: is there already"):
+    with pytest.raises(CertificateError, match=r"node-1\.key: already exists"):
         authority.issue_node("node-1", [], 10)
-    with pytest.raises(CertificateError, match=r"ca\.key: is there already"):
+    with pytest.raises(CertificateError, match=r"ca\.key: already exists"):
         make_authority(directory, "test", 10)
     # And a key that was written before the certificate could not be is gone again.
     (directory / "node-2.crt").touch()
     before["node-2.crt"] = b""
-    with pytest.raises(CertificateError, match=r"node-2\.crt: is there already"):
+    with pytest.raises(CertificateError, match=r"node-2\.crt: already exists"):
         authority.issue_node("node-2", [], 10)
     assert {path.name: path.read_bytes() for path in directory.iterdir()} == before
 
@@ -139,5 +139,5 @@ def test_an_authority_that_an_editor_saved_otherwise_is_told_from_a_damaged_one(
 
 def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    with pytest.raises(CertificateError, match="cannot be made"):
+    with pytest.raises(CertificateError, match="cannot be created"):
         make_authority(tmp_path / "file" / "tls", "x", 1)

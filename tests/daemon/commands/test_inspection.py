@@ -96,7 +96,7 @@ def test_wrong_path_is_no_damage(tmp_path: Path, command: tuple[str, str]) -> No
 def test_directory_of_something_else_is_refused(tmp_path: Path) -> None:
     result = run("wal", "verify", tmp_path)
     assert result.exit_code == 2
-    assert "is neither a node's data directory, nor a shard's" in result.stderr
+    assert "is not a data, shard or log directory" in result.stderr
 
 
 def test_dump_needs_the_identity_and_a_shard_does_not(node: Path) -> None:

@@ -90,7 +90,7 @@ def test_verify_prints_notes_and_is_content(log: Path) -> None:
     (log / "wal" / "lost+found").mkdir()
     result = run("wal", "verify", log)
     assert result.exit_code == 0
-    assert f"note: {log / 'wal' / 'lost+found'} is no part of the log\n" in result.stdout
+    assert f"note: {log / 'wal' / 'lost+found'} is not part of the log\n" in result.stdout
 
 
 # ---- wal dump --------------------------------------------------------------------------------
@@ -144,7 +144,7 @@ def test_dump_can_be_of_one_group_and_one_segment(log: Path) -> None:
     assert " segment=1 " in records[0]
     assert " group=2 " in records[0]
     assert result.stdout.count("\nsegment ") == 1
-    assert "segment 9 is not there\n" in run("wal", "dump", "--segment", 9, log).stdout
+    assert "segment 9 does not exist\n" in run("wal", "dump", "--segment", 9, log).stdout
 
 
 def test_dump_shows_entries_and_no_more_of_a_payload_than_fits_a_line(log: Path) -> None:

@@ -27,7 +27,7 @@ def test_a_token_is_read_as_it_was_made() -> None:
     "text", [TOKEN.text()[:-1], TOKEN.text()[1:], "x" + TOKEN.text()[1:], "ä", "AAAA", "=" * 9]
 )
 def test_a_mistyped_token_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match=r"characters that no token has|missing or mistyped"):
+    with pytest.raises(ValueError, match=r"invalid or missing characters|missing or mistyped"):
         read_token(text)
 
 

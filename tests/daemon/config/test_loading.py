@@ -185,7 +185,7 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
     (tmp_path / "binary").write_bytes(b"\xff\xfe")
     assert ":1: cannot be read: the byte 0xff is not UTF-8" in problems_of(tmp_path / "binary")[0]
     (tmp_path / "huge").write_bytes(b"#" * ((1 << 20) + 1))
-    assert "not a configuration" in problems_of(tmp_path / "huge")[0]
+    assert "the limit for a configuration" in problems_of(tmp_path / "huge")[0]
 
 
 def test_a_file_is_read_as_editors_save_it_or_the_cause_is_named(write: Write) -> None:

@@ -41,7 +41,7 @@ def test_a_file_that_others_can_read_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "password"
     path.write_text("x")
     path.chmod(0o644)
-    with pytest.raises(PasswordError, match="others than its owner may read it"):
+    with pytest.raises(PasswordError, match="is accessible to other users"):
         with_password(config_with(path))
 
 

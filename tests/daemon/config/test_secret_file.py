@@ -18,7 +18,7 @@ def test_an_error_says_what_cannot_be_used_and_nothing_of_it(tmp_path: Path) -> 
     path = tmp_path / "secret"
     path.write_text("hidden")
     path.chmod(0o640)
-    with pytest.raises(SecretFileError, match="the file: others than its owner") as caught:
+    with pytest.raises(SecretFileError, match="the file: is accessible to other users") as caught:
         read_secret_file(str(path), "the file", 100)
     assert "hidden" not in str(caught.value)
 

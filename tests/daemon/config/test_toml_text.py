@@ -25,13 +25,13 @@ def test_windows_line_ends_and_text_of_any_language_are_toml() -> None:
         ("[client]", "\u200b[client]", 1, "zero width space"),
         ('"127', "“127", 2, "a typographic quotation mark"),
         ('79"', "79”", 2, "a typographic quotation mark"),
-        ("[client]", "```toml\n[client]", 1, "marks a block of code"),
-        ("true\n", "true\n```\n", 4, "marks a block of code"),
+        ("[client]", "```toml\n[client]", 1, "is a Markdown code fence"),
+        ("true\n", "true\n```\n", 4, "is a Markdown code fence"),
         ('"', "", 2, "needs quotes around it"),
-        ("true", "True", 3, "written in small letters"),
+        ("true", "True", 3, "must be lowercase"),
         ("insecure =", "insecure:", 3, "joined by '='"),
         ("\n", "\r", 1, "a control character (U+000D)"),
-        (GOOD, "# für n1\r" + GOOD.replace("\n", "\r"), 1, "save it with line ends of Unix"),
+        (GOOD, "# für n1\r" + GOOD.replace("\n", "\r"), 1, "save it with Unix line endings"),
     ],
 )
 def test_what_people_type_and_paste_is_named_with_its_line(

@@ -44,7 +44,7 @@ def test_a_list_that_cannot_be_used_is_refused_with_its_path(
 
 def test_others_may_not_read_it(path: Path) -> None:
     path.chmod(0o644)
-    with pytest.raises(UsersError, match="others than its owner"):
+    with pytest.raises(UsersError, match="is accessible to other users"):
         read_users(config_with(path))
 
 

@@ -22,7 +22,9 @@ def warnings_with(settings: dict[str, str]) -> list[str]:
 @pytest.mark.parametrize("settings", [OPEN, OPEN | TLS])
 def test_a_port_that_nothing_guards_is_warned_of(settings: dict[str, str]) -> None:
     (warning,) = warnings_with(settings)
-    assert warning.startswith("client.listen is 0.0.0.0:7379: who reaches this port can read and")
+    assert warning.startswith(
+        "client.listen is 0.0.0.0:7379: anyone who reaches this port can read and"
+    )
 
 
 @pytest.mark.parametrize(
@@ -43,7 +45,7 @@ def test_loopback_a_password_and_certificates_of_clients_are_enough(
 def test_a_password_does_not_guard_the_ports_of_peers() -> None:
     peers = {"peer.listen": "0.0.0.0:17379", "peer.insecure": "true"}
     (warning,) = warnings_with(peers | {"client.requirepass": "x"})
-    assert warning.startswith("peer.listen is 0.0.0.0:17379: who reaches this port needs no")
+    assert warning.startswith("peer.listen is 0.0.0.0:17379: anyone who reaches this port needs no")
     assert warnings_with(peers) == []
 
 

@@ -65,7 +65,7 @@ def test_a_dry_run_tells_of_each_group_and_changes_nothing(bench: Bench) -> None
     assert result.exit_code == 0, result.output
     rows = [line.split() for line in result.stdout.splitlines()]
     assert ["1", "4", "7", "5", "2"] in rows
-    assert "The other nodes are given up with their data: 2, 3." in result.stdout
+    assert "These nodes and their data are abandoned: 2, 3." in result.stdout
     assert bench.layouts() == ["shards-00001"]
 
 
@@ -99,7 +99,7 @@ def test_groups_that_are_not_here_are_named_and_need_a_word_of_their_own(tmp_pat
     assert result.exit_code == 1
     assert ["2", "-", "-", "-", "-"] in [line.split() for line in result.stdout.splitlines()]
     assert "Group 2 (slots 5461 to 10921) has no data here, and begins empty." in result.stdout
-    assert "nothing was changed; --force goes on all the same" in result.stderr
+    assert "nothing was changed; use --force to proceed anyway" in result.stderr
     assert bench.run(answers="n\n").exit_code == 1
     assert bench.layouts() == ["shards-00001"]
     assert bench.run(answers="y\ny\n").exit_code == 0

@@ -183,7 +183,7 @@ def test_a_node_that_always_was_alone_goes_on_without_what_is_damaged(tmp_path: 
 def test_a_directory_without_data_is_refused_and_not_made(tmp_path: Path) -> None:
     config = make_config(tmp_path / "none")
     with (
-        pytest.raises(DataDirectoryError, match="none has no data of a node"),
+        pytest.raises(DataDirectoryError, match="none contains no node data"),
         open_recovery(config, tmp_path / "none", NOW),
     ):
         pass

@@ -72,6 +72,6 @@ def test_a_shard_waits_for_disk_space_with_a_heartbeat_and_logs_the_reason_once(
     assert words[Counter.WAL_IS_DISK_FULL] == 1
     (text,) = caplog.messages
     assert text == (
-        'disk is full effect="the shard starts when there is room" error="no room to write"'
+        'disk is full effect="the shard starts when space is freed" error="no room to write"'
     )
     assert not list(tmp_path.rglob("room.tmp"))

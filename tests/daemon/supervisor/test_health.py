@@ -97,5 +97,5 @@ def test_verbose_lists_every_check_and_exclude_leaves_one_out() -> None:
 def test_a_node_that_was_removed_is_never_ready(shared: SharedState) -> None:
     shared.set_removed()
     assert problems(ready(shared)) == {
-        "node": "it was removed from the cluster: stop it, its data are not needed any more"
+        "node": "it was removed from the cluster: stop it, its data is no longer needed"
     }

@@ -24,19 +24,24 @@ def config_of(path: Path, **changes: str) -> Config:
     [
         (
             {"node__id": "2", "peer__listen": "127.0.0.1:17479"},
-            ["node.id is 2, but the data in {} were made with 1"],
+            ["node.id is 2, but the data in {} was created with 1"],
         ),
-        ({"cluster__groups": "9"}, ["cluster.groups is 9, but the data in {} were made with 8"]),
+        ({"cluster__groups": "9"}, ["cluster.groups is 9, but the data in {} was created with 8"]),
         (
             {"cluster__name": "shop", "cluster__replication": "1"},
             [
-                'cluster.name is "shop", but the data in {} were made with "rafter"',
-                "cluster.replication is 1, but the data in {} were made with 2",
+                'cluster.name is "shop", but the data in {} was created with "rafter"',
+                "cluster.replication is 1, but the data in {} was created with 2",
             ],
         ),
         (
             {"cluster__initial": f"{INITIAL},3@127.0.0.1:17579"},
-            ["cluster.initial has the node ids 1, 2, 3, but the data in {} were made with others"],
+            [
+                (
+                    "cluster.initial has the node ids 1, 2, 3, but "
+                    "the data in {} was created with others"
+                )
+            ],
         ),
     ],
 )

@@ -53,7 +53,7 @@ def test_connections_that_linger_do_not_refuse_the_next_start() -> None:
 
 
 def test_an_address_of_another_machine_is_named() -> None:
-    with pytest.raises(PortError, match="not one of this machine"):
+    with pytest.raises(PortError, match="does not belong to this machine"):
         open_listener(port(7379, "192.0.2.1"))
 
 

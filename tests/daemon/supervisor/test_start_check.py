@@ -69,7 +69,7 @@ def test_a_missing_authority_is_found(tmp_path: Path, tls: Path) -> None:
     problems, _ = found_in(tmp_path, **peer_files(tls) | {"peer__tls_ca": "none.crt"})
     assert problems == [
         "peer.tls_ca = none.crt: cannot be read: No such file or directory",
-        f"names without a / in front are looked up in {Path.cwd()}",
+        f"relative paths are resolved in {Path.cwd()}",
     ]
 
 
@@ -90,8 +90,8 @@ def test_a_data_directory_that_others_can_change_is_found_and_stays_as_it_is(
     data.chmod(0o1777)
     (problem,) = found_in(tmp_path).problems
     assert problem == (
-        f"{data} has mode 1777: others could replace what is in it; "
-        f"name a directory of its own, such as {data}/rafterd"
+        f"{data} has mode 1777: other users could replace its contents; "
+        f"use a dedicated directory, such as {data}/rafterd"
     )
     assert data.stat().st_mode & 0o7777 == 0o1777
     assert [below.name for below in data.iterdir()] == ["somebody"]
@@ -125,7 +125,7 @@ def test_a_disk_without_room_for_new_logs_is_told(
     problems, (warning,) = found_in(tmp_path, storage__segment_bytes=128 << 20)
     assert problems == []
     assert warning == (
-        f"node.data_dir = {tmp_path}/data: the next start makes new logs, which take at least "
+        f"node.data_dir = {tmp_path}/data: the next start creates new logs, which need at least "
         f"{128 << 20} bytes, and {100 << 20} are free"
     )
 
@@ -146,7 +146,7 @@ def test_a_credential_that_systemd_makes_at_the_start_is_not_missed(tmp_path: Pa
     name = "/run/credentials/rafterd.service/password"
     assert not os.path.exists(name)
     assert found_in(tmp_path, client__requirepass_file=name) == Findings(
-        [], [f"client.requirepass_file = {name}: is there when the service runs"]
+        [], [f"client.requirepass_file = {name}: exists only while the service runs"]
     )
 
 
@@ -155,4 +155,4 @@ def test_root_accepts_a_key_for_the_group_of_a_service(tmp_path: Path, tls: Path
     (tls / "node-1.key").chmod(0o640)
     assert found_in(tmp_path, **peer_files(tls)).problems == []
     (tls / "node-1.key").chmod(0o644)
-    assert "others than its owner may read it" in found_in(tmp_path, **peer_files(tls)).problems[0]
+    assert "is accessible to other users" in found_in(tmp_path, **peer_files(tls)).problems[0]

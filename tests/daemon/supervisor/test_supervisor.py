@@ -426,7 +426,7 @@ def test_a_tls_file_that_cannot_be_used_is_refused_at_the_start(
     key.chmod(0o640)
     node = start_node("serve", client__tls_certificate=certificate, client__tls_key=key)
     assert node.wait() == 1
-    assert f"rafterd: client.tls_key = {key}: others than its owner may read it" in node.log()
+    assert f"rafterd: client.tls_key = {key}: is accessible to other users" in node.log()
 
 
 def test_health_and_metrics_of_a_serving_node(start_node: StartNode) -> None:

@@ -81,5 +81,5 @@ def test_moments_that_there_are_not_are_told(
 ) -> None:
     with pytest.raises(BackupError, match=r"the archive begins at 2023-11-14 22:13:20.002 UTC"):
         open_moment(opened(directory), 5)
-    with pytest.raises(BackupError, match="there is no archive"):
+    with pytest.raises(BackupError, match="the archive is missing"):
         open_moment(opened(tmp_path_factory.mktemp("empty")), None)

@@ -75,7 +75,7 @@ def test_the_kinds_of_files_are_not_taken_for_each_other() -> None:
         assert ArchiveReader(io.BytesIO(data), CopyHeader).header == COPY
     with pytest.raises(BackupError, match="malformed"):
         ArchiveReader(io.BytesIO(written(COPY)), PieceHeader)
-    with pytest.raises(BackupError, match="this is no archive of rafter"):
+    with pytest.raises(BackupError, match="not a rafter archive"):
         ArchiveReader(io.BytesIO(b"rafter backup\n..."), PieceHeader)
 
 

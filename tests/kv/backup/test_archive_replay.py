@@ -44,9 +44,9 @@ def rewrite(path: Path, **changes: object) -> None:
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"history": "other"}, "it is of another cluster than the copies before it"),
+        ({"history": "other"}, "it belongs to a different cluster"),
         ({"groups": 3}, "there are 2 of 3 copies"),
-        ({"mark": b"other"}, "the log of group 1 does not have the mark of the moment"),
+        ({"mark": b"other"}, "the log of group 1 lacks the barrier of the restore point"),
     ],
 )
 def test_a_piece_of_something_else_is_refused(

@@ -68,7 +68,7 @@ def test_entries_end_where_they_shall(cluster: LoggedCluster, source: ArchiveSou
 
 
 def test_a_leader_that_has_not_committed_so_far_is_waited_for(source: ArchiveSource) -> None:
-    with pytest.raises(Unavailable, match="the leader of group 1 does not know yet"):
+    with pytest.raises(Unavailable, match="the leader of group 1 does not know its commit index"):
         [*source.entries(1, Position(8, 1), 9)]
 
 

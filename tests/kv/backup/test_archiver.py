@@ -129,7 +129,7 @@ def test_logs_that_were_cut_too_early_make_full_copies_begin_anew(tmp_path: Path
             cluster.write(number, b"SPOP s")
         assert archiver.step() is not None
     assert len(told) == 1
-    assert "has cut the log of group 2" in told[0]
+    assert "log of group 2 was compacted" in told[0]
     assert len(opened(tmp_path).copies) == 2
     first, last = names_of_marks(cluster)[0], names_of_marks(cluster)[-1]
     assert restored(tmp_path) == cluster.expected(last)
@@ -151,7 +151,7 @@ def test_another_cluster_is_not_joined_to_the_one_before(
         with archiving(other, tmp_path, told) as archiver:
             archiver.step()
         (warning,) = told
-        assert warning.startswith("this is another cluster than before: full copies begin anew")
+        assert warning.startswith("the cluster has changed: starting a new full copy")
         newest_ms = opened(tmp_path).newest_piece_ms
         assert restored(tmp_path, newest_ms) == other.expected(names_of_marks(other)[-1])
     with pytest.raises(BackupError, match=r"restore points of 2 clusters .* choose one with --to"):

@@ -122,7 +122,7 @@ def test_images_are_counted_by_database_and_type() -> None:
 def test_an_image_that_is_not_whole_is_refused() -> None:
     machine = KeyValueMachine()
     chunks = b"".join(machine.save_snapshot(machine.prepare_image()))
-    with pytest.raises(BackupError, match="the image of a group cannot be read"):
+    with pytest.raises(BackupError, match="the snapshot data of a group cannot be read"):
         ImageCounts().take([chunks[:-1]])
-    with pytest.raises(BackupError, match="the image of a group cannot be read"):
+    with pytest.raises(BackupError, match="the snapshot data of a group cannot be read"):
         list(image_content([chunks[:-1]], 0))

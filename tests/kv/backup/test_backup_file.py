@@ -88,12 +88,12 @@ def test_every_changed_byte_is_found(at: int, change: int) -> None:
     with pytest.raises(BackupError):
         read(bytes(data))
     if at < len(MAGIC):
-        with pytest.raises(BackupError, match="no backup of rafter"):
+        with pytest.raises(BackupError, match="not a rafter backup"):
             list(find_damage(io.BytesIO(data)))
     else:
         first = next(iter(find_damage(io.BytesIO(data))))
         assert first.begin <= at
-        assert at < first.end or "cut short" in first.reason or "match" in first.reason
+        assert at < first.end or "truncated" in first.reason or "match" in first.reason
 
 
 @given(st.integers(0, len(written()) - 1))
@@ -125,13 +125,13 @@ def test_where_blocks_cannot_be_found_any_more_the_rest_is_given_up() -> None:
     damages = list(find_damage(io.BytesIO(data)))
     assert len(damages) == 2
     assert damages[1].end == len(data)
-    assert damages[1].reason == "nothing in there can be read any more"
+    assert damages[1].reason == "this range is unreadable"
 
 
 def test_blocks_cannot_be_swapped_or_followed_by_others() -> None:
     one, other = written(images={1: [b"a"]}), written(images={1: [b"b"]})
     assert len(one) == len(other)
-    with pytest.raises(BackupError, match="something follows its end"):
+    with pytest.raises(BackupError, match="unexpected data after its end"):
         read(one + one[len(MAGIC) :])
     begin = one.index(bytes((Kind.PART, 1, 0, 0, 0)))
     end = one.index(bytes((Kind.END, 0, 0, 0, 0)))

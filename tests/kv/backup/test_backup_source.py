@@ -163,7 +163,7 @@ def test_a_lost_image_ends_the_backup(server: ClusterServer, source: BackupSourc
     chunks = source.chunks(1)
     assert next(chunks)
     del server.kept[1]
-    with pytest.raises(Unavailable, match="node 2 has lost its image of group 1"):
+    with pytest.raises(Unavailable, match="node 2 has lost its snapshot of group 1"):
         list(chunks)
 
 

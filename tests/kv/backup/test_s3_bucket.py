@@ -167,7 +167,7 @@ def test_a_download_that_can_never_go_on_or_has_changed_ends_with_an_error(
         assert read.read(1) == b"\0"
         put(store, "file")
         read.seek(2 << 20)
-        with pytest.raises(OSError, match="another object has taken its place"):
+        with pytest.raises(OSError, match="the object was replaced"):
             read.read(1)
 
 
@@ -183,14 +183,14 @@ def test_backups_are_taken_kept_verified_and_read_back(server: ClusterServer, po
         newest = "rafter-20231114T221320Z.backup"
         assert [found.name for found in store.names()] == ["mine", names[1], newest]
     verified = cli(server, "backup", "verify", f"{FOLDER}/{newest}", port=port)
-    assert verified.stdout.startswith(b"sound: 24 keys of 2023-11-14 22:13:20 UTC (db0: 12, ")
+    assert verified.stdout.startswith(b"valid: 24 keys as of 2023-11-14 22:13:20 UTC (db0: 12, ")
 
 
 @pytest.mark.parametrize(
     ("bucket", "key", "reason"),
     [
         (BUCKET, ("AKIDNOBODY", OWNER[1]), "{host} does not know the access key"),
-        (BUCKET, (OWNER[0], "wrong"), "{host} knows the access key, but with another secret key"),
+        (BUCKET, (OWNER[0], "wrong"), "{host} rejects the secret key for this access key"),
         (BUCKET, None, "there are no credentials for {host}: set AWS_ACCESS_KEY_ID and "),
     ],
 )
@@ -229,7 +229,7 @@ class _WithoutBuckets(BaseHTTPRequestHandler):
 
 
 def test_a_missing_bucket_is_named(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    reason = "there is no bucket nowhere at {}:{}: make it first"
+    reason = "there is no bucket nowhere at {}:{}: create it first"
     settle(monkeypatch, port)
     with pytest.raises(OSError, match=reason.format(HOST, port)):
         file_store("s3://nowhere/folder").names()
@@ -268,7 +268,7 @@ def test_a_server_that_is_away_and_an_address_that_is_none_are_told(
     with pytest.raises(OSError, match="cannot be reached, or does not answer"):
         file_store(FOLDER).names()
     monkeypatch.setenv("AWS_ENDPOINT_URL", f"{HOST}:9000")
-    with pytest.raises(OSError, match="AWS_ENDPOINT_URL is no URL"):
+    with pytest.raises(OSError, match="AWS_ENDPOINT_URL is not a URL"):
         file_store(FOLDER)
 
 

@@ -51,7 +51,7 @@ def test_parts_of_a_second_and_days_count() -> None:
     "text", ["", "yesterday", "14:30", "2026-13-01", "12", "1e9", "2026-12-20T25:00"]
 )
 def test_what_is_no_time_is_refused_with_examples(text: str) -> None:
-    with pytest.raises(click.BadParameter, match="is no time: write 2026-12-20T14:30:00"):
+    with pytest.raises(click.BadParameter, match="is not a valid time: use 2026-12-20T14:30:00"):
         Moment().convert(text, None, None)
 
 

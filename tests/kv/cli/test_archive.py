@@ -69,7 +69,7 @@ def test_a_service_goes_on_after_faults_and_after_it_was_killed(
         cluster.refusals = [b"-ERR the log cannot be read\r\n"]
         cluster.write(1, b"RPUSH a 1")
         wait_for(lambda: archived(2 * number), "it is archived after a fault")  # noqa: B023
-        wait_for(lambda: b"archived again" in errors.read_bytes(), "it says so")
+        wait_for(lambda: b"archiving resumed" in errors.read_bytes(), "it says so")
         assert b"the log cannot be read; trying again" in errors.read_bytes()
         process.kill()
         process.wait()

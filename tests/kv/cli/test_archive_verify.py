@@ -31,7 +31,7 @@ def test_the_moments_of_a_sound_archive_are_listed(directory: Path) -> None:
     done = run(NOWHERE, "backup", "verify", str(directory))
     assert (done.returncode, done.stderr) == (0, b"")
     assert done.stdout == (
-        b"2023-11-14 22:13:22.002 UTC to 2023-11-14 22:13:26.006 UTC: 3 moments, "
+        b"2023-11-14 22:13:22.002 UTC to 2023-11-14 22:13:26.006 UTC: 3 restore points, "
         b"2.0 s apart at most\n"
     )
     record = json.loads(run(NOWHERE, "backup", "verify", str(directory), "-o", "json").stdout)
@@ -45,10 +45,10 @@ def test_damage_is_told_with_the_moments_that_it_costs(directory: Path) -> None:
     done = run(NOWHERE, "backup", "verify", str(directory))
     assert done.returncode == 1
     first, last = done.stdout.splitlines()
-    assert first == b"2023-11-14 22:13:22.002 UTC: 1 moment"
-    assert b"2 moments lost: something that leads there is damaged or missing" in last
+    assert first == b"2023-11-14 22:13:22.002 UTC: 1 restore point"
+    assert b"2 restore points lost: a required file is damaged or missing" in last
     assert f"{name}: bytes ".encode() in done.stderr
-    assert done.stderr.endswith(b"damaged in 1 files; 2 of 3 moments cannot be restored\n")
+    assert done.stderr.endswith(b"has 1 damaged files; 2 of 3 restore points are lost\n")
     refused = run(NOWHERE, "restore", str(directory))
     assert refused.returncode == 1
     assert b"does not match its checksum; see rafter-cli backup verify " in refused.stderr
@@ -56,12 +56,12 @@ def test_damage_is_told_with_the_moments_that_it_costs(directory: Path) -> None:
 
 def test_a_folder_without_an_archive_and_a_file_with_a_time_are_refused(tmp_path: Path) -> None:
     done = run(NOWHERE, "backup", "verify", str(tmp_path))
-    assert done.stderr.endswith(b"has no archive, or none that has come to its first moment\n")
+    assert done.stderr.endswith(b"the archive is missing or its first copy is incomplete\n")
     file = tmp_path / "file"
     file.touch()
     refused = run(NOWHERE, "restore", str(file), "--to", "2026-12-20T14:30")
     assert refused.returncode == 2
-    assert b"--to is for the folder of an archive" in refused.stderr
+    assert b"--to requires an archive" in refused.stderr
 
 
 def test_a_flush_is_listed_once_with_the_time_that_undoes_it(

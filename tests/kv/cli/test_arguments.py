@@ -35,7 +35,7 @@ def test_options_keep_their_values() -> None:
 
 
 def test_text_that_looks_like_an_option_goes_behind_two_dashes() -> None:
-    assert "text that begins with '-' goes behind '--'" in result_of("k", "--hello")
+    assert "put '--' before arguments that start with '-'" in result_of("k", "--hello")
     assert result_of("-x", "--", "k", "--hello", "-x") == repr(
         (("k", "--hello", "-x"), True, None, None)
     )

@@ -35,12 +35,12 @@ def test_a_backup_is_taken_verified_and_replaced(server: ClusterServer, tmp_path
     path.write_bytes(b"an older one")
     done = run(server, "backup", str(path))
     assert done.returncode == 0, done.stderr
-    assert done.stdout.startswith(b"24 keys of 2023-11-14 22:13:20 UTC in ")
+    assert done.stdout.startswith(b"24 keys as of 2023-11-14 22:13:20 UTC in ")
     assert os.listdir(tmp_path) == ["backup"]
     assert path.stat().st_mode & 0o777 == 0o600
     piped = run(server, "backup", "-")
     assert piped.stdout == path.read_bytes()
-    assert piped.stderr.startswith(b"24 keys of ")
+    assert piped.stderr.startswith(b"24 keys as of ")
     verified = run("127.0.0.1:1", "backup", "verify", str(path), "-o", "json")
     assert json.loads(verified.stdout) == {
         "moment_ms": 1_700_000_000_123,
@@ -53,7 +53,7 @@ def test_a_backup_is_taken_verified_and_replaced(server: ClusterServer, tmp_path
         "libraries": 1,
     }
     from_pipe = run("127.0.0.1:1", "backup", "verify", "-", stdin=piped.stdout)
-    assert from_pipe.stdout.startswith(b"sound: 24 keys of 2023-11-14 22:13:20 UTC (db0: 12, ")
+    assert from_pipe.stdout.startswith(b"valid: 24 keys as of 2023-11-14 22:13:20 UTC (db0: 12, ")
 
 
 def test_a_backup_that_fails_leaves_what_was_there(server: ClusterServer, tmp_path: Path) -> None:
@@ -62,7 +62,7 @@ def test_a_backup_that_fails_leaves_what_was_there(server: ClusterServer, tmp_pa
     server.images = {1: server.images[1], 2: server.images[2][:-1]}
     done = run(server, "backup", str(path))
     assert done.returncode == 1
-    assert done.stderr.startswith(b"Error: the image of a group cannot be read: frame")
+    assert done.stderr.startswith(b"Error: the snapshot data of a group cannot be read: frame")
     assert path.read_bytes() == b"an older one"
     assert os.listdir(tmp_path) == ["backup"]
 
@@ -98,7 +98,7 @@ def test_places_that_cannot_be_written_are_told(server: ClusterServer, tmp_path:
     assert done.stderr.endswith(b"cannot be written: No such file or directory\n")
     code, output = run_on_terminal(server, "backup", "-")
     assert code == 2
-    assert "a backup is not for a terminal" in output
+    assert "cannot write a backup to a terminal" in output
 
 
 def test_damage_is_named_with_its_place(server: ClusterServer, tmp_path: Path) -> None:
@@ -111,15 +111,15 @@ def test_damage_is_named_with_its_place(server: ClusterServer, tmp_path: Path) -
     assert done.returncode == 1
     first, second, third = done.stderr.decode().splitlines()
     assert "a block of group 1 does not match its checksum" in first
-    assert second.endswith(f"to {len(data) - 5:,}: a block is cut short")
+    assert second.endswith(f"to {len(data) - 5:,}: a block is truncated")
     assert third == f"Error: {path} is damaged in 2 places"
     path.write_bytes(b"REDIS0011")
     done = run(server, "backup", "verify", str(path))
-    assert b"this is no backup of rafter" in done.stderr
+    assert b"not a rafter backup" in done.stderr
 
 
 def test_without_a_file_or_with_a_wrong_option_the_use_is_shown(server: ClusterServer) -> None:
     for arguments in ((), ("--nope", "file"), ("a", "b")):
         done = run(server, "backup", *arguments)
         assert (done.returncode, server.commands) == (2, [])
-    assert b"Back up the whole cluster into FILE" in run(server, "backup", "--help").stdout
+    assert b"Write a consistent backup" in run(server, "backup", "--help").stdout

@@ -133,7 +133,7 @@ def test_values_that_begin_with_a_dash_are_stored(server: RespServer) -> None:
         assert server.values[b"k"] == value
     refused = run(server, "put", "k", "--hello")
     assert refused.returncode == 2
-    assert b"goes behind '--'" in refused.stderr
+    assert b"put '--' before" in refused.stderr
     assert run(server, "put", "k", "--", "--hello").returncode == 0
     assert server.values[b"k"] == b"--hello"
 
@@ -365,7 +365,7 @@ def test_an_error_of_the_server_exits_1_on_one_printable_line(server: RespServer
     [
         (["get"], b"Missing argument 'KEY'"),
         (["put", "k"], b"Missing argument 'VALUE'"),
-        (["put", "k", "v", "--nx", "--xx"], b"exclude each other"),
+        (["put", "k", "v", "--nx", "--xx"], b"mutually exclusive"),
         (["put", "k", "v", "-x"], b"leave VALUE out"),
         (["put", "k", "v", "--ttl", "0"], b"'0' is not a number of seconds"),
         (["put", "k", "v", "--ttl", "nan"], b"'nan' is not a number of seconds"),
@@ -414,4 +414,4 @@ def test_a_server_that_asks_for_a_password_is_explained(server: RespServer) -> N
     server.handlers[b"HELLO"] = lambda _arguments: b"-NOAUTH HELLO must be called with now\r\n"
     done = run(server, "get", "k")
     assert done.returncode == 1
-    assert done.stderr.startswith(b"Error: the server asks for a password: use RAFTERCLI_PASSWORD")
+    assert done.stderr.startswith(b"Error: authentication required: use RAFTERCLI_PASSWORD")

@@ -12,5 +12,5 @@ def test_a_failed_export_leaves_the_old_file(tmp_path: Path) -> None:
     with RespServer() as server:
         server.handlers[b"RAFTER.STATUS"] = lambda _: b"-NOPERM no\r\n"
         assert run(server, "export", str(path)).returncode == 1
-        assert "not for a terminal" in run_on_terminal(server, "export", "-")[1]
+        assert "RDB file to a terminal" in run_on_terminal(server, "export", "-")[1]
     assert [each.read_bytes() for each in tmp_path.iterdir()] == [b"old"]

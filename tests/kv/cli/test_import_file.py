@@ -104,7 +104,7 @@ def test_the_summary_names_what_was_left_out(server: RespServer, file: Path) -> 
     ]
     assert server.values == {b"a": b"1", b"b": b"2"}
     again = run(server, "import", str(file))
-    assert b"2 keys exist and stay as they are" in again.stderr
+    assert b"2 existing keys were kept" in again.stderr
 
 
 def test_standard_input_is_read_and_a_dry_run_changes_nothing(
@@ -170,7 +170,11 @@ def test_a_terminal_sees_a_bar_while_the_server_works(server: RespServer, file: 
 def test_what_cannot_be_read_is_told_in_one_line(server: RespServer, tmp_path: Path) -> None:
     text = tmp_path / "text"
     text.write_text("no dump")
-    for name, reason in ((text, b"no RDB file"), (tmp_path, b"directory"), ("none", b"not exist")):
+    for name, reason in (
+        (text, b"not an RDB file"),
+        (tmp_path, b"directory"),
+        ("none", b"not exist"),
+    ):
         done: subprocess.CompletedProcess[bytes] = run(server, "import", str(name))
         assert done.returncode in (1, 2)
         assert reason in done.stderr

@@ -50,7 +50,7 @@ def file(tmp_path: Path) -> Path:
 def test_an_empty_cluster_gets_all_that_has_not_expired(server: RespServer, file: Path) -> None:
     done = run(server, "restore", str(file))
     assert done.returncode == 0, done.stderr
-    assert done.stdout.startswith(b"2 keys of 2023-11-14 22:13:20 UTC restored in ")
+    assert done.stdout.startswith(b"2 keys as of 2023-11-14 22:13:20 UTC restored in ")
     assert done.stderr == b"1 keys have expired since the backup\n"
     assert server.values == {b"a": b"1", b"b": b"3"}
     assert server.names().count(b"SCRIPT") == 1, "the groups keep the same"
@@ -79,12 +79,12 @@ def test_a_damaged_file_is_refused_before_anything_is_written(
     file.write_bytes(data[:-1])
     done = run(server, "restore", str(file))
     assert done.returncode == 1
-    assert b"is cut short" in done.stderr
+    assert b"is truncated" in done.stderr
     assert server.commands == []
     # What comes through a pipe can be checked only as it comes.
     done = run(server, "restore", "-", stdin=data[:-1])
     assert done.returncode == 1
-    assert b"is cut short" in done.stderr
+    assert b"is truncated" in done.stderr
 
 
 def test_keys_that_are_refused_are_named(server: RespServer, file: Path) -> None:

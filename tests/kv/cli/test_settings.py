@@ -161,8 +161,8 @@ def test_a_server_without_tls_is_not_spoken_to_in_the_clear(authority: Authority
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [
-        (("--cert", "app.crt"), "--cert and --key belong together"),
-        (("--key", "app.key"), "--cert and --key belong together"),
+        (("--cert", "app.crt"), "--cert and --key must be used together"),
+        (("--key", "app.key"), "--cert and --key must be used together"),
         (("--cacert", "gone.pem"), "--cacert gone.pem: no such file"),
         (("--cacert", "."), "--cacert .: "),
         (("--cacert", "app.key"), "--cacert app.key: TLS: no certificate"),

@@ -100,7 +100,7 @@ def test_a_table_ends_with_what_is_to_be_done(monkeypatch: pytest.MonkeyPatch) -
     groups = [{"group": group, "replicas": replicas} for group in (1, 4)]
     status = parse_status({"shards": shards, "groups": groups})
     disk, map_log, log = printed(status, "table", monkeypatch).splitlines()[-3:]
-    assert disk == "Node 2: its disk is full. It refuses writes until there is room."
+    assert disk == "Node 2: its disk is full. It refuses writes until space is freed."
     assert map_log.startswith("Node 4: its log of group 0 is damaged. ")
     assert "rebuilt automatically" in map_log
     assert log.startswith("Node 3: its log of group 1, 4 is damaged. ")
@@ -122,7 +122,7 @@ def test_the_level_of_the_cluster_is_shown_with_the_nodes_that_keep_it_back(
     level, advice = printed(status, "table", monkeypatch).splitlines()[-2:]
     assert level == "Feature level of the cluster: 1"
     assert advice == (
-        "Commands that need feature level 2 are refused until every node is up and knows that "
+        "Commands that need feature level 2 are refused until every node is up and supports that "
         "level. Upgrade or start: node 2, 3, 4."
     )
     raised = parse_status({"nodes": nodes, "feature_level": 2})
@@ -155,5 +155,5 @@ def test_a_table_tells_where_keys_are_held(monkeypatch: pytest.MonkeyPatch) -> N
         for node, holding in ((1, 3), (2, 0))
     ]
     assert printed(parse_status({"shards": shards}), "table", monkeypatch).splitlines()[-1] == (
-        "Node 1, shard 0: transactions that hold keys: 3; batches that wait for them: 6."
+        "Node 1, shard 0: transactions holding locks: 3; batches waiting for locks: 6."
     )

@@ -439,7 +439,7 @@ def test_a_command_that_never_leaves_whole_was_not_executed(other: RespServer) -
     misbehave(other, b"HELLO", "stall", b"%0\r\n")
     with (
         Client([other.endpoint], timeout_seconds=1) as client,
-        pytest.raises(Unavailable, match="did not take the command in time"),
+        pytest.raises(Unavailable, match="sending the command timed out"),
     ):
         client.put("k", LARGER_THAN_SOCKET_BUFFERS)
 

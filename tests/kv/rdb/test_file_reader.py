@@ -135,7 +135,7 @@ def test_damage_is_told_with_its_place_and_key() -> None:
 
 def test_a_file_that_is_none_of_redis_is_told_apart() -> None:
     for data in (b"", b"REDIS", b"REDIS00x1", b"\x1f\x8b\x08\x00gzip here"):
-        with pytest.raises(RdbFileError, match="no RDB file"):
+        with pytest.raises(RdbFileError, match="not an RDB file"):
             read(data)
 
 
