@@ -1,0 +1,3 @@
+from tests.kv.cli.conftest import cluster
+
+__all__ = ["cluster"]
