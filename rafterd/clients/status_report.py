@@ -44,6 +44,8 @@ shard.
 _GROUP_FIELDS = (
     "group", "leader", "term", "commit", "applied", "last_index", "keys", "state",
 )  # fmt: skip
+_ACTIVITY_FIELDS = ("commands", "snapshot_percent", "migration_percent")
+"""Fields of a replica that nodes of earlier versions do not report."""
 
 _LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")
 
@@ -92,11 +94,12 @@ def local_report(shared: SharedState) -> list[Any]:
     # Word by word, since there may be thousands of groups. More may be created meanwhile.
     words = (
         GroupWord.ROUTE, GroupWord.COMMIT, GroupWord.APPLIED, GroupWord.LAST_INDEX, GroupWord.KEYS,
-        GroupWord.STATE, GroupWord.DATA_BYTES,
+        GroupWord.STATE, GroupWord.DATA_BYTES, GroupWord.COMMANDS_TOTAL,
+        GroupWord.SNAPSHOT_PERCENT, GroupWord.MIGRATION_PERCENT,
     )  # fmt: skip
     groups = [
-        [group, route >> TERM_BITS, route & TERM_MASK, *indexes, keys, state, data_bytes]
-        for group, (route, *indexes, keys, state, data_bytes) in enumerate(
+        [group, route >> TERM_BITS, route & TERM_MASK, commit, applied, last, keys, state, *more]
+        for group, (route, commit, applied, last, keys, state, *more) in enumerate(
             zip(*map(shared.of_groups, words), strict=False)
         )
         if state and group != SYSTEM_GROUP
@@ -223,7 +226,7 @@ def _group_rows(
     replicas: dict[int, dict[int, dict[str, int]]] = {}
     for node, report in reports.items():
         for row in report[2]:
-            fields = dict(zip((*_GROUP_FIELDS, "data_bytes"), row, strict=False))
+            fields = dict(zip((*_GROUP_FIELDS, "data_bytes", *_ACTIVITY_FIELDS), row, strict=False))
             replicas.setdefault(fields["group"], {})[node] = fields
             yield STEPS_OF_ROW
     moving = {item.group for item in places.unsettled}
@@ -300,6 +303,7 @@ def _group_row(
                 b"last_index": fields["last_index"],
                 b"keys": fields["keys"],
                 b"state": _name(GroupState, fields["state"]),
+                **{name.encode(): fields[name] for name in _ACTIVITY_FIELDS if name in fields},
             }
             for node, fields in sorted(replicas.items())
         ],

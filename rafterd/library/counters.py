@@ -138,6 +138,10 @@ class GroupWord(IntEnum):
     """Commands that this node has executed as the leader of the group."""
     WRITES_TOTAL = 42
     """Those of them that each replica has to execute."""
+    SNAPSHOT_PERCENT = 43
+    """1 to 99 while the replica receives a snapshot, 100 while it installs one, otherwise 0."""
+    MIGRATION_PERCENT = 44
+    """The progress of a slot migration, at the leader of its source; otherwise 0."""
 
 
 class ShardingWord(IntEnum):

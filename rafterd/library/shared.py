@@ -36,7 +36,7 @@ from rafterd.library.shared_status import SharedStatus
 from rafterd.library.shared_text import SharedText
 
 COUNTER_WORDS: Final = 128
-GROUP_WORDS: Final = 43
+GROUP_WORDS: Final = 45
 PEER_WORDS: Final = 8
 LOAD_WORDS: Final = 3
 NODES_MAX: Final = MEMBERS_MAX

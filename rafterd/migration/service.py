@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from rafter_kv.slot_table import MigrationReport
+from rafterd.library.counters import GroupWord
 from rafterd.migration.driver import Driver
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ class MigrationService:
         self._host = host
         self._report = report
         self._driver: Driver | None = None
+        self._source_words: memoryview
 
     def poll(self, migration: Migration | None) -> None:
         """Take the committed record of group 0. Call it several times a second."""
@@ -35,12 +37,15 @@ class MigrationService:
         service = self._host.services.get(migration.source)
         if self._driver is None and service is not None and service.is_settled:
             self._driver = Driver(self._host, migration)
+            self._source_words = service.replica.words
         if self._driver is not None:
             self._driver.poll(migration.is_cancelled)
+            self._source_words[GroupWord.MIGRATION_PERCENT] = self._driver.report.percent
             self._report(self._driver.report)
 
     def close(self) -> None:
         """Leave the migration to the next leader."""
         driver, self._driver = self._driver, None
         if driver is not None:
+            self._source_words[GroupWord.MIGRATION_PERCENT] = 0
             driver.close()

@@ -1,6 +1,7 @@
 """The status page in Chromium and the alerts in Prometheus, while nodes are killed."""
 
 import contextlib
+import copy
 import json
 import os
 import re
@@ -60,20 +61,54 @@ def _expect_alerts(address: str, *names: str) -> None:
     )
 
 
+def _render(url: str, directory: Path) -> str:
+    command = [
+        "chromium", "--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
+        "--disable-background-networking", "--disable-component-update", "--disable-sync",
+        f"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE {HOST}",
+        f"--user-data-dir={directory / 'browser'}", "--virtual-time-budget=20000", "--dump-dom",
+        *(["--no-sandbox"] if os.geteuid() == 0 else []), url,
+    ]  # fmt: skip
+    return subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout
+
+
+def _expect_load_and_progress(node: Node, directory: Path) -> None:
+    """Show the page two edited statuses of a node: no real migration waits for a browser."""
+
+    def complete_status() -> Any:
+        status = json.loads(node.http("/status.json")[1])
+        return status["cluster"] and not status["cluster"]["problems"] and status
+
+    first = wait_for(complete_status, "a status of all replicas")
+    second = copy.deepcopy(first)
+    cluster = second["cluster"]
+    cluster["time"] += 2
+    cluster["migration"] = {"source": 1, "target": 2}
+    source, moving, damaged = cluster["groups"]
+    source["replicas"][0]["commands"] += 2468
+    source["replicas"][0]["migration_percent"] += 37
+    source["replicas"][1]["snapshot_percent"] += 62
+    moving["moving"] = 1
+    moving["replicas"][2] |= {"commit": 4000, "applied": 1000}
+    damaged["replicas"][0]["state"] = "damaged"
+    script = f"{json.dumps([first, second])}.forEach(show);"
+    file = directory / "page.html"
+    file.write_text(node.http("/")[1].replace("\npoll();", script))
+    page = re.sub(r"<progress.*?</progress>", " ", _render(file.as_uri(), directory))
+    assert "<td>1,234</td>" in page
+    assert "from group 1 to group 2 37%" in page
+    assert "Group 1 on node 2: receiving a snapshot 62%" in page
+    assert "Group 2 on node 3: catching up with the log 25%" in page
+    assert "Group 3 on node 1: damaged, waiting for repair 0%" in page
+
+
 def _expect_page(node: Node, directory: Path, verdict: str, tolerance: int) -> str:
     def render() -> str | None:
         status = json.loads(node.http("/status.json")[1])["cluster"]
         if not status or status["tolerance"] != tolerance:
             return None
-        command = [
-            "chromium", "--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
-            "--disable-background-networking", "--disable-component-update", "--disable-sync",
-            f"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE {HOST}",
-            f"--user-data-dir={directory / 'browser'}", "--virtual-time-budget=20000", "--dump-dom",
-            *(["--no-sandbox"] if os.geteuid() == 0 else []), f"http://{HOST}:{node.http_port}/",
-        ]  # fmt: skip
-        page = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
-        return page.stdout if f">{verdict}</h1>" in page.stdout else None
+        page = _render(f"http://{HOST}:{node.http_port}/", directory)
+        return page if f">{verdict}</h1>" in page else None
 
     return wait_for(render, f"the page says {verdict}")
 
@@ -100,6 +135,7 @@ def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
         assert "Tolerates 1 more" in page
         assert "<td>&lt;i&gt;</td>" in page
         assert "secret" not in cluster[1].http("/status.json")[1]
+        _expect_load_and_progress(cluster[1], tmp_path)
         wait_for(lambda: all(_query(address, query) for query in queries), "data for each query")
         _expect_alerts(address, "BackupOld")
         client.execute_command("RAFTER.NODE", "BACKUP", int((time.time() - 26 * 3600) * 1000))
@@ -113,3 +149,40 @@ def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
         cluster[2].kill()
         assert "Start node 2, 3" in _expect_page(cluster[1], tmp_path, "Unavailable", -1)
         _expect_alerts(address, "NodeDown", "ReplicaMissing", "NoLeader")
+
+
+@pytest.fixture
+def small_disk(tmp_path: Path) -> Iterator[Path]:
+    """Mount 48 MiB as the data directory of node 1."""
+    path = tmp_path / "n1"
+    path.mkdir()
+    command = ["mount", "-t", "tmpfs", "-o", "size=48m,mode=700", "tmpfs", str(path)]
+    mounted = subprocess.run(command, capture_output=True, text=True, timeout=30)
+    if mounted.returncode:
+        pytest.skip(f"mounting is refused: {mounted.stderr.strip()}")
+    yield path
+    subprocess.run(["umount", "--lazy", path], check=True, timeout=30)
+
+
+def test_a_full_disk_raises_its_alert_until_there_is_room(tmp_path: Path, small_disk: Path) -> None:
+    if not shutil.which("prometheus"):
+        pytest.skip("prometheus is not installed")
+    alert = 'ALERTS{alertname="RafterDiskFull", alertstate="firing"}'
+    extra = {"storage": "segment_bytes = 1048576", "client": "value_bytes_max = 1048576"}
+    with (
+        running_cluster(tmp_path, 1, groups=1, extra=extra) as cluster,
+        _prometheus(cluster, tmp_path) as address,
+        redis.Redis.from_url(f"redis://{cluster[1].endpoint}") as client,
+    ):
+
+        def is_full() -> bool:
+            with contextlib.suppress(redis.RedisError):
+                client.set("key", os.urandom(200_000))
+            return bool(cluster[1].metric("rafter_wal_disk_full"))
+
+        with pytest.raises(OSError, match="No space left"):
+            (small_disk / "filler").write_bytes(bytes(48 << 20))
+        wait_for(is_full, "the log has used up its segments")
+        wait_for(lambda: _query(address, alert), "the alert fires")
+        (small_disk / "filler").unlink()
+        wait_for(lambda: not _query(address, alert), "the alert ends")

@@ -264,6 +264,10 @@ class SnapshotCourier(SnapshotHandler):
         self._installs[group] = task
         task.add_done_callback(functools.partial(self._installed, group))
 
+    def installing(self) -> list[int]:
+        """Return the groups that are installing a snapshot."""
+        return [*self._installs]
+
     async def _install(
         self, replica: Replica, reader: SnapshotReader, earlier: "asyncio.Task[None] | None"
     ) -> None:

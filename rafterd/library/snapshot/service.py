@@ -23,7 +23,7 @@ from rafter_transport.handshake import Hello, Lane
 from rafter_transport.limits import Limits
 from rafter_transport.registry import Registry
 from rafter_transport.tls import PeerTls
-from rafterd.library.counters import Counter
+from rafterd.library.counters import Counter, GroupWord
 from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.environment import Buggify, never
 from rafterd.library.engine.replica import LOG_START, LogPosition
@@ -162,6 +162,7 @@ class SnapshotService:
         self._engine = engine
         self._store = store
         self._counters = counters
+        self._receiving: dict[int, memoryview] = {}
         self._on_fatal = on_fatal
         self._executor = ThreadPoolExecutor(THREADS, thread_name_prefix="snapshot")
         self._files = ExpressFiles(store, loop.time)
@@ -229,11 +230,21 @@ class SnapshotService:
         self._taker.take_back(group)
 
     def publish(self) -> None:
-        """Store the counters of transfers."""
+        """Store the counters of transfers, and the progress of those to this shard."""
         express, counters = self._express.counters, self._counters
         counters[Counter.SNAPSHOT_BYTES_SENT_TOTAL] = express.bytes_sent_total
         counters[Counter.SNAPSHOT_BYTES_RECEIVED_TOTAL] = express.bytes_received_total
-        counters[Counter.SNAPSHOT_TRANSFERS] = len(self._express.transfers())
+        transfers, replicas = self._express.transfers(), self._engine.replicas
+        counters[Counter.SNAPSHOT_TRANSFERS] = len(transfers)
+        percents = dict.fromkeys(self._courier.installing(), 100) | {
+            each.group: max(1, 99 * each.chunks // max(1, each.chunk_count))
+            for each in transfers
+            if not each.is_sent
+        }
+        before = self._receiving
+        self._receiving = {group: replicas[group].words for group in percents if group in replicas}
+        for group, words in (before | self._receiving).items():
+            words[GroupWord.SNAPSHOT_PERCENT] = percents[group] if group in self._receiving else 0
 
     async def close(self) -> None:
         """End all transfers, and give up what is being taken or installed."""

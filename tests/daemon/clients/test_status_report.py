@@ -81,8 +81,8 @@ def test_a_node_reports_what_is_in_its_shared_words(config: Config, shared: Shar
     assert isinstance(version, str)
     assert shards == [[0, ShardState.DRAINING, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]]
     assert groups == [
-        [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, 0],
-        [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, 0],
+        [1, 0, 0, 0, 0, 0, 0, GroupState.STARTING, 0, 0, 0, 0],
+        [2, 3, 8, 0, 0, 0, 11, GroupState.DAMAGED, 0, 0, 0, 0],
     ]
 
 
@@ -90,6 +90,16 @@ def test_a_full_disk_is_shown_for_nodes_that_report_it(config: Config, shared: S
     shared.counter_words(0)[Counter.WAL_IS_DISK_FULL] = 1
     reply = reply_of(config, {1: local_report(shared), 2: led_by(1, 4)})
     assert [row.get(b"disk_full") for row in reply[b"shards"]] == [1, None]
+
+
+def test_replicas_show_their_commands_and_progress(config: Config, shared: SharedState) -> None:
+    words = shared.group_words(1)
+    words[GroupWord.STATE], words[GroupWord.COMMANDS_TOTAL] = GroupState.SERVING, 7
+    words[GroupWord.SNAPSHOT_PERCENT], words[GroupWord.MIGRATION_PERCENT] = 8, 9
+    reply = reply_of(config, {1: local_report(shared), 2: led_by(1, 4)})
+    own, older = reply[b"groups"][0][b"replicas"]
+    assert (own[b"commands"], own[b"snapshot_percent"], own[b"migration_percent"]) == (7, 8, 9)
+    assert b"commands" not in older
 
 
 def test_held_keys_and_waits_are_shown(config: Config, shared: SharedState) -> None:

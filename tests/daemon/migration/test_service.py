@@ -2,6 +2,7 @@ from pathlib import Path
 
 import pytest
 
+from rafterd.library.counters import GroupWord
 from tests.daemon.migration.kit import LOWER, UPPER, Shard, on_shard
 
 
@@ -51,5 +52,16 @@ def test_a_later_commit_does_not_make_an_aborted_migration_look_committed(tmp_pa
         shard.reports.clear()
         await shard.until(aborted, lambda: shard.reports and shard.reports[-1].error)
         assert not any(report.is_committed for report in shard.reports)
+
+    on_shard(tmp_path, test)
+
+
+def test_the_source_publishes_its_progress_until_the_migration_ends(tmp_path: Path) -> None:
+    async def test(shard: Shard) -> None:
+        migration, words = shard.plan(UPPER, 1), shard.shared.group_words(2)
+        await shard.until(migration, lambda: shard.reports and shard.reports[-1].percent)
+        assert words[GroupWord.MIGRATION_PERCENT] == shard.reports[-1].percent
+        await shard.finish(migration)
+        assert words[GroupWord.MIGRATION_PERCENT] == 0
 
     on_shard(tmp_path, test)
