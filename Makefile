@@ -23,7 +23,7 @@ export PIP_ROOT_USER_ACTION := ignore
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv compile run cluster test test-all test-library test-conda test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: help venv compile run cluster test test-all test-library test-conda test-containers test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 25
@@ -198,6 +198,15 @@ wheel-compiled wheel-interpreted: wheel-%: $(STAMP)
 	  from importlib.metadata import files; \
 	  assert sum(str(path).endswith("py.typed") for path in files("rafter")) == 5'
 	mkdir -p dist && cp $(WHEEL_CHECK)/$*/dist/*.whl dist
+
+# BASE= names another Debian image. IMAGE= tests an image that buildah has, without a build.
+test-containers: $(STAMP) ## Build the image and run the chart's pods in network namespaces (needs root and buildah)
+	[ -d $(CONDA)/containers/bin ] || micromamba create --quiet --yes --prefix '$(CURDIR)/$(CONDA)/containers' \
+	  --override-channels --channel conda-forge kubernetes-helm docker-compose
+	$(if $(IMAGE),,buildah build --isolation chroot --layers --format docker \
+	  $(if $(BASE),--build-arg BASE=$(BASE)) --file deploy/Dockerfile --tag rafter-test .)
+	PATH='$(CURDIR)/$(CONDA)/containers/bin':"$$PATH" IMAGE=$(or $(IMAGE),rafter-test) \
+	  $(BIN)/python -m pytest tests/containers/deployments.py $(ARGS)
 
 test-wheels: test-wheel-compiled test-wheel-interpreted ## Run the cluster tests against each installed wheel
 

@@ -116,6 +116,9 @@ def main(
     if join is not None:
         _join(join, config_path, overrides)
     loaded = _load(config_path, overrides)
+    if loaded.config.cluster.pods:
+        _wait_for_cluster(loaded)
+        loaded = _load(config_path, overrides)
 
     def reload() -> LoadedConfig:
         return load_config(config_path, environment=os.environ, overrides=overrides)
@@ -234,6 +237,17 @@ def config_show(config_path: Path | None, assignments: tuple[str, ...]) -> None:
     for warning in ignored_variables(os.environ):
         complain(f"rafterd: warning: {printable(warning)}")
     click.echo(to_toml(loaded.config, loaded.origins), nl=False)
+
+
+def _wait_for_cluster(loaded: LoadedConfig) -> None:
+    from rafterd.supervisor.join import JoinError
+    from rafterd.supervisor.pods import wait_for_cluster
+
+    try:
+        wait_for_cluster(loaded.config, os.environ)
+    except JoinError as error:
+        logs.print_error(printable(str(error)))
+        sys.exit(1)
 
 
 def _join(text: str, path: Path | None, overrides: dict[str, str]) -> None:

@@ -109,6 +109,8 @@ def _check_token(config: Config) -> Iterator[Problem]:
 
 def _check_membership(config: Config) -> Iterator[Problem]:
     key, own = "cluster.initial", config.node.id
+    if config.cluster.pods and config.cluster.initial:
+        yield Problem(key, "nothing, since cluster.pods is set")
     members: dict[int, Address] = {}
     for text in config.cluster.initial:
         node, address = parse_member(text)
@@ -122,8 +124,9 @@ def _check_membership(config: Config) -> Iterator[Problem]:
     if len(members) < len(config.cluster.initial):
         return  # the other checks need unique ids
     if listed := members.get(own):
-        if listed.port != config.peer.port:
-            yield Problem("peer.listen", f"the port that {key} gives to node {own}: {listed.port}")
+        if listed.port != config.peer_address.port:
+            setting = "peer.announce_port" if config.peer.announce_port else "peer.listen"
+            yield Problem(setting, f"the port that {key} gives to node {own}: {listed.port}")
         if config.peer.address.is_loopback and listed.is_external:
             yield Problem("peer.listen", f"an address that other nodes reach: {key} has {listed}")
     elif members:
@@ -148,6 +151,14 @@ def _check_ports(config: Config) -> Iterator[Problem]:
                     f"({other.key} = {SETTINGS[other.key].value(config)}) and {purpose}",
                 )
     yield from (Problem(key, allowed) for (key, _), allowed in first.items())
+    for key, last in (
+        ("client.announce_port", config.client.announce_port + shards),
+        ("peer.announce_port", config.peer.announce_port + shards - 1),
+    ):
+        if last > PORT_MAX:
+            yield Problem(key, f"a lower port for {shards} shards: the last would advertise {last}")
+    if config.client.sentinel_announce_port and not config.client.sentinel_port:
+        yield Problem("client.sentinel_announce_port", "0, since client.sentinel_port is not set")
     own = config.nodes.get(config.node.id)
     for node, address in config.nodes.items():
         if own and address.host == own.host and 0 < address.port - own.port < shards:
@@ -176,7 +187,8 @@ def _check_exposure(config: Config) -> Iterator[Problem]:
                 f"{key}.insecure = true: without TLS anyone who reaches this port can read and "
                 "change all data; set it only on a network that you trust",
             )
-    listed = config.nodes if config.cluster.initial or config.cluster.token else {}
+    cluster = config.cluster
+    listed = config.nodes if cluster.initial or cluster.token or cluster.pods else {}
     own = listed.get(config.node.id, config.peer.address)
     client = config.client
     if client.address.is_wildcard and not client.announce_host and own.is_wildcard:

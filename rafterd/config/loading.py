@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import difflib
-import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -30,6 +29,7 @@ from rafterd.config.schema import (
 )
 from rafterd.config.sources import Setting, read_environment, read_file, section_hint, show_value
 from rafterd.library.declarations import PATH
+from rafterd.library.engine.resources import usable_cores
 
 
 class ConfigError(Exception):
@@ -86,9 +86,9 @@ def load_config(
     return LoadedConfig(config, {key: setting.origin for key, setting in settings.items()})
 
 
-def shard_count(configured: int) -> int:
-    """Return the number of shards for a value of `node.shards`: 0 is one for each CPU core."""
-    return configured or min(len(os.sched_getaffinity(0)), 64)
+def shard_count(configured: int, root: Path = Path("/")) -> int:
+    """Return the number of shards for a value of `node.shards`: 0 is one for each usable core."""
+    return configured or min(usable_cores(root), 64)
 
 
 def _convert(key: str, setting: Setting) -> object:

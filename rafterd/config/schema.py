@@ -152,6 +152,8 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     """Redis ACL file with mode 0600. SIGHUP and `ACL LOAD` reread it."""
     announce_host: Host = ""
     """Host advertised to clients; by default that of `listen` or, for a wildcard, the peer host."""
+    announce_port: Annotated[int, Meta(ge=0, le=65535)] = 0
+    """Port advertised to clients, if a port mapping changes that of `listen`."""
     announce_mode: Literal["cluster", "standalone"] = "cluster"
     """`standalone` hides cluster mode from clients that would refuse cross-slot commands."""
     connections_max: Count = 10_000
@@ -209,6 +211,8 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     """Master name for Sentinel clients. The client port always answers `SENTINEL`."""
     sentinel_port: Annotated[int, Meta(ge=0, le=65535)] = 0
     """Optional Sentinel port on the host of `listen`, usually 26379. It gives no access to data."""
+    sentinel_announce_port: Annotated[int, Meta(ge=0, le=65535)] = 0
+    """Sentinel port advertised to clients, if a port mapping changes `sentinel_port`."""
     sentinel_requirepass: Annotated[str, Meta(max_length=PASSWORD_BYTES_MAX)] = ""
     """Password of the Sentinel port, which otherwise needs none."""
     sentinel_requirepass_file: File = ""
@@ -253,6 +257,9 @@ class ClusterSection(HostCluster, frozen=True):
     """Members that a joining node contacts. In this section it needs only `join` and `token`."""
     token: Annotated[str, Meta(max_length=4096), Form("a join token", read_token)] = ""
     """Join token from `rafter-cli node add`, valid for one node. Keep it after joining."""
+    pods: Annotated[int, Meta(ge=0, le=NODES_MAX)] = 0
+    """Number of hosts `NAME-0`, `NAME-1`, ... that share this configuration. They create, join and
+    rejoin their cluster automatically. 0 disables this."""
 
     @property
     def joining(self) -> JoinToken | None:
@@ -329,12 +336,15 @@ class Config(HostConfig, frozen=True):
     def _reachable_peer_address(self) -> Address:
         """Return `peer.listen`, with a host of this machine in the place of a wildcard."""
         peer, client = self.peer, self.client
+        port = peer.announce_port or peer.port
+        if self.cluster.pods:
+            return Address(peer.announce_host or socket.gethostname(), port)
         if not peer.address.is_wildcard:
-            return peer.address
+            return Address(peer.host, port)
         host = peer.announce_host or client.announce_host
         if not (host or client.address.is_wildcard or client.address.is_loopback):
             host = client.host
-        return Address(host or socket.gethostname(), peer.port)
+        return Address(host or socket.gethostname(), port)
 
     @property
     def founds_alone(self) -> bool:
@@ -378,10 +388,15 @@ class Config(HostConfig, frozen=True):
         return self.nodes[self.node.id].host
 
     @property
+    def announce_port(self) -> int:
+        """The port that goes with `announce_host`."""
+        return self.client.announce_port or self.client.port
+
+    @property
     def peer_address(self) -> Address:
         """The address of shard 0 for other nodes, which they remember."""
         host = self.peer.announce_host or self.nodes[self.node.id].host
-        return Address(host, self.peer.port)
+        return Address(host, self.peer.announce_port or self.peer.port)
 
     def members(self, group: int) -> tuple[int, ...]:
         """Return the founders that got a replica of a group, preferred leader first."""

@@ -90,8 +90,9 @@ class HostNode(Section, frozen=True):
     shards: Annotated[
         int, Meta(ge=0, le=SHARDS_MAX), Flag("--shards", "COUNT"), Redis("rafter-shards", False)
     ] = 0
-    """Number of shard processes; 0 is one per CPU core. After a change, the node copies its logs
-    before it serves, which needs their size in free space plus one segment per shard."""
+    """Number of shard processes; 0 is one per CPU core. A cgroup's CPU limit caps that. After a
+    change, the node copies its logs before it serves, which needs their size in free space plus one
+    segment per shard."""
 
 
 class HostClient(Section, frozen=True, kw_only=True):
@@ -133,6 +134,8 @@ class PeerSection(TlsListener, Section, frozen=True):
     """Listen address for other nodes. Shard i uses port + i. It must match `cluster.initial`."""
     announce_host: Host = ""
     """Host advertised to other nodes; by default this node's host in `cluster.initial`."""
+    announce_port: Annotated[int, Meta(ge=0, le=65535)] = 0
+    """Port advertised to other nodes, if a port mapping changes that of `listen`."""
     insecure: Annotated[bool, Flag("--insecure")] = False
     """Allow a non-loopback listener without TLS. Anyone who reaches it can access all data."""
     tls_certificate: File = ""

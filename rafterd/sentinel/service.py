@@ -76,7 +76,10 @@ class SentinelService:
         self._now_seconds = now_seconds
         run_id = shard_identity(config.cluster_id, self._node, 0).decode()
         self._address = SentinelNode(
-            run_id, config.announce_host, client.port, client.sentinel_port
+            run_id,
+            config.announce_host,
+            config.announce_port,
+            client.sentinel_announce_port or client.sentinel_port,
         )
         timeout_ms = config.raft.election_timeout_ticks * config.raft.tick_milliseconds
         poll_ms = max(_POLL_MS, config.raft.tick_milliseconds)

@@ -42,7 +42,7 @@ def make_hello(boot: ShardBoot) -> Hello:
         shard=boot.shard,
         shards=config.node.shards,
         client_host=config.announce_host,
-        client_port=config.client.port,
+        client_port=config.announce_port,
         peer_host=config.peer_address.host,
         peer_port=config.peer_address.port,
         feature_level=FEATURE_LEVEL,

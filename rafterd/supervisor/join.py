@@ -6,28 +6,29 @@ be checked is checked first, so that a mistake leaves no invited node in the clu
 
 from __future__ import annotations
 
+import contextlib
 import os
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
 
 from rafter_kv.cli.settings import Settings
 from rafter_kv.client.client import Client
-from rafter_kv.client.cluster_status import fetch_status, number_of
+from rafter_kv.client.cluster_status import Record, fetch_status, number_of
 from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.client.url import parse_servers
 from rafter_kv.command_line.output import cell_text
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import StorageError
-from rafterd.config.address import Address
 from rafterd.config.check import listening_ports
 from rafterd.config.joined import JOINED_FILE, Joined
 from rafterd.config.loading import LoadedConfig
 from rafterd.config.password import PasswordError, with_password
 from rafterd.config.schema import Config
 from rafterd.config.secret_file import SecretFileError, write_secret_file
+from rafterd.library.address import Address
 from rafterd.supervisor.ports import PortError, check_ports_are_free
 
 TIMEOUT_SECONDS = 15.0
@@ -51,7 +52,7 @@ def join_cluster(
     config, origins = load({})
     if config.cluster.token:
         return
-    try:
+    with join_errors():
         host = _own_host(target)
         defaults = {
             key: text if key in origins else str(Address(host, Address.parse(text).port))
@@ -66,17 +67,37 @@ def join_cluster(
                 defaults[f"{name}.insecure"] = "true"
         peer = config.peer
         own = peer.announce_host or (host if peer.address.is_wildcard else peer.host)
-        directory = DataDirectory.acquire(Path(os.path.realpath(config.node.data_dir)))
-        try:
-            if os.path.lexists(directory.identity_path):
-                raise JoinError(f"{directory.path} has data: move it away, or leave --join out")
-            check_ports_are_free(listening_ports(config))
-            with _client(target, config, environment) as client:
-                token, nodes = _invitation(client, Address(own, peer.port), Address(host, 0))
-            path = str(directory.path / JOINED_FILE)
-            write_secret_file(path, path, msgspec.json.encode(Joined(token, nodes, defaults)))
-        finally:
-            directory.release()
+        address = Address(own, config.peer_address.port)
+        with empty_directory(config) as directory:
+            with admin_client(target, config, environment) as client:
+                token, nodes = _invitation(client, address, Address(host, 0))
+            store_invitation(directory, Joined(token, nodes, defaults))
+
+
+@contextlib.contextmanager
+def empty_directory(config: Config) -> Iterator[Path]:
+    """Lock the data directory, and check that it has no data and that the ports are free."""
+    directory = DataDirectory.acquire(Path(os.path.realpath(config.node.data_dir)))
+    try:
+        if os.path.lexists(directory.identity_path):
+            raise JoinError(f"{directory.path} has data: move it away, or leave --join out")
+        check_ports_are_free(listening_ports(config))
+        yield directory.path
+    finally:
+        directory.release()
+
+
+def store_invitation(directory: Path, joined: Joined) -> None:
+    """Write the file from which later starts take the node's identity."""
+    path = str(directory / JOINED_FILE)
+    write_secret_file(path, path, msgspec.json.encode(joined))
+
+
+@contextlib.contextmanager
+def join_errors() -> Iterator[None]:
+    """Turn the expected failures of a join into JoinError."""
+    try:
+        yield
     except _FAILURES as error:
         if isinstance(error, ServerError) and error.code == "NOAUTH":
             raise JoinError("the cluster needs a password: set RAFTERCLI_PASSWORD") from error
@@ -89,7 +110,7 @@ def _own_host(target: Address) -> str:
         return str(connection.getsockname()[0])
 
 
-def _client(target: Address, config: Config, environment: Mapping[str, str]) -> Client:
+def admin_client(target: Address, config: Config, environment: Mapping[str, str]) -> Client:
     """Return a client with the variables of rafter-cli, or else the node's own credentials."""
     settings, own = Settings(), with_password(config).client
     settings.endpoints = parse_servers(str(target))[0]
@@ -110,13 +131,22 @@ def _invitation(client: Client, own: Address, route: Address) -> tuple[str, list
         raise JoinError(f"other machines cannot reach {own}: set --peer-listen")
     request: tuple[str, str | int] = "ADD", str(own)
     for row in fetch_status(client).nodes:
-        node = number_of(row.get("id"))
-        host, _, port = cell_text(row.get("address")).rpartition(":")
-        address = Address(host, int(port))
+        node, address = number_of(row.get("id")), address_of(row)
         if not route.is_loopback and (address.is_loopback or address.is_wildcard):
             raise JoinError(f"node {node} advertises {address}: restart it with --peer-listen")
         if address == own:
             request = "TOKEN", node
-    reply = client.call("RAFTER.NODE", *request)
+    return invite(client, *request)
+
+
+def address_of(row: Record) -> Address:
+    """Return the peer address in a node's row of the cluster status."""
+    host, _, port = cell_text(row.get("address")).rpartition(":")
+    return Address(host, int(port))
+
+
+def invite(client: Client, action: str, argument: str | int) -> tuple[str, list[str]]:
+    """Send RAFTER.NODE ADD or TOKEN; return the token and the nodes to join."""
+    reply = client.call("RAFTER.NODE", action, argument)
     _, token, nodes = msgspec.convert(reply, tuple[int, bytes, list[bytes]])
     return token.decode(), [item.decode() for item in nodes]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import time
@@ -56,6 +57,13 @@ def resources_under(root: Path, cores: Collection[int], now_seconds: float) -> R
     machine = _text(root / "proc/sys/kernel/random/boot_id")
     memory_bytes = min(_free_memory(root), default=None)
     return Resources(0.0, len(cores), spare, memory_bytes, zlib.crc32(machine.encode()))
+
+
+def usable_cores(root: Path) -> int:
+    """Return the cores that this process may run on, or a lower cgroup limit, rounded up."""
+    found = cgroups("cpu", root / "proc/self/cgroup", root / "sys/fs/cgroup")
+    limits = [math.ceil(_quota_cores(top / path)) for top, path in found]
+    return min([len(os.sched_getaffinity(0)), *filter(None, limits)])
 
 
 def cgroups(controller: str, own: Path, root: Path) -> Iterator[tuple[Path, Path]]:

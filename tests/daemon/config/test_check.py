@@ -270,3 +270,23 @@ def accepted_rate(transfers_max: int) -> int:
     """The least rate of one shard with so many transfers at once."""
     limits = ExpressLimits(sends_max=transfers_max)
     return int(2 * transfers_max * limits.chunk_bytes_max / limits.progress_seconds) + 1
+
+
+def test_advertised_ports_must_fit_the_shards_and_the_members() -> None:
+    accepted(client__announce_port="65533", peer__announce_port="65534")
+    assert len(complaints(client__announce_port="65534", peer__announce_port="65535")) == 2
+    accepted(cluster__initial=THREE, peer__listen="127.0.0.1:5000", peer__announce_port="17379")
+    assert "peer.announce_port" in complaints(cluster__initial=THREE, peer__announce_port="5000")
+    assert "client.sentinel_announce_port" in complaints(client__sentinel_announce_port="5000")
+
+
+def test_a_pod_advertises_its_host_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("socket.gethostname", lambda: "db-1")
+    pod = {"cluster__pods": "3", "client__listen": "0.0.0.0:7379", "peer__listen": "0.0.0.0:17379"}
+    pod |= {"client__insecure": "true", "peer__insecure": "true"}
+    assert accepted(**pod).announce_host == "db-1"
+    assert accepted(**pod, client__announce_host="127.0.0.1").peer_address.host == "db-1"
+
+
+def test_pods_have_no_initial_members() -> None:
+    assert "cluster.initial" in complaints(cluster__initial=THREE, cluster__pods="3")

@@ -1,0 +1,58 @@
+{{- define "rafter.name" -}}
+{{- $name := ternary .Release.Name (print .Release.Name "-rafter") (contains "rafter" .Release.Name) -}}
+{{- $name | replace "." "-" | trunc 45 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "rafter.labels" -}}
+app.kubernetes.io/name: rafter
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "rafter.selector" -}}
+{{ include "rafter.labels" . }}
+app.kubernetes.io/component: server
+{{- end }}
+
+{{- define "rafter.domain" -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "rafter.password" -}}
+valueFrom:
+  secretKeyRef:
+    name: {{ .Values.auth.existingSecret | default (include "rafter.name" .) }}
+    key: password
+{{- end }}
+
+{{/* What the pods of servers and of backups have in common. */}}
+{{- define "rafter.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- end }}
+
+{{- define "rafter.container" -}}
+image: {{ required "set image.repository" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{- define "rafter.cliEnv" -}}
+- name: RAFTERCLI_PASSWORD
+  {{- include "rafter.password" . | nindent 2 }}
+{{- if .Values.tls.existingSecret }}
+- {name: RAFTERCLI_CACERT, value: /tls/ca.crt}
+{{- end }}
+{{- end }}

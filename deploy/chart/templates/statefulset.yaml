@@ -1,0 +1,110 @@
+{{- $name := include "rafter.name" . }}
+{{- $host := printf "$(POD_NAME).%s-peers.%s" $name (include "rafter.domain" .) }}
+{{- $client := dict "insecure" true }}
+{{- $peer := dict "insecure" true }}
+{{- if .Values.tls.existingSecret }}
+{{- $client = dict "tls_certificate" "/tls/tls.crt" "tls_key" "/tls/tls.key" }}
+{{- $peer = merge (dict "tls_ca" "/tls/ca.crt") $client }}
+{{- end }}
+{{- $cluster := dict "name" (print $name "." .Release.Namespace | trunc 64) }}
+{{- $defaults := dict "client" $client "peer" (set $peer "announce_host" $host) "cluster" $cluster }}
+{{- if lt (int .Values.replicas) 3 }}
+{{- fail "replicas must be at least 3" }}
+{{- end }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "rafter.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-peers
+  # No pod is ready without a quorum, so none may wait for another to be ready.
+  podManagementPolicy: Parallel
+  # Time for a restarted pod to catch up before an update stops the next one.
+  minReadySeconds: 15
+  selector:
+    matchLabels: {{- include "rafter.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "rafter.selector" . | nindent 8 }}
+      annotations: {{ toJson .Values.podAnnotations }}
+    spec:
+      {{- include "rafter.pod" . | nindent 6 }}
+      terminationGracePeriodSeconds: {{ add 20 (dig "node" "drain_seconds" 10 .Values.config) }}
+      topologySpreadConstraints: {{ toJson .Values.topologySpreadConstraints }}
+      affinity:
+        podAntiAffinity:
+          {{- $selector := dict "matchLabels" (include "rafter.selector" . | fromYaml) }}
+          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+          {{- if eq .Values.antiAffinity "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - {{ toJson $term }}
+          {{- else if eq .Values.antiAffinity "preferred" }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - {weight: 100, podAffinityTerm: {{ toJson $term }}}
+          {{- else }}
+          {{- fail "antiAffinity must be required or preferred" }}
+          {{- end }}
+      containers:
+        - name: rafter
+          {{- include "rafter.container" . | nindent 10 }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: RAFTERD_CLUSTER__PODS
+              valueFrom:
+                configMapKeyRef: {name: {{ $name }}, key: pods}
+            - name: RAFTERD_CLIENT__REQUIREPASS
+              {{- include "rafter.password" . | nindent 14 }}
+            {{- range $section, $keys := mergeOverwrite $defaults .Values.config }}
+            {{- range $key, $value := $keys }}
+            - name: RAFTERD_{{ upper $section }}__{{ upper $key }}
+              value: {{ ternary $value (toJson $value) (kindIs "string" $value) | quote }}
+            {{- end }}
+            {{- end }}
+            - {name: RAFTERCLI_ENDPOINTS, value: "{{ $host }}:7379"}
+            {{- include "rafter.cliEnv" . | nindent 12 }}
+          ports:
+            - {name: client, containerPort: 7379}
+            - {name: peer, containerPort: 17379}
+            - {name: http, containerPort: 9379}
+          {{- if .Values.maintenance }}
+          command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
+          {{- else }}
+          command: [rafterd]
+          # After a change of the CPU limit, a node rewrites its logs before it opens its ports.
+          startupProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 2
+            failureThreshold: 900
+          # /livez does not depend on other pods.
+          livenessProbe:
+            httpGet: {path: /livez, port: http}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          {{- end }}
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+      {{- with .Values.tls.existingSecret }}
+            - {name: tls, mountPath: /tls, readOnly: true}
+      volumes:
+        - name: tls
+          secret: {secretName: {{ . }}, defaultMode: 0440}
+      {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.storage.size }}}

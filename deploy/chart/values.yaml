@@ -1,0 +1,62 @@
+# See docs/guides/containers.md.
+
+# At least 3. Before lowering it, remove the nodes from the cluster.
+replicas: 3
+
+image:
+  # Required: where you have pushed the image built from deploy/Dockerfile.
+  repository: ""
+  # Default: the appVersion of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# One of the two is required.
+auth:
+  password: ""
+  # A Secret with the key `password`.
+  existingSecret: ""
+
+tls:
+  # A Secret with ca.crt, tls.crt and tls.key, for clients and peers. Empty: no TLS.
+  existingSecret: ""
+
+# Only the pods of this release may reach the peer ports, which ask for no password.
+networkPolicy: true
+
+# Any setting of rafterd, by section and key. $(POD_NAME) is replaced in values.
+config:
+  node:
+    maxmemory: 50%
+
+# A pod runs one shard for each CPU of its limit.
+resources:
+  limits:
+    cpu: 2
+    memory: 4Gi
+
+storage:
+  size: 20Gi
+  className: ""
+
+# required: at most one pod on a machine. preferred: pods may share one, as in a test cluster.
+antiAffinity: required
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+podAnnotations: {}
+clusterDomain: cluster.local
+
+# Pods idle instead of running rafterd, for commands such as `rafterd recover`.
+maintenance: false
+
+backup:
+  enabled: false
+  schedule: 0 3 * * *
+  keep: 7
+  # One of the two: a folder such as s3://backups/rafter, or a PersistentVolumeClaim.
+  s3: ""
+  existingClaim: ""
+  # A Secret whose keys become variables, such as AWS_ACCESS_KEY_ID.
+  envSecret: ""
+  resources: {}

@@ -1,5 +1,0 @@
-"""The former place of `Address`."""
-
-from rafterd.library import address
-
-Address = address.Address

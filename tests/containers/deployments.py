@@ -1,0 +1,236 @@
+"""The image, run as the chart and the Compose file say: `make test-containers`.
+
+The name of this file keeps it out of `make test`.
+"""
+
+import contextlib
+import json
+import os
+import signal
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.kit import wait_for
+from tests.containers.release import DEPLOY, DOMAIN, REQUIRED, WAIT_SECONDS, Release, render
+from tests.containers.runtime import Container, Image, Network, Spec, mounted_image, run
+
+pytestmark = pytest.mark.timeout(900)
+
+SMALL = "config.node.shards=1", "config.node.maxmemory=4Gi", "config.storage.segment_bytes=8Mi"
+BACKUP = "backup.enabled=true", "backup.existingClaim=backups"
+CREATED = "creating a cluster"
+COUNT = """
+import os
+from rafter_kv.cli.settings import Settings
+from rafter_kv.client.url import parse_servers
+settings = Settings()
+settings.endpoints = parse_servers(os.environ["RAFTERCLI_ENDPOINTS"])[0]
+settings.password = os.environb[b"RAFTERCLI_PASSWORD"]
+settings.tls_cacert, settings.timeout_seconds = os.getenv("RAFTERCLI_CACERT"), 60
+with settings.client() as client:
+    print({client.call("INCR", f"key{number}") for number in range(50)})
+"""
+
+
+@pytest.fixture(scope="module")
+def image() -> Iterator[Image]:
+    with mounted_image(os.environ["IMAGE"]) as mounted:
+        yield mounted
+
+
+@pytest.fixture
+def network(image: Image, tmp_path: Path) -> Iterator[Network]:
+    with contextlib.ExitStack() as cleanup:
+        yield Network(image, tmp_path, cleanup)
+
+
+def _expect_count(pod: Container, count: int) -> None:
+    """Increment keys of all groups: none may have lost an earlier increment."""
+    done = pod.execute("python", "-c", COUNT)
+    assert done.stdout == f"{{{count}}}\n", done.stderr
+
+
+def _expect_nodes(pod: Container, ids: list[int]) -> None:
+    def is_settled() -> bool:
+        status = json.loads(pod.execute("rafter-cli", "status", "-o", "json").stdout or "{}")
+        return (
+            [node["id"] for node in status.get("nodes", ()) if node["replicas"]] == ids
+            and all(len(each["members"]) == 3 and not each["moving"] for each in status["groups"])
+            and pod.execute("rafter-cli", "health").returncode == 0
+        )
+
+    wait_for(is_settled, f"three replicas of each group, on the nodes {ids}", WAIT_SECONDS)
+
+
+def _expect_cluster(release: Release, ids: list[int], count: int) -> None:
+    release.wait("readinessProbe", *release.pods)
+    _expect_nodes(release.pods[0], ids)
+    _expect_count(release.pods[0], count)
+
+
+def _expect_waiting(release: Release, ordinal: int, reason: str) -> None:
+    wait_for(lambda: reason in release.pods[ordinal].log(), reason, WAIT_SECONDS)
+    assert release.passes("livenessProbe", ordinal)
+    assert not release.passes("readinessProbe", ordinal)
+
+
+def _expect_backup(release: Release) -> None:
+    job = release.start_backup()
+    assert job.process.wait(WAIT_SECONDS) == 0, job.log()
+    (file,) = job.spec.mounts["/backup"].glob("*.backup")
+    assert (
+        json.loads(job.cli("backup", "verify", f"/backup/{file.name}", "-o", "json"))["keys"] == 50
+    )
+
+
+def _clusters_created(network: Network) -> int:
+    return sum(log.read_text().count(CREATED) for log in network.directory.glob("*.log"))
+
+
+def test_pods_start_together_and_resolve_before_they_are_ready() -> None:
+    objects = render(*REQUIRED, "antiAffinity=preferred", "backup.enabled=true", "backup.s3=s3://b")
+    stateful_set = objects["StatefulSet/rafter"]["spec"]
+    peers = objects[f"Service/{stateful_set['serviceName']}"]["spec"]
+    assert stateful_set["podManagementPolicy"] == "Parallel"
+    assert (peers["clusterIP"], peers["publishNotReadyAddresses"]) == ("None", True)
+    labels = stateful_set["template"]["metadata"]["labels"]
+    assert labels == peers["selector"] == objects["Service/rafter"]["spec"]["selector"]
+    assert labels == objects["PodDisruptionBudget/rafter"]["spec"]["selector"]["matchLabels"]
+
+
+@pytest.mark.parametrize(
+    "value", ["replicas=2", "auth.password=", "antiAffinity=soft", "backup.enabled=true"]
+)
+def test_the_chart_refuses_unusable_values(value: str) -> None:
+    with pytest.raises(AssertionError, match=f"execution error.*\\): .*{value[:6]}"):
+        render(*REQUIRED, value)
+
+
+def test_a_release_grows_loses_volumes_and_shrinks(network: Network) -> None:
+    release = Release(network, *SMALL, *BACKUP, "config.cluster.groups=4")
+    release.start(0, 1, 2, resolves=False)
+    _expect_waiting(release, 0, release.host(2))
+    release.publish(0, 1, 2)
+    _expect_cluster(release, [1, 2, 3], 1)
+
+    template = release.stateful_set["template"]
+    release.upgrade("replicas=5")
+    assert release.stateful_set["template"] == template
+    release.start(4, 3)
+    _expect_cluster(release, [1, 2, 3, 4, 5], 2)
+
+    for count, ordinal in enumerate((0, 3), start=3):
+        release.delete(ordinal, with_volume=True, is_killed=True)
+        release.start(ordinal)
+        _expect_cluster(release, [1, 2, 3, 4, 5], count)
+    _expect_backup(release)
+
+    for node in ("5", "4"):
+        release.pods[0].cli("node", "remove", node)
+    release.upgrade("replicas=3")
+    release.delete(4, 3, with_volume=True)
+    _expect_cluster(release, [1, 2, 3], 5)
+
+    release.upgrade("replicas=4")
+    release.start(3)
+    _expect_cluster(release, [1, 2, 3, 6], 6)
+    assert _clusters_created(network) == 1
+
+
+def _make_certificate(directory: Path) -> None:
+    hosts = [f"*.rafter-peers.{DOMAIN}", f"rafter.{DOMAIN}", *(f"node-{n}" for n in range(2, 100))]
+    cert = sys.executable, "-m", "rafterd", "cert"
+    run(*cert, "authority", directory)
+    run(*cert, "node", directory, "--id=1", *(f"--host={host}" for host in hosts))
+    for suffix in ("crt", "key"):
+        (directory / f"node-1.{suffix}").rename(directory / f"tls.{suffix}")
+
+
+def test_a_release_with_tls_survives_an_update_and_a_cold_start(network: Network) -> None:
+    _make_certificate(network.directory / "certificate")
+    release = Release(network, *SMALL, *BACKUP, "tls.existingSecret=certificate")
+    release.start(0, 1, 2)
+    _expect_cluster(release, [1, 2, 3], 1)
+
+    release.upgrade("config.node.shards=2")
+    for count, ordinal in enumerate((2, 1, 0), start=2):
+        release.delete(ordinal)
+        _expect_count(release.pods[(ordinal + 1) % 3], count)
+        release.start(ordinal)
+        release.wait("readinessProbe", ordinal)
+        _expect_nodes(release.pods[ordinal], [1, 2, 3])
+
+    # Pod 0 returns first, and empty.
+    release.delete(1, 2, is_killed=True)
+    release.delete(0, with_volume=True, is_killed=True)
+    release.start(0)
+    _expect_waiting(release, 0, release.host(1))
+    release.start(1, 2, resolves=False)
+    _expect_waiting(release, 1, "cannot connect")
+    release.publish(1, 2)
+    _expect_cluster(release, [1, 2, 3], 5)
+    _expect_backup(release)
+    assert _clusters_created(network) == 1
+
+
+def test_an_empty_majority_waits_for_the_recovery_of_the_last_volume(network: Network) -> None:
+    release = Release(network, *SMALL)
+    release.start(0, 1, 2)
+    _expect_cluster(release, [1, 2, 3], 1)
+    last = release.pods[2]
+    _expect_nodes(last, [1, 2, 3])
+    release.delete(2)
+    release.delete(0, 1, with_volume=True, is_killed=True)
+    release.start(0, 1, 2)
+    _expect_waiting(release, 0, f'reason="{release.host(2)} is not ready"')
+
+    release.upgrade("maintenance=true")
+    release.delete(0, 1, 2)
+    release.start(2)
+    recovered = release.pods[2].execute("rafterd", "recover", "--yes")
+    assert recovered.returncode == 0, recovered.stderr
+    release.upgrade("maintenance=false")
+    release.delete(2)
+    release.start(0, 1, 2)
+    release.wait("readinessProbe", 0, 1, 2)
+    release.pods[2].cli("replicas", "3")
+    _expect_cluster(release, [2, 3, 4], 2)
+    assert _clusters_created(network) == 1
+
+
+def test_the_image_runs_a_compiled_single_node(network: Network) -> None:
+    config = network.image.config
+    command = [*config["Entrypoint"], "--insecure", "--set", "client.announce_host=127.0.0.1"]
+    mounts = {"/data": network.volume("data", 10001, 10001)}
+    node = Container(network, Spec("3f2a9c", command, {}, mounts, config["User"]))
+    wait_for(lambda: node.answers(9379, "/readyz"), "the node is ready", WAIT_SECONDS)
+    assert node.cli("set", "greeting", "hello") == "OK"
+    assert "\ncompiled" in node.execute("rafterd", "--version").stdout
+
+
+def test_the_compose_services_form_a_cluster_with_their_published_ports(network: Network) -> None:
+    compose = "docker-compose", "--file", str(DEPLOY / "compose.yaml"), "config", "--format=json"
+    services = json.loads(run("env", "RAFTER_PASSWORD=secret", *compose))["services"]
+    root, config = network.image
+    owner, check = (root / "data").stat(), config["Healthcheck"]["Test"][1:]
+    nodes: list[Container] = []
+    for name, service in services.items():
+        assert not nodes or nodes[0].execute(*check).returncode == 1
+        mounts = {
+            each["target"]: network.volume(each["source"], owner.st_uid, owner.st_gid)
+            for each in service["volumes"]
+        }
+        command = config["Entrypoint"] + service["command"]
+        spec = Spec(service["hostname"], command, service["environment"], mounts, config["User"])
+        nodes.append(Container(network, spec))
+        network.publish(name, nodes[-1].address)
+    _expect_nodes(nodes[0], [1, 2, 3])
+    assert [node.execute(*check).returncode for node in nodes] == [0, 0, 0]
+    status = json.loads(nodes[0].cli("status", "-o", "json"))
+    published = ["{host_ip}:{published}".format(**each["ports"][0]) for each in services.values()]
+    assert [node["client"] for node in status["nodes"]] == published
+    assert nodes[0].execute("id", "-u").stdout == "10001\n"
+    assert nodes[0].stop(signal.SIGTERM) == 0
