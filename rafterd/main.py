@@ -195,7 +195,7 @@ def wal_skip(
 def restore(_file: tuple[str, ...]) -> None:
     """Say how a backup comes back: by `rafter-cli restore`, while the nodes run."""
     raise click.UsageError(
-        "a backup comes back while the nodes run: start them, and then `rafter-cli restore FILE`"
+        "a restore needs a running cluster: start the nodes, then run `rafter-cli restore FILE`"
     )
 
 
@@ -218,7 +218,7 @@ def config_check(file: Path) -> None:
     problems, warnings = check_start(config)
     name = printable(str(file))
     if not origins:  # a full disk can leave such a file behind
-        complain(f"{name}: warning: it sets nothing, so this is a node by itself")
+        complain(f"{name}: warning: it sets nothing, so it configures a single node")
     for warning in (*config_warnings(config), *password_warnings(config, file), *warnings):
         complain(f"{name}: warning: {printable(warning)}")
     for problem in problems:
