@@ -18,9 +18,6 @@ STEPS_PER_TURN: Final = 1024
 STEPS_PER_SLICE: Final = 128
 """About how many steps a generator does between two yields."""
 TURN_SECONDS: Final = 0.0005
-FREED_AT_ONCE: Final = 8
-"""Each of the last objects of a large value may be the last in a megabyte of Python's memory, which
-then goes back to the system: that takes a sixth of a millisecond."""
 
 
 def _no_time() -> float:
@@ -149,11 +146,11 @@ def freeing(parts: list[Any]) -> Work:
         pieces = getattr(part, "pieces", None)
         if pieces is not None:
             parts += pieces()
-        items = _items_of(part) if steps > FREED_AT_ONCE else []
+        items = _items_of(part) if steps > STEPS_PER_SLICE else []
         del part, pieces
         yield steps
         while items:
-            del items[-FREED_AT_ONCE:]
+            del items[-STEPS_PER_SLICE:]
             yield 1
 
 

@@ -156,7 +156,6 @@ class Trait(Flag):
 
     NONE = 0
     INTERNAL = auto()  # clients cannot send it
-    WHOLE_STRINGS = auto()  # needs chunked strings joined first
     MULTI_POP = auto()  # pops from the first of its keys that exists
     LIST_MOVE = auto()
     STREAM_READ = auto()  # ends with keys and one ID per key
@@ -206,7 +205,6 @@ class CommandSpec:
     traits: Trait = Trait.NONE
     blocking: Blocking | None = None
     division: Division | None = None
-    members: slice | None = None  # the arguments that may name members which it changes
     level: int = 0  # the feature level from which all nodes can execute it
     find_level: Callable[[Arguments], int] | None = None  # if that depends on the arguments
 

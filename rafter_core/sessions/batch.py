@@ -23,7 +23,6 @@ from rafter_core.entries import new_tuple
 from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, pack_array, pieces_of
 from rafter_core.long_unpacking import unpacking
 from rafter_core.sessions.session import BatchStatus
-from rafter_core.slices import STEPS_PER_SLICE
 
 WORD_MAX: Final = (1 << 64) - 1
 COMMANDS_MAX: Final = 1 << 17
@@ -239,28 +238,6 @@ def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
     if type(commands) is not tuple:
         raise BatchError("a blob holds a list of commands")
     return list(commands)
-
-
-def unpack_in_slices(blob: bytes) -> Generator[list[tuple[bytes, ...]], None, None]:
-    """Unpack a blob as `unpack_commands` does, some commands at a time.
-
-    Raises PayloadError: the leader has checked it before it proposed it.
-    """
-    unpacker = msgpack.Unpacker(use_list=False, max_buffer_size=len(blob))
-    try:
-        unpacker.feed(blob)
-        missing = unpacker.read_array_header()
-        while missing:
-            commands: list[tuple[bytes, ...]] = []
-            steps = 0
-            while missing and steps < STEPS_PER_SLICE:
-                command = unpacker.unpack()
-                commands.append(command)
-                steps += len(command)
-                missing -= 1
-            yield commands
-    except (ValueError, TypeError, msgpack.UnpackException) as error:
-        raise PayloadError(f"a blob of {len(blob)} bytes is unreadable: {error}") from error
 
 
 def pack_payload(stamp_ms: int, batches: Sequence[Batch]) -> bytes:

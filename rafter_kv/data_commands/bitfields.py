@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.bitmaps import parse_bit_offset
 from rafter_kv.data_commands.declare import GROW, READ_FAST, data_commands
-from rafter_kv.data_commands.long_strings import after_dividing, is_undivided, part_of
+from rafter_kv.data_commands.long_strings import part_of
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, CommandError, Result
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Text
 
@@ -123,8 +123,6 @@ def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if end > 8 * VALUE_BYTES_MAX:
         return "-ERR bit offset is not an integer or out of range"
     text = keyspace.take_text(key, now_ms)
-    if is_undivided(text):
-        return after_dividing(bitfield, keyspace, arguments, now_ms)
     length = (end + 7) >> 3
     grows, is_written = text is None or len(text) < length, False
     if grows:

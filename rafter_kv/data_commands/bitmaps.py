@@ -1,31 +1,27 @@
 """Strings as arrays of bits. Bit 0 is the highest of the first byte."""
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from typing import Final
 from zlib import adler32
 
 from rafter_kv.command_spec import Access, Stores
+from rafter_kv.costs import BYTES_PER_STEP, Incremental
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import GROW, PER_BYTE, READ, READ_FAST, data_commands
-from rafter_kv.data_commands.long_strings import after_dividing, is_undivided, part_of
+from rafter_kv.data_commands.long_commands import incremental
+from rafter_kv.data_commands.long_strings import part_of
 from rafter_kv.results import (
     NOT_AN_INTEGER,
     SYNTAX_ERROR,
     Arguments,
     CommandError,
-    LongCommand,
     Result,
-    finish,
-    joining,
 )
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Text
 from rafter_kv.values.long_string import BLOCK_BYTES
 
 _STEP_BYTES: Final = 8192
 """Bytes that are made one integer: longer integers are no faster."""
-_PART_STEPS: Final = 32
-"""What it takes to make one, and to look at it, in steps of `rafter_core.slices`."""
-_AT_ONCE_BYTES: Final = 1 << 19
 _ZEROS: Final = bytes(_STEP_BYTES)
 _ZERO_BLOCK: Final = bytes(BLOCK_BYTES)
 _BIT_COUNTS: Final = bytes([byte.bit_count() for byte in range(256)])
@@ -61,8 +57,6 @@ def setbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if arguments[3] not in (b"0", b"1"):
         return "-ERR bit is not an integer or out of range"
     value = keyspace.take_text(key, now_ms)
-    if is_undivided(value):
-        return after_dividing(setbit, keyspace, arguments, now_ms)
     at, mask = offset >> 3, 0x80 >> (offset & 7)
     old = (part_of(value or b"", at, at + 1) or b"\0")[0]
     new = old | mask if arguments[3] == b"1" else old & ~mask
@@ -81,7 +75,8 @@ def getbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"BITCOUNT", -2, READ, "2.6.0", "Counts the set bits of a string.", PER_BYTE)
-def bitcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def bitcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """BITCOUNT key [start end [BYTE | BIT]]."""
     value = keyspace.read_text(arguments[1], now_ms)
     if value is None:
@@ -99,18 +94,13 @@ def bitcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return SYNTAX_ERROR
     if begin >= end:
         return 0
-    counting = _count_in_slices(value, begin, end)
-    return LongCommand(counting) if end - begin > 16 * _AT_ONCE_BYTES else finish(counting)
-
-
-def _count_in_slices(value: Text, begin: int, end: int) -> Generator[int, None, Result]:
-    """Count the set bits from `begin` up to `end`: those of whole bytes, less those outside."""
+    # The bits of whole bytes, less those outside the range.
     first, stop = begin >> 3, (end + 7) >> 3
     count = -_BIT_COUNTS[part_of(value, first, first + 1)[0] >> 8 - (begin & 7)]
     count -= _BIT_COUNTS[part_of(value, stop - 1, stop)[0] & (1 << 8 * stop - end) - 1]
     for at in range(first, stop, BLOCK_BYTES):
         count += _count_bits(part_of(value, at, min(at + BLOCK_BYTES, stop)))
-        yield _PART_STEPS
+        yield BLOCK_BYTES // BYTES_PER_STEP
     return count
 
 
@@ -125,7 +115,8 @@ def _count_bits(block: bytes) -> int:
 
 
 @command(b"BITPOS", -3, READ, "2.8.7", "Finds the first set or clear bit of a string.", PER_BYTE)
-def bitpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def bitpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """BITPOS key bit [start [end [BYTE | BIT]]].
 
     Without an end the string goes on with zeros: a clear bit is always found.
@@ -150,27 +141,19 @@ def bitpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     begin, end = _bits_between(len(value), first, last, unit)
     if begin >= end:
         return -1
-    search = _find_in_slices(
-        _numbers(value, begin, end), bit, end if not bit and len(arguments) < 5 else -1
-    )
-    return LongCommand(search) if end - begin > 8 * _AT_ONCE_BYTES else finish(search)
-
-
-def _find_in_slices(
-    numbers: Iterator[tuple[int, int, int]], bit: int, otherwise: int
-) -> Generator[int, None, Result]:
-    for at, width, number in numbers:
+    for at, width, number in _numbers(value, begin, end):
         found = number if bit else number ^ (1 << width) - 1
         if found:
             return at + width - found.bit_length()
-        yield _PART_STEPS
-    return otherwise
+        yield _STEP_BYTES // BYTES_PER_STEP
+    return end if not bit and len(arguments) < 5 else -1
 
 
 @command(b"BITOP", -4, GROW, "2.6.0", "Stores the result of a bitwise operation on strings.",
          PER_BYTE, positions=(2, -1, 1), access=Access.WRITE_FIRST,
          stores=Stores.LARGEST)  # fmt: skip
-def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """BITOP AND | OR | XOR | NOT destination key [key ...]. Short strings go on with zeros."""
     operation, destination, keys = arguments[1].upper(), arguments[2], arguments[3:]
     if operation not in (b"AND", b"OR", b"XOR", b"NOT"):
@@ -182,26 +165,12 @@ def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if not length:
         keyspace.remove(destination)
         return 0
-    if length * len(values) > _AT_ONCE_BYTES:
-        return LongCommand(_combine_in_slices(keyspace, destination, operation, values))
-    parts = [
-        _combined(operation, [part_of(value, begin, begin + _STEP_BYTES) for value in values])
-        for begin in range(0, length, _STEP_BYTES)
-    ]
-    keyspace.put(destination, b"".join(parts), b"set")
-    return length
-
-
-def _combine_in_slices(
-    keyspace: KeySpace, destination: bytes, operation: bytes, values: list[Text]
-) -> Generator[int, None, Result]:
-    length = max(map(len, values))
     parts: list[bytes] = []
     for begin in range(0, length, _STEP_BYTES):
         pieces = [part_of(value, begin, begin + _STEP_BYTES) for value in values]
         parts.append(_combined(operation, pieces))
-        yield _PART_STEPS * len(values)
-    keyspace.put(destination, (yield from joining(parts)), b"set")
+        yield len(values) * len(parts[-1]) // BYTES_PER_STEP
+    keyspace.put(destination, b"".join(parts), b"set")
     return length
 
 

@@ -10,11 +10,10 @@ from typing import Final
 
 from xxhash import xxh3_64_hexdigest
 
-from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import VALUE_CONDITIONS
 from rafter_kv.data_commands.declare import READ_FAST, WRITE_FAST, data_commands
 from rafter_kv.results import SYNTAX_ERROR, Arguments, CommandError, Result
-from rafter_kv.state.keyspace import KeySpace, joined
+from rafter_kv.state.keyspace import KeySpace
 
 _DIGEST_CHARACTERS: Final = 16
 _BAD_DIGEST: Final = "-ERR {} digest must be exactly 16 hexadecimal characters"
@@ -42,8 +41,7 @@ def digest_of(value: bytes) -> bytes:
     return xxh3_64_hexdigest(value).encode()
 
 
-@command(b"DELIFEQ", 3, WRITE_FAST, "8.4.0", "Deletes a key if it has the given value.",
-         traits=Trait.WHOLE_STRINGS)  # fmt: skip
+@command(b"DELIFEQ", 3, WRITE_FAST, "8.4.0", "Deletes a key if it has the given value.")
 def delifeq(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DELIFEQ key value."""
     key = arguments[1]
@@ -56,11 +54,11 @@ def delifeq(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 @command(b"DELEX", -2, WRITE_FAST, "8.4.0",
          "Deletes a key, with an optional condition on its value or digest.",
          "O(1) for IFEQ and IFNE, O(N) for IFDEQ and IFDNE where N is the length of the value.",
-         traits=Trait.WHOLE_STRINGS)  # fmt: skip
+)  # fmt: skip
 def delex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]."""
     key, *condition = arguments[1:]
-    value = joined(keyspace.take(key, now_ms))
+    value = keyspace.joined(key, keyspace.take(key, now_ms))
     if condition:
         if len(condition) != 2 or condition[0].upper() not in VALUE_CONDITIONS:
             return SYNTAX_ERROR
@@ -72,7 +70,7 @@ def delex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"DIGEST", 2, READ_FAST, "8.4.0", "Returns the XXH3 digest of the value of a key.",
-         "O(N) where N is the length of the value.", traits=Trait.WHOLE_STRINGS)  # fmt: skip
+         "O(N) where N is the length of the value.")  # fmt: skip
 def digest(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DIGEST key."""
     value = keyspace.get(arguments[1], now_ms)

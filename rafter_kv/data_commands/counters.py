@@ -3,7 +3,6 @@
 from typing import Final
 
 from rafter_kv.algorithms import long_double
-from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
 from rafter_kv.data_commands.declare import GROW_FAST, data_commands
 from rafter_kv.results import (
@@ -20,22 +19,19 @@ from rafter_kv.state.keyspace import KeySpace
 command: Final = data_commands(group="string")
 
 
-@command(b"INCR", 2, GROW_FAST, "1.0.0", "Increments the integer value of a key by one.",
-         traits=Trait.WHOLE_STRINGS)  # fmt: skip
+@command(b"INCR", 2, GROW_FAST, "1.0.0", "Increments the integer value of a key by one.")
 def incr(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """INCR key."""
     return _increment(keyspace, arguments[1], 1, now_ms)
 
 
-@command(b"DECR", 2, GROW_FAST, "1.0.0", "Decrements the integer value of a key by one.",
-         traits=Trait.WHOLE_STRINGS)  # fmt: skip
+@command(b"DECR", 2, GROW_FAST, "1.0.0", "Decrements the integer value of a key by one.")
 def decr(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DECR key."""
     return _increment(keyspace, arguments[1], -1, now_ms)
 
 
-@command(b"INCRBY", 3, GROW_FAST, "1.0.0", "Increments the integer value of a key by a number.",
-         traits=Trait.WHOLE_STRINGS)  # fmt: skip
+@command(b"INCRBY", 3, GROW_FAST, "1.0.0", "Increments the integer value of a key by a number.")
 def incrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """INCRBY key increment."""
     amount = parse_integer(arguments[2])
@@ -44,8 +40,7 @@ def incrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return _increment(keyspace, arguments[1], amount, now_ms)
 
 
-@command(b"DECRBY", 3, GROW_FAST, "1.0.0", "Decrements the integer value of a key by a number.",
-         traits=Trait.WHOLE_STRINGS)  # fmt: skip
+@command(b"DECRBY", 3, GROW_FAST, "1.0.0", "Decrements the integer value of a key by a number.")
 def decrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """DECRBY key decrement."""
     amount = parse_integer(arguments[2])
@@ -57,8 +52,7 @@ def decrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"INCRBYFLOAT", 3, GROW_FAST, "2.6.0",
-         "Increments the floating point value of a key by a number.",
-         traits=Trait.WHOLE_STRINGS)  # fmt: skip
+         "Increments the floating point value of a key by a number.")  # fmt: skip
 def incrbyfloat(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """INCRBYFLOAT key increment. The sum has 80-bit extended precision (see `long_double`)."""
     value = keyspace.take_string(arguments[1], now_ms)

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from functools import partial
 from typing import Final
 
 from rafter_kv.command_spec import Access
+from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.absolute_times import shifted
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.declare import DANGEROUS_TO_KEYS, GROW, READ, VARIES, data_commands
 from rafter_kv.data_commands.dumped_deadlines import AHEAD, has_field_deadlines
 from rafter_kv.data_commands.hash_access import of_live_fields
-from rafter_kv.data_commands.long_commands import begin
-from rafter_kv.data_commands.long_replies import is_long
+from rafter_kv.data_commands.long_commands import incremental, run_inline
 from rafter_kv.data_commands.newer_payloads import NEWER, NEWER_LEVEL
 from rafter_kv.data_commands.plain_streams import plain_parts_of_stream
 from rafter_kv.data_commands.plain_values import (
     keep_parts,
-    kept_value,
     plain_parts,
     plain_value,
     with_moved_deadlines,
@@ -40,14 +39,13 @@ from rafter_kv.results import (
     SYNTAX_ERROR,
     Arguments,
     CommandError,
-    LongCommand,
     Result,
 )
 from rafter_kv.state.key_usage import FREQUENCY_MAX, FREQUENCY_OF_NEW
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, bucket_of
 from rafter_kv.values.collection import Value
 from rafter_kv.values.hash_value import HashValue
-from rafter_kv.values.long_string import LONG_BYTES, LongString
+from rafter_kv.values.long_string import LONG_BYTES
 from rafter_kv.values.sorted_set import SortedSet
 from rafter_kv.values.stream import Stream
 
@@ -63,7 +61,8 @@ _BAD_FOOTER: Final = "-ERR DUMP payload version or checksum are wrong"
 _BAD_DATA: Final = "-ERR Bad data format"
 
 _IDLE_SECONDS_MAX: Final = 1 << 31
-_PAYLOAD_AT_ONCE_BYTES: Final = 32 << 10
+_WHOLE_BYTES_MAX: Final = 32 << 10
+"""Shorter payloads are validated first. Part of the state machine: it decides between errors."""
 _PART_BYTES: Final = 16 << 10
 _PER_MEMBER: Final = "O(N) where N is the number of members of the value and their length."
 
@@ -81,7 +80,7 @@ def dump_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if value is None:
         return None
     if isinstance(value, Stream):
-        return begin(dump_stream_in_slices(plain_parts_of_stream(value)))
+        return run_inline(dump_stream_in_slices(plain_parts_of_stream(value)))
     if arguments[0] == EXACT_DUMP and isinstance(value, SortedSet) and value.is_converted:
         return _CONVERTED + dump(plain_value(value))
     return (
@@ -90,13 +89,12 @@ def dump_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _dumped(value: Value) -> Result:
-    count = len(value)
-    if count > LONG_BYTES if isinstance(value, (bytes, LongString)) else is_long(value, count):
-        parts = plain_parts(value)
-        if parts is not None:
-            earliest_ms = 0 if isinstance(value, bytes) else value.first_deadline_ms()
-            return LongCommand(dump_in_slices(count, parts, earliest_ms))
-    return dump(plain_value(value))
+    if isinstance(value, bytes) and len(value) <= LONG_BYTES:
+        return dump(value)
+    parts = plain_parts(value)
+    assert parts is not None, "it is not a stream"
+    earliest_ms = 0 if isinstance(value, bytes) else value.first_deadline_ms()
+    return run_inline(dump_in_slices(len(value), parts, earliest_ms))
 
 
 def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
@@ -115,7 +113,8 @@ def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
          categories=DANGEROUS_TO_KEYS, group="server", access=Access.WRITE,
          shift_times=_shift_times, expands_to=lambda arguments: inflated_bytes(arguments[3]),
          find_level=lambda arguments: level_of(arguments[3]))  # fmt: skip
-def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency].
 
     The last two have an effect only under an eviction policy.
@@ -134,46 +133,15 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         deadline_ms = ttl_ms if b"ABSTTL" in options else min(ttl_ms + now_ms, INTEGER_MAX)
     if level_of(payload) >= NEWER_LEVEL and NEWER not in options:
         return _BAD_FOOTER
-    if len(payload) > _PAYLOAD_AT_ONCE_BYTES:
-        return LongCommand(_restore_in_slices(keyspace, key, payload, options, deadline_ms, now_ms))
     try:
-        data = with_moved_deadlines(load(payload.removeprefix(_CONVERTED)), options.get(AHEAD, 0))
-        value = kept_value(data, is_converted=payload.startswith(_CONVERTED))
+        if len(payload) > _WHOLE_BYTES_MAX:
+            parts = yield from load_in_slices(payload, _PART_BYTES)
+        else:
+            parts = iter([load(payload.removeprefix(_CONVERTED))])
+        parts = map(partial(with_moved_deadlines, by_ms=options.get(AHEAD, 0)), parts)
+        value = yield from keep_parts(parts, is_converted=payload.startswith(_CONVERTED))
     except RdbError as error:
-        return _refusal(error)
-    return _keep(keyspace, key, value, options, deadline_ms, now_ms)
-
-
-def _restore_in_slices(
-    keyspace: KeySpace,
-    key: bytes,
-    payload: bytes,
-    options: dict[bytes, int],
-    deadline_ms: int,
-    now_ms: int,
-) -> Generator[int, None, Result]:
-    try:
-        parts = yield from load_in_slices(payload, _PART_BYTES)
-        ahead_ms = options.get(AHEAD, 0)
-        value = yield from keep_parts(with_moved_deadlines(part, ahead_ms) for part in parts)
-    except RdbError as error:
-        return _refusal(error)
-    return _keep(keyspace, key, value, options, deadline_ms, now_ms)
-
-
-def _refusal(error: RdbError) -> Result:
-    return _BAD_FOOTER if isinstance(error, FooterError) else _BAD_DATA
-
-
-def _keep(
-    keyspace: KeySpace,
-    key: bytes,
-    value: Value,
-    options: dict[bytes, int],
-    deadline_ms: int,
-    now_ms: int,
-) -> Result:
-    """Put a value into its place. The deadline is 0 for none."""
+        return _BAD_FOOTER if isinstance(error, FooterError) else _BAD_DATA
     if isinstance(value, bytes) and len(value) > VALUE_BYTES_MAX:
         return STRING_TOO_LONG
     if deadline_ms and deadline_ms <= now_ms:

@@ -1,16 +1,15 @@
 """The commands on deadlines of hash fields: the HEXPIRE and HTTL families, HGETEX and the like."""
 
-from collections.abc import Generator
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Access
+from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.absolute_times import shifted
 from rafter_kv.data_commands.declare import GROW_FAST, READ_FAST, VARIES, WRITE_FAST, data_commands
 from rafter_kv.data_commands.field_arguments import EXPIRE_UNITS, FieldOptions, parse_fields
 from rafter_kv.data_commands.hash_access import read_hash, take_hash
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
-from rafter_kv.results import Arguments, CommandError, LongCommand, PagedArray, Result, finish
+from rafter_kv.data_commands.long_commands import incremental, run_inline
+from rafter_kv.results import Arguments, CommandError, PagedArray, Result
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.expiring_hash import ExpiringHash, as_expiring
 from rafter_kv.values.hash_value import HashValue
@@ -20,8 +19,6 @@ FIELD_EXPIRY_LEVEL: Final = 2
 _NO_FIELD: Final = -2
 _NO_DEADLINE: Final = -1
 _DELETED: Final = 2
-_FIELD_STEPS: Final = 4
-_ARGUMENTS_AT_ONCE_MAX: Final = 32
 
 command: Final = data_commands(
     group="hash", complexity="O(N) where N is the number of fields given.", level=FIELD_EXPIRY_LEVEL
@@ -42,12 +39,12 @@ class _Write:
         self._exists = len(fields) > 0
         self._event = b""
 
-    def each_field(self, arguments: Arguments) -> Generator[int, None, Result]:
+    def each_field(self, arguments: Arguments) -> Incremental[Result]:
         """Execute a command that has a result for each field."""
         options, results, name = self._options, PagedArray(), arguments[0]
         for at in range(options.first, options.end):
             field = arguments[at]
-            yield STEPS_PER_SLICE if self._fields.unshare(field) else _FIELD_STEPS
+            yield 2 * self._fields.table.change_cost
             value = self._fields.get_at(field, self._now_ms)
             if name in EXPIRE_UNITS:
                 results.append(_NO_FIELD if value is None else self._expire_if_allowed(field))
@@ -63,7 +60,7 @@ class _Write:
             self._keyspace.changed(self._key, self._fields, self._event)
         return results.result()
 
-    def set_fields(self, arguments: Arguments) -> Generator[int, None, Result]:
+    def set_fields(self, arguments: Arguments) -> Incremental[Result]:
         """Execute HSETEX."""
         options, now_ms = self._options, self._now_ms
         for at in range(options.first, options.end if options.condition else 0, 2):
@@ -74,7 +71,7 @@ class _Write:
             yield 1
         for at in range(options.first, options.end, 2):
             fields, field = self._fields, arguments[at]
-            yield STEPS_PER_SLICE if fields.unshare(field) else _FIELD_STEPS
+            yield 2 * fields.table.change_cost
             if 0 < fields.deadline_ms(field) <= now_ms:
                 fields.remove(field)
             fields.put(field, arguments[at + 1])
@@ -120,10 +117,6 @@ class _Write:
         return 1
 
 
-def _run(work: Generator[int, None, Result], arguments: Arguments) -> Result:
-    return LongCommand(work) if len(arguments) > _ARGUMENTS_AT_ONCE_MAX else finish(work)
-
-
 def _shift_times(arguments: Arguments, ahead_ms: int) -> Arguments:
     try:
         options = parse_fields(arguments, 0)
@@ -157,7 +150,7 @@ def change(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HEXPIRE and its like, HPERSIST, HGETEX and HGETDEL: key [options] FIELDS count field…."""
     fields = take_hash(keyspace, arguments[1], (), now_ms) or HashValue()
     write = _Write(keyspace, arguments[1], fields, parse_fields(arguments, now_ms), now_ms)
-    return _run(write.each_field(arguments), arguments)
+    return run_inline(write.each_field(arguments))
 
 
 @command(b"HSETEX", -6, GROW_FAST, "8.0.0",
@@ -168,7 +161,7 @@ def hsetex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     options = parse_fields(arguments, now_ms)
     fields = take_hash(keyspace, arguments[1], (), now_ms) or HashValue()
     write = _Write(keyspace, arguments[1], fields, options, now_ms)
-    return _run(write.set_fields(arguments), arguments)
+    return run_inline(write.set_fields(arguments))
 
 
 @command(b"HEXPIRETIME", -5, READ_FAST, "7.4.0",
@@ -181,17 +174,11 @@ def hsetex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
          "Returns the time to live of hash fields in milliseconds.", tips=VARIES)  # fmt: skip
 @command(b"HTTL", -5, READ_FAST, "7.4.0", "Returns the time to live of hash fields in seconds.",
          tips=VARIES)  # fmt: skip
-def httl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def httl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME key FIELDS count field…. Seconds are rounded up."""
     fields = read_hash(keyspace, arguments[1], now_ms) or HashValue()
     first = parse_fields(arguments, now_ms).first
-    work = _times(fields, arguments, first, now_ms)
-    return LongCommand(work) if len(arguments) > MEMBERS_AT_ONCE_MAX else finish(work)
-
-
-def _times(
-    fields: HashValue, arguments: Arguments, first: int, now_ms: int
-) -> Generator[int, None, Result]:
     unit_ms = 1 if arguments[0].startswith(b"HP") else 1000
     since_ms = now_ms if arguments[0].endswith(b"TTL") else 0
     results: list[Result] = []

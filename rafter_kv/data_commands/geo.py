@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import chain
 from operator import itemgetter
@@ -23,33 +23,31 @@ from rafter_kv.algorithms.geohash import (
 from rafter_kv.algorithms.partial_sort import NUMBERS_MAX, smallest
 from rafter_kv.algorithms.trigonometry import QUICK, SAME_EVERYWHERE, Trigonometry
 from rafter_kv.command_spec import Access, Division, Stores, Trait
+from rafter_kv.costs import CHANGES_PER_PAGE, COMPARED_PER_STEP, PICK_COST, Incremental, pages_of
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import GROW, LISTED, MOVABLE, READ, TWO, data_commands
-from rafter_kv.data_commands.long_commands import begin, slices_of, taken
-from rafter_kv.data_commands.sorted_set_keys import gather, read_sorted_set, store_in_slices
+from rafter_kv.data_commands.long_commands import reply_of_pages, run_inline
+from rafter_kv.data_commands.sorted_set_keys import gather, read_sorted_set, store
 from rafter_kv.data_commands.sorted_sets import add_members
 from rafter_kv.results import (
     NO_ARRAY,
     NOT_A_FLOAT,
     NOT_AN_INTEGER,
     NUMBER,
+    PAGE_VALUES,
     SYNTAX_ERROR,
     Arguments,
     CommandError,
-    PagedArray,
     Result,
+    draining,
 )
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.values.long_sort import first_indexes
+from rafter_kv.values.long_sort import KEYS_AT_ONCE_MAX, first_indexes
 from rafter_kv.values.sorted_set import Entry, SortedSet
+from rafter_kv.values.table import Table
 
 _METRES: Final = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
 """Unit -> its length."""
-_EXACT_PLACES_PER_SLICE: Final = 16
-"""Distances that are equal on all machines take much longer."""
-_PAGE_ENTRIES: Final = 512
-_PLACES_AT_ONCE_MAX: Final = 128
-_FREED_AT_ONCE: Final = 32768
 _MEMBER: Final = itemgetter(1)
 _PER_MEMBER: Final = "O(N) where N is the number of members given."
 _PER_FOUND: Final = (
@@ -92,9 +90,9 @@ class _Found:
 
     def pages(self) -> Iterator[Sequence[int]]:
         """Yield the pages of `order`, and then empty ones while the members are freed."""
-        yield from taken(self.order)
-        while len(self.members) > _FREED_AT_ONCE:
-            del self.members[-_FREED_AT_ONCE:]
+        yield from draining(self.order)
+        while len(self.members) > KEYS_AT_ONCE_MAX:
+            del self.members[-KEYS_AT_ONCE_MAX:]
             yield ()
 
 
@@ -151,7 +149,7 @@ def _first_place(arguments: Arguments) -> int:
          "O(M*log(N)) where N is the size of the sorted set and M the number of members.",
          division=Division(step=3, find_first=_first_place,
                            check=lambda words: _parse_place(words[0], words[1])),
-         access=Access.WRITE, members=slice(None, 2, -3))  # fmt: skip
+         access=Access.WRITE)  # fmt: skip
 def geoadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]."""
     first = _first_place(arguments)
@@ -331,7 +329,7 @@ class _Search:
         if b"ANY" in self._flags and not self._count:
             raise CommandError("-ERR the ANY argument requires COUNT argument")
 
-    def run(self) -> Generator[int, None, _Found]:
+    def run(self) -> Incremental[_Found]:
         """Return what is in the shape, in the order that is asked for."""
         members, found = self._members, _Found()
         if members is None:
@@ -349,8 +347,8 @@ class _Search:
             yield len(entries) // 2 if shape.functions is QUICK else STEPS_PER_SLICE
         distances, count = found.distances, len(found.distances)
         if not order:
-            for at in range(0, count, _PAGE_ENTRIES):
-                found.order.append(range(at, min(at + _PAGE_ENTRIES, count)))
+            for at in range(0, count, PAGE_VALUES):
+                found.order.append(range(at, min(at + PAGE_VALUES, count)))
         elif 0 < self._count < count <= NUMBERS_MAX:
             found.order = [*(yield from _first_as_in_redis(distances, self._count))]
         else:
@@ -395,23 +393,21 @@ class _Search:
 def _entries_near(members: SortedSet, shape: Shape) -> Iterator[list[Any]]:
     """Yield the entries in the cells around a shape, in lists that take a slice each."""
     order = members.order()
-    size = _PAGE_ENTRIES if shape.functions is QUICK else _EXACT_PLACES_PER_SLICE
+    size = PAGE_VALUES if shape.functions is QUICK else CHANGES_PER_PAGE  # exact ones are slow
     for low, high in score_ranges(shape):
         end = order.position((float(high), b""))
-        for first in range(order.position((float(low), b"")), end, _PAGE_ENTRIES):
-            page = order.between(first, min(first + _PAGE_ENTRIES, end))
+        for first in range(order.position((float(low), b"")), end, PAGE_VALUES):
+            page = order.between(first, min(first + PAGE_VALUES, end))
             for at in range(0, len(page), size):
                 yield page[at : at + size]
 
 
-def _first_as_in_redis(
-    distances: Sequence[float], count: int
-) -> Generator[int, None, list[list[int]]]:
+def _first_as_in_redis(distances: Sequence[float], count: int) -> Incremental[list[list[int]]]:
     """Do as `first_indexes`; among equal distances, choose those that Redis returns."""
     first = [*chain.from_iterable((yield from first_indexes(distances, count + 1)))]
     if len({distances[at] for at in first}) < len(first):  # otherwise every sort gives the same
         first = yield from smallest([*distances], count)
-    return [*slices_of(first[:count])]
+    return [*pages_of(first[:count])]
 
 
 @command(b"GEORADIUSBYMEMBER_RO", -5, READ, "3.2.10", "Read-only variant of GEORADIUSBYMEMBER.",
@@ -426,19 +422,14 @@ def search(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     members = read_sorted_set(keyspace, arguments[1], now_ms)
     wanted = _Search(arguments[0], members, _for_reads(keyspace))
     wanted.parse(arguments)
-    return begin(_reply(wanted))
+    return run_inline(_reply(wanted))
 
 
-def _reply(wanted: _Search) -> Generator[int, None, Result]:
+def _reply(wanted: _Search) -> Incremental[Result]:
     found = yield from wanted.run()
     pages = map(partial(wanted.reply, found), found.pages())
-    if sum(map(len, found.order)) > _PLACES_AT_ONCE_MAX:
-        return PagedArray("", pages)
-    result: list[Result] = []
-    for page in pages:
-        result += page
-        yield len(page) or STEPS_PER_SLICE
-    return result
+    cost = PICK_COST * sum(map(len, found.order)) + len(found.members) // COMPARED_PER_STEP
+    return reply_of_pages("", pages, cost, ())
 
 
 def _radius_keys(arguments: Arguments) -> list[int]:
@@ -470,11 +461,11 @@ def search_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> R
     wanted = _Search(arguments[0], members, SAME_EVERYWHERE)
     wanted.parse(arguments)
     if wanted.destination is None:
-        return begin(_reply(wanted))
+        return run_inline(_reply(wanted))
     event = b"geosearchstore" if arguments[0] == b"GEOSEARCHSTORE" else b"georadiusstore"
-    return begin(store_in_slices(keyspace, wanted.destination, _gather(wanted), now_ms, event))
+    return run_inline(store(keyspace, wanted.destination, _gather(wanted), now_ms, event))
 
 
-def _gather(wanted: _Search) -> Generator[int, None, SortedSet]:
+def _gather(wanted: _Search) -> Incremental[Table]:
     found = yield from wanted.run()
     return (yield from gather(map(partial(wanted.entries, found), found.pages())))

@@ -1,8 +1,9 @@
 """How commands reach a hash, so that they never see an expired field."""
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 
-from rafter_kv.data_commands.long_commands import begin
+from rafter_kv.costs import Incremental
+from rafter_kv.data_commands.long_commands import run_inline
 from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, LongCommand, Result
 from rafter_kv.state.expired_fields import remove_named_fields
 from rafter_kv.state.keyspace import KeySpace
@@ -33,13 +34,13 @@ def take_hash(keyspace: KeySpace, key: bytes, names: Arguments, now_ms: int) -> 
 def of_live_fields(fields: HashValue, now_ms: int, read: Callable[[HashValue], Result]) -> Result:
     """Return what `read` makes of a whole hash without its expired fields."""
     if isinstance(fields, ExpiringHash) and fields.expired_count(now_ms):
-        return begin(_reading_copy(fields, now_ms, read))
+        return run_inline(_reading_copy(fields, now_ms, read))
     return read(fields)
 
 
 def _reading_copy(
     fields: ExpiringHash, now_ms: int, read: Callable[[HashValue], Result]
-) -> Generator[int, None, Result]:
+) -> Incremental[Result]:
     live = yield from fields.without_expired(now_ms)
     result = read(live)
     if isinstance(result, LongCommand):

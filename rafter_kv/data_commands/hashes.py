@@ -20,8 +20,13 @@ from rafter_kv.data_commands.declare import (
     data_commands,
 )
 from rafter_kv.data_commands.hash_access import of_live_fields, read_hash, take_hash
-from rafter_kv.data_commands.long_commands import pairs_in_parts, sample_in_parts, samples_long
-from rafter_kv.data_commands.long_replies import reply_in_parts, reply_of
+from rafter_kv.data_commands.long_commands import (
+    change_members,
+    random_members,
+    remove_members,
+    run_inline,
+)
+from rafter_kv.data_commands.long_replies import reply_of
 from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
 from rafter_kv.results import (
     INCREMENT_NOT_FINITE,
@@ -29,9 +34,7 @@ from rafter_kv.results import (
     MAP,
     NOT_A_FLOAT,
     NOT_AN_INTEGER,
-    OK,
     OUT_OF_RANGE,
-    PAIRS,
     SYNTAX_ERROR,
     Arguments,
     Result,
@@ -51,31 +54,32 @@ command: Final = data_commands(group="hash")
 
 
 @command(b"HMSET", -4, GROW_FAST, "2.0.0", "Sets hash fields. Deprecated: use HSET.", _PER_FIELD,
-         division=Division(joining=Joining.FIRST, step=2), access=Access.WRITE,
-         members=slice(2, None, 2))  # fmt: skip
+         division=Division(joining=Joining.FIRST, step=2), access=Access.WRITE)  # fmt: skip
 @command(b"HSET", -4, GROW_FAST, "2.0.0", "Sets hash fields.", _PER_FIELD,
-         division=Division(step=2), access=Access.WRITE, members=slice(2, None, 2))  # fmt: skip
+         division=Division(step=2), access=Access.WRITE)  # fmt: skip
 def hset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSET key field value [field value ...], and HMSET."""
     if len(arguments) % 2:
         return wrong_arity(arguments[0])
-    key = arguments[1]
-    fields = take_hash(keyspace, key, arguments, now_ms)
+    fields = take_hash(keyspace, arguments[1], arguments, now_ms)
     if fields is None:
         fields = HashValue()
+    return change_members(keyspace, arguments, fields, _put, b"hset")
+
+
+def _put(fields: HashValue, arguments: Arguments, begin: int, end: int) -> int:
     added = 0
-    for at in range(2, len(arguments), 2):
+    for at in range(begin, end, 2):
         field = arguments[at]
         if fields.put(field, arguments[at + 1]):
             added += 1
         else:
             fields.persist(field)
-    keyspace.changed(key, fields, b"hset")
-    return OK if arguments[0] == b"HMSET" else added
+    return added
 
 
 @command(b"HSETNX", 4, GROW_FAST, "2.0.0", "Sets a hash field only if it does not exist.",
-         access=Access.WRITE, members=slice(2, None, 2))  # fmt: skip
+         access=Access.WRITE)  # fmt: skip
 def hsetnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSETNX key field value."""
     key, field, value = arguments[1:]
@@ -166,22 +170,17 @@ def hstrlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"HDEL", -3, WRITE_FAST, "2.0.0", "Deletes hash fields, and the hash if none remain.",
-         _PER_FIELD, division=COUNTED, access=Access.WRITE, members=slice(2, None),
+         _PER_FIELD, division=COUNTED, access=Access.WRITE,
          traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
 def hdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HDEL key field [field ...]."""
-    key = arguments[1]
-    fields = take_hash(keyspace, key, arguments, now_ms)
+    fields = take_hash(keyspace, arguments[1], arguments, now_ms)
     if fields is None:
         return 0
-    removed = sum(fields.remove(field) for field in arguments[2:])
-    if removed:
-        keyspace.changed(key, fields, b"hdel")
-    return removed
+    return change_members(keyspace, arguments, fields, remove_members, b"hdel")
 
 
-@command(b"HINCRBY", 4, GROW_FAST, "2.0.0", "Increments the integer value of a field.",
-         members=slice(2, None, 2))  # fmt: skip
+@command(b"HINCRBY", 4, GROW_FAST, "2.0.0", "Increments the integer value of a field.")
 def hincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HINCRBY key field increment."""
     key, field, text = arguments[1:]
@@ -201,8 +200,7 @@ def hincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return value
 
 
-@command(b"HINCRBYFLOAT", 4, GROW_FAST, "2.6.0", "Increments the floating point value of a field.",
-         members=slice(2, None, 2))  # fmt: skip
+@command(b"HINCRBYFLOAT", 4, GROW_FAST, "2.6.0", "Increments the floating point value of a field.")
 def hincrbyfloat(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HINCRBYFLOAT key field increment. The sum has 80-bit extended precision."""
     key, field, text = arguments[1:]
@@ -246,26 +244,12 @@ def hrandfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     fields = read_hash(keyspace, arguments[1], now_ms)
     if fields is None:
         return []
-    return of_live_fields(fields, now_ms, partial(_sample, chance, count, has_values))
+    sample = partial(random_members, count=count, chance=chance, has_values=has_values)
+    return of_live_fields(fields, now_ms, sample)
 
 
 def _pick(chance: Chance, fields: HashValue) -> Result:
     return fields.table.pick(chance.below)
-
-
-def _sample(chance: Chance, count: int, has_values: bool, fields: HashValue) -> Result:
-    if samples_long(fields, count):
-        parts = sample_in_parts(fields.table, count, chance.below)
-        if has_values:
-            parts = pairs_in_parts(fields.table, parts)
-        return reply_in_parts(PAIRS if has_values else "", parts, [fields])
-    chosen = fields.table.sample(count, chance.below)
-    if not has_values:
-        return [*chosen]
-    result: list[Result] = [PAIRS]
-    for field in chosen:
-        result += (field, fields.get(field))
-    return result
 
 
 def _hscan_level(arguments: Arguments) -> int:
@@ -282,7 +266,7 @@ def hscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return [b"0", []]
     options = paired_options(arguments)
     show = partial(_scanned, fields, now_ms, len(options) == len(arguments) - 3)
-    return scan_members(fields.table, position, options, show)
+    return run_inline(scan_members(fields.table, position, options, show))
 
 
 def paired_options(arguments: Arguments) -> list[bytes]:

@@ -1,12 +1,12 @@
 """The commands of HyperLogLog. What they keep is a string, also for GET, SET and DUMP."""
 
-from collections.abc import Generator
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Access, Division, Joining, Trait
+from rafter_kv.costs import BYTES_PER_STEP, CHANGES_PER_PAGE, COMPARED_PER_STEP, Incremental
 from rafter_kv.data_commands.declare import EACH, GROW, GROW_FAST, READ, data_commands
-from rafter_kv.data_commands.long_commands import begin
+from rafter_kv.data_commands.long_commands import incremental
 from rafter_kv.results import OK, Arguments, CommandError, Result
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.registers import (
@@ -23,10 +23,6 @@ from rafter_kv.values.registers import (
 )
 from rafter_kv.values.sparse_registers import REGISTERS, CorruptError
 
-_VALUE_STEPS: Final = 128
-"""What it takes to look at all registers of a value, in steps of `rafter_core.slices`."""
-_RUN_BYTES_PER_STEP: Final = 16
-_DENSE_ELEMENTS_PER_SLICE: Final = 32
 _CORRUPT: Final = "-INVALIDOBJ Corrupted HLL object detected"
 _PER_ELEMENT: Final = "O(N) where N is the number of elements given."
 _PER_KEY: Final = "O(N) where N is the number of keys, with a high constant."
@@ -40,35 +36,29 @@ def _checked(value: bytes | None) -> bytes | None:
     raise CommandError("-WRONGTYPE Key is not a valid HyperLogLog string value.")
 
 
-def _union(values: list[bytes]) -> Generator[int, None, bytes]:
+def _union(values: list[bytes]) -> Incremental[bytes]:
     """Return the registers of what all of them hold. Raises CorruptError."""
     union = bytes(REGISTERS)
     for at, value in enumerate(values):
         union = larger(union, registers_of(value)) if at else registers_of(value)
-        yield _VALUE_STEPS
+        yield STEPS_PER_SLICE
     return union
 
 
 @command(b"PFADD", -2, GROW_FAST, "2.8.9", "Adds elements to a HyperLogLog.", _PER_ELEMENT,
-         division=Division(joining=Joining.ANY), access=Access.WRITE,
-         traits=Trait.WHOLE_STRINGS)  # fmt: skip
-def pfadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+         division=Division(joining=Joining.ANY), access=Access.WRITE)  # fmt: skip
+@incremental
+def pfadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """PFADD key [element ...]."""
     key = arguments[1]
     old = _checked(keyspace.take_string(key, now_ms))
-    return begin(_add(keyspace, key, old, arguments))
-
-
-def _add(
-    keyspace: KeySpace, key: bytes, old: bytes | None, arguments: Arguments
-) -> Generator[int, None, Result]:
     value, at = old or EMPTY, 2
     try:
         while at < len(arguments):
-            count, steps = _DENSE_ELEMENTS_PER_SLICE, STEPS_PER_SLICE
+            count, steps = CHANGES_PER_PAGE, STEPS_PER_SLICE
             if not is_dense(value):
                 # The register of each element is searched for in the runs.
-                count, steps = 1, len(value) // _RUN_BYTES_PER_STEP
+                count, steps = 1, len(value) // COMPARED_PER_STEP
             value = raised(value, [place_of(element) for element in arguments[at : at + count]])
             at += count
             if at < len(arguments):
@@ -82,34 +72,31 @@ def _add(
 
 
 @command(b"PFCOUNT", -2, READ, "2.8.9", "Estimates the cardinality of the union of HyperLogLogs.",
-         _PER_KEY, positions=EACH, traits=Trait.WHOLE_STRINGS | Trait.MAY_REPLICATE,
+         _PER_KEY, positions=EACH, traits=Trait.MAY_REPLICATE,
          differs="Does not cache the estimate in the value. An estimate cached by Redis is "
                  "returned until an element is added.")  # fmt: skip
-def pfcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def pfcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """PFCOUNT key [key ...]."""
     values: list[bytes] = []
     for key in arguments[1:]:
         value = _checked(keyspace.get(key, now_ms))
         if value is not None:
             values.append(value)
-    if len(arguments) > 2 or not values:
-        return begin(_estimate(values))
+            yield len(value) // BYTES_PER_STEP
     try:
-        return count_of(values[0])
-    except CorruptError:
-        return _CORRUPT
-
-
-def _estimate(values: list[bytes]) -> Generator[int, None, Result]:
-    try:
-        return estimate((yield from _union(values)))
+        if len(arguments) == 2 and values:
+            return count_of(values[0])
+        union = yield from _union(values)
+        return estimate(union)
     except CorruptError:
         return _CORRUPT
 
 
 @command(b"PFMERGE", -2, GROW, "2.8.9", "Merges HyperLogLogs into one.", _PER_KEY, positions=EACH,
-         access=Access.MERGE, traits=Trait.WHOLE_STRINGS)  # fmt: skip
-def pfmerge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+         access=Access.MERGE)  # fmt: skip
+@incremental
+def pfmerge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """PFMERGE destination [source ...]. The destination is one of the sources."""
     key = arguments[1]
     old = _checked(keyspace.take_string(key, now_ms)) or EMPTY
@@ -118,12 +105,7 @@ def pfmerge(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         value = _checked(keyspace.get(source, now_ms))
         if value is not None:
             values.append(value)
-    return begin(_merge(keyspace, key, old, values))
-
-
-def _merge(
-    keyspace: KeySpace, key: bytes, old: bytes, values: list[bytes]
-) -> Generator[int, None, Result]:
+            yield len(value) // BYTES_PER_STEP
     try:
         union = yield from _union(values)
         value = yield from merged(old, union, any(map(is_dense, values)))

@@ -1,12 +1,13 @@
 """OBJECT and MEMORY: how a value is kept, and the memory that it takes."""
 
-from collections.abc import Generator, Iterable
+from collections.abc import Iterable
 from typing import Final
 
 from rafter_kv.command_spec import Access
+from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import READ, VARIES, data_commands
-from rafter_kv.data_commands.long_commands import begin, slices_of
+from rafter_kv.data_commands.long_commands import run_inline
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, Result
 from rafter_kv.state.key_usage import KeyUsage
 from rafter_kv.state.keyspace import KeySpace, bucket_of
@@ -48,7 +49,7 @@ def encoding(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """
     value = keyspace.look_at(arguments[2], now_ms)
     if isinstance(value, ListValue):
-        return begin(_list_encoding(value))
+        return run_inline(_list_encoding(value))
     return None if value is None else _encoding(value)
 
 
@@ -138,11 +139,11 @@ def _are_short(members: Iterable[bytes]) -> bool:
     return all(len(member) <= LISTPACK_MEMBER_BYTES_MAX for member in members)
 
 
-def _list_encoding(value: ListValue) -> Generator[int, None, Result]:
+def _list_encoding(value: ListValue) -> Incremental[Result]:
     if len(value) > _PACKED_LIST_BYTES_MAX:
         return b"quicklist"
     size_bytes = _LISTPACK_BYTES
-    for elements in slices_of(value.between(0, len(value))):
+    for elements in pages_of(value.between(0, len(value))):
         size_bytes += sum(map(_listpack_bytes, elements))
         if size_bytes > _PACKED_LIST_BYTES_MAX:
             return b"quicklist"

@@ -1,10 +1,10 @@
 """Operations on keys whatever their values are: DEL, EXISTS, KEYS, SCAN, FLUSHALL."""
 
-from collections.abc import Generator
 from typing import Final, NamedTuple
 
 from rafter_kv.algorithms.patterns import parse_pattern
 from rafter_kv.command_spec import Access, Routing, Trait
+from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import (
     ALL_SUCCEEDED,
@@ -24,7 +24,7 @@ from rafter_kv.data_commands.declare import (
     WRITE_FAST,
     data_commands,
 )
-from rafter_kv.data_commands.long_commands import begin, slices_of
+from rafter_kv.data_commands.long_commands import incremental
 from rafter_kv.results import (
     INVALID_CURSOR,
     NOT_AN_INTEGER,
@@ -85,13 +85,10 @@ def type_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
          positions=NONE, routing=Routing.ALL_CONCAT, tips=(*EVERY_SHARD, *VARIES_IN_ORDER),
          categories=DANGEROUS_TO_KEYS, first_glob=1,
          differs="Iterates like `SCAN`, with the same guarantees.")  # fmt: skip
-def keys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def keys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """KEYS pattern: all matching keys of the group."""
-    return begin(_keys(keyspace, arguments[1], now_ms))
-
-
-def _keys(keyspace: KeySpace, text: bytes, now_ms: int) -> Generator[int, None, Result]:
-    pattern = yield from parse_pattern(text)
+    pattern = yield from parse_pattern(arguments[1])
     found: list[Result] = []
     for number in range(BUCKET_COUNT):
         if keyspace.buckets[number]:
@@ -138,7 +135,8 @@ def scan_options(arguments: Arguments) -> ScanOptions | str:
          first_glob=3,
          differs="Rejects cursors that it cannot have returned. Returns at most 10,000 keys per "
                  "call.")  # fmt: skip
-def scan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def scan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """SCAN position [MATCH pattern] [COUNT count] [TYPE type], within this group.
 
     The result is [next position as text, keys]; position 0 is the start, and as next position
@@ -150,17 +148,11 @@ def scan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     options = scan_options(arguments)
     if isinstance(options, str):
         return options
-    return begin(_scan(keyspace, position, options, now_ms))
-
-
-def _scan(
-    keyspace: KeySpace, position: int, options: ScanOptions, now_ms: int
-) -> Generator[int, None, Result]:
     page = yield from scan_keys(keyspace, position, options.keys_count, now_ms)
     pattern = yield from parse_pattern(options.pattern)
     matching, kind = (yield from pattern.select(page.keys)), options.type_name
     found: list[Result] = []
-    for part in slices_of(matching):
+    for part in pages_of(matching):
         found += [key for key in part if not kind or keyspace.is_of(key, kind)]
         yield len(part) // 2
     return [b"%d" % page.position, found]

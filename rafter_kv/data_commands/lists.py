@@ -1,11 +1,11 @@
 """The commands of lists."""
 
-from collections.abc import Generator, Iterator
-from itertools import chain, islice
+from itertools import chain
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Access, Division, Joining, Trait
+from rafter_kv.costs import COMPARED_PER_STEP, Incremental
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.declare import (
     GROW,
@@ -20,7 +20,7 @@ from rafter_kv.data_commands.declare import (
     counted_keys,
     data_commands,
 )
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, behind
+from rafter_kv.data_commands.long_commands import incremental, run_inline
 from rafter_kv.data_commands.long_replies import is_long, long_reply
 from rafter_kv.results import (
     NO_ARRAY,
@@ -33,18 +33,15 @@ from rafter_kv.results import (
     WRONG_TYPE,
     Arguments,
     CommandError,
-    LongCommand,
     PagedArray,
     Result,
+    array_of,
     wrong_arity,
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Value
-from rafter_kv.values.list_value import ListValue
+from rafter_kv.values.list_value import CHUNK_MEMBERS, ListValue
 
-_SEARCHED_AT_ONCE_MAX: Final = 1 << 16
-_SEARCHED_PER_SLICE: Final = 1 << 13
-"""Elements: to compare one takes some nanoseconds."""
 _SIDES: Final = {b"LEFT": True, b"RIGHT": False}
 _PER_ELEMENT: Final = "O(N) where N is the number of elements given."
 _PUSHES: Final = Division(joining=Joining.LAST)
@@ -137,34 +134,26 @@ def pushx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 def _pop_some(
     keyspace: KeySpace, key: bytes, elements: ListValue, count: int, at_left: bool
-) -> Result:
-    """Remove up to `count` elements from one end, and return them as they come from there."""
-    if min(count, len(elements)) > MEMBERS_AT_ONCE_MAX:
-        return LongCommand(_pop_in_slices(keyspace, key, elements, count, at_left))
-    popped: list[Result] = [*chain.from_iterable(elements.cut(count, at_left))]
-    if not at_left:
-        popped.reverse()
+) -> Incremental[Result]:
+    """Remove up to `count` elements from one end, and return them in the order of removal."""
+    popped = PagedArray()
+    while len(elements) and popped.count < count:
+        chunks = elements.cut(min(count - popped.count, STEPS_PER_SLICE), at_left)
+        page = [*chain.from_iterable(chunks)]
+        popped.add_page(page if at_left else page[::-1])
+        yield len(page)
     keyspace.changed(key, elements, b"lpop" if at_left else b"rpop")
-    return popped
+    return popped.result()
 
 
-def _pop_in_slices(
-    keyspace: KeySpace, key: bytes, elements: ListValue, count: int, at_left: bool
-) -> Generator[int, None, Result]:
-    popped = yield from PagedArray("", _popped(elements, count, at_left)).stored()
+def pop_one(keyspace: KeySpace, key: bytes, at_left: bool, now_ms: int) -> bytes | None:
+    """Remove and return an element, None for a missing key. Raises CommandError."""
+    elements = _take(keyspace, key, now_ms)
+    if elements is None:
+        return None
+    element = elements.pop(at_left)
     keyspace.changed(key, elements, b"lpop" if at_left else b"rpop")
-    return popped
-
-
-def _popped(elements: ListValue, count: int, at_left: bool) -> Iterator[list[bytes]]:
-    """Remove elements from one end, some hundred at a time."""
-    left = min(count, len(elements))
-    while left:
-        part = [*chain.from_iterable(elements.cut(min(left, STEPS_PER_SLICE), at_left))]
-        if not at_left:
-            part.reverse()
-        left -= len(part)
-        yield part
+    return element
 
 
 @command(b"LPOP", -2, WRITE_FAST, "1.0.0", "Pops the first elements of a list.", _PER_POPPED,
@@ -176,36 +165,25 @@ def pop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     key = arguments[1]
     at_left = arguments[0] == b"LPOP"
     if len(arguments) == 2:
-        elements = _take(keyspace, key, now_ms)
-        if elements is None:
-            return None
-        element = elements.pop(at_left)
-        keyspace.changed(key, elements, b"lpop" if at_left else b"rpop")
-        return element
+        return pop_one(keyspace, key, at_left, now_ms)
     if len(arguments) > 3:
         return wrong_arity(arguments[0])
     count = _number(arguments[2], 0, NOT_POSITIVE)
     elements = _take(keyspace, key, now_ms)
     if elements is None:
         return [NO_ARRAY]
-    return _pop_some(keyspace, key, elements, count, at_left) if count else []
+    return run_inline(_pop_some(keyspace, key, elements, count, at_left)) if count else []
 
 
-def pop_from_first(
-    keyspace: KeySpace, keys: Arguments, count: int, at_left: bool, now_ms: int
-) -> Result:
-    """Pop up to `count` elements of the first list that is there; None if there is none.
-
-    Returns the key and the elements. Raises CommandError if another type comes before.
-    """
+def pop_from_first(keyspace: KeySpace, words: Arguments, now_ms: int) -> Incremental[Result]:
+    """Execute LMPOP or BLMPOP, given the arguments from `numkeys` on."""
+    keys, count, at_left = parse_lmpop(words)
     for key in keys:
         elements = _take(keyspace, key, now_ms)
         if elements is not None:
-            popped = _pop_some(keyspace, key, elements, count, at_left)
-            if isinstance(popped, LongCommand):
-                return LongCommand(behind(key, popped))
-            return [key, popped]
-    return None
+            popped = yield from _pop_some(keyspace, key, elements, count, at_left)
+            return array_of("", [key, popped])
+    return [NO_ARRAY]
 
 
 def parse_lmpop(words: Arguments) -> tuple[Arguments, int, bool]:
@@ -233,9 +211,7 @@ def parse_lmpop(words: Arguments) -> tuple[Arguments, int, bool]:
          positions=NONE, find_keys=counted_keys(1), traits=Trait.MULTI_POP)  # fmt: skip
 def lmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count]."""
-    keys, count, at_left = parse_lmpop(arguments[1:])
-    popped = pop_from_first(keyspace, keys, count, at_left, now_ms)
-    return [NO_ARRAY] if popped is None else popped
+    return run_inline(pop_from_first(keyspace, arguments[1:], now_ms))
 
 
 def move(
@@ -341,7 +317,8 @@ def lrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 @command(b"LTRIM", 4, WRITE, "1.0.0", "Removes all elements of a list outside a range.",
          "O(N) where N is the number of elements removed.", access=Access.WRITE)  # fmt: skip
-def ltrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def ltrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """LTRIM key start stop."""
     borders = _borders(arguments[2], arguments[3])
     key = arguments[1]
@@ -354,26 +331,19 @@ def ltrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         keyspace.notify(b"ltrim", key)
         keyspace.remove(key)
         return OK
-    if count - (end - begin) > MEMBERS_AT_ONCE_MAX:
-        return LongCommand(_trim_in_slices(keyspace, key, elements, begin, end))
-    elements.cut(count - end, False)
-    elements.cut(begin, True)
-    keyspace.changed(key, elements, b"ltrim")
-    return OK
-
-
-def _trim_in_slices(
-    keyspace: KeySpace, key: bytes, elements: ListValue, begin: int, end: int
-) -> Generator[int, None, Result]:
-    for _ in chain(_popped(elements, len(elements) - end, False), _popped(elements, begin, True)):
-        yield STEPS_PER_SLICE
+    while len(elements) > end - begin:
+        at_left = len(elements) <= end
+        count = min(len(elements) - (end - begin if at_left else end), CHUNK_MEMBERS)
+        elements.cut(count, at_left)
+        yield count
     keyspace.changed(key, elements, b"ltrim")
     return OK
 
 
 @command(b"LREM", 4, WRITE, "1.0.0", "Removes matching elements from a list.", _PER_SIZE,
          access=Access.WRITE, traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
-def lrem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def lrem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """LREM key count element. A negative count begins at the right, 0 means all."""
     key = arguments[1]
     count = parse_integer(arguments[2])
@@ -382,20 +352,7 @@ def lrem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     elements = _take(keyspace, key, now_ms)
     if elements is None:
         return 0
-    count_max = abs(count) or len(elements)
-    if len(elements) > _SEARCHED_AT_ONCE_MAX:
-        removing = elements.remove_in_slices(arguments[3], count_max, count >= 0)
-        return LongCommand(_remove_in_slices(keyspace, key, elements, removing))
-    removed = elements.remove(arguments[3], count_max, count >= 0)
-    if removed:
-        keyspace.changed(key, elements, b"lrem")
-    return removed
-
-
-def _remove_in_slices(
-    keyspace: KeySpace, key: bytes, elements: ListValue, removing: Generator[int, None, int]
-) -> Generator[int, None, Result]:
-    removed = yield from removing
+    removed = yield from elements.remove(arguments[3], abs(count) or len(elements), count >= 0)
     if removed:
         keyspace.changed(key, elements, b"lrem")
     return removed
@@ -405,7 +362,8 @@ def _remove_in_slices(
          "Inserts an element before or after another element of a list.",
          "O(N) where N is the number of elements before the other one.",
          access=Access.WRITE)  # fmt: skip
-def linsert(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def linsert(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """LINSERT key BEFORE|AFTER pivot element."""
     key, place, pivot, element = arguments[1:]
     if place.upper() not in (b"BEFORE", b"AFTER"):
@@ -413,49 +371,13 @@ def linsert(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     elements = _take(keyspace, key, now_ms)
     if elements is None:
         return 0
-    if len(elements) > _SEARCHED_AT_ONCE_MAX:
-        is_after = place.upper() == b"AFTER"
-        return LongCommand(_insert_in_slices(keyspace, key, elements, pivot, element, is_after))
-    index = next(elements.positions(pivot, True, len(elements)), -1)
-    if index < 0:
-        return -1
-    elements.insert(index + (place.upper() == b"AFTER"), element)
-    keyspace.changed(key, elements, b"linsert")
-    return len(elements)
-
-
-def _insert_in_slices(
-    keyspace: KeySpace,
-    key: bytes,
-    elements: ListValue,
-    pivot: bytes,
-    element: bytes,
-    is_after: bool,
-) -> Generator[int, None, Result]:
-    for found in _positions_in_parts(elements, pivot, True, len(elements)):
+    for found in elements.positions(pivot, True, len(elements)):
         if found:
-            elements.insert(found[0] + is_after, element)
+            elements.insert(found[0] + (place.upper() == b"AFTER"), element)
             keyspace.changed(key, elements, b"linsert")
             return len(elements)
-        yield STEPS_PER_SLICE
+        yield CHUNK_MEMBERS // COMPARED_PER_STEP
     return -1
-
-
-def _positions_in_parts(
-    elements: ListValue, value: bytes, from_left: bool, length_max: int
-) -> Iterator[list[int]]:
-    """Yield what `ListValue.positions` does, in lists that are short or empty."""
-    size = len(elements)
-    for begin in range(0, min(length_max, size), _SEARCHED_PER_SLICE):
-        end = min(begin + _SEARCHED_PER_SLICE, length_max, size)
-        part = elements.range(begin, end) if from_left else elements.range(size - end, size - begin)
-        if value not in part:
-            yield []
-        elif from_left:
-            yield [begin + at for at, element in enumerate(part) if element == value]
-        else:
-            part.reverse()
-            yield [size - 1 - begin - at for at, element in enumerate(part) if element == value]
 
 
 class _PositionOptions:
@@ -499,40 +421,19 @@ def _rank(text: bytes) -> int:
 
 
 @command(b"LPOS", -3, READ, "6.0.6", "Returns the indexes of matching list elements.", _PER_SIZE)
-def lpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def lpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """LPOS key element [RANK rank] [COUNT count] [MAXLEN length]."""
     options = _PositionOptions(arguments[3:])
-    elements = _read(keyspace, arguments[1], now_ms)
-    found: list[Result] = []
-    if elements is not None:
-        length = len(elements)
-        searched = min(options.length_max or length, length)
-        found_max = min(abs(options.count) or searched, searched)
-        if searched > _SEARCHED_AT_ONCE_MAX or found_max > MEMBERS_AT_ONCE_MAX:
-            return LongCommand(_find_in_slices(elements, arguments[2], options))
-        places = elements.positions(arguments[2], options.rank > 0, options.length_max or length)
-        first = min(abs(options.rank) - 1, length)
-        found += islice(places, first, first + min(abs(options.count) or length, length))
-    if options.count < 0:
-        return found[0] if found else None
-    return found
-
-
-def _find_in_slices(
-    elements: ListValue, value: bytes, options: _PositionOptions
-) -> Generator[int, None, Result]:
-    """Do what `lpos` does with a list."""
-    length = len(elements)
-    skipped, wanted = abs(options.rank) - 1, abs(options.count) or length
-    found = PagedArray()
-    for places in _positions_in_parts(
-        elements, value, options.rank > 0, options.length_max or length
-    ):
-        if options.count < 0 and skipped < len(places):
-            return places[skipped]
-        found.extend(places[skipped : skipped + wanted - found.count])
-        skipped = max(skipped - len(places), 0)
+    elements = _read(keyspace, arguments[1], now_ms) or ListValue()
+    length, found = len(elements), PagedArray()
+    skipped, wanted = min(abs(options.rank) - 1, length), min(abs(options.count) or length, length)
+    for page in elements.positions(arguments[2], options.rank > 0, options.length_max or length):
+        if options.count < 0 and skipped < len(page):
+            return page[skipped]
+        found.extend(page[skipped : skipped + wanted - found.count])
+        skipped = max(skipped - len(page), 0)
         if found.count == wanted:
             break
-        yield STEPS_PER_SLICE
+        yield CHUNK_MEMBERS // COMPARED_PER_STEP + len(page)
     return None if options.count < 0 else found.result()

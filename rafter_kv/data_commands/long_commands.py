@@ -1,180 +1,141 @@
-"""What commands have in common that go through very many members, and so are executed in slices.
+"""Runs commands whose work grows with the data: inline, and by the scheduler beyond a budget.
 
-See `LongCommand`. Up to MEMBERS_AT_ONCE_MAX members a command is executed at once.
+See `rafter_kv.costs`. Commands that take constant time are plain functions.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator
-from itertools import islice
-from typing import Any, Final, TypeVar
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, TypeAlias
 
-from rafter_core.slices import FREED_AT_ONCE, STEPS_PER_SLICE, STEPS_PER_TURN, freeing
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Operation
-from rafter_kv.results import (
-    Arguments,
-    LongCommand,
-    Result,
-    array_of,
-)
+from rafter_kv.costs import CHANGES_PER_PAGE, COPIES, INLINE_BUDGET, PICK_COST, Incremental
+from rafter_kv.data_commands.long_replies import reply_in_parts
+from rafter_kv.results import OK, PAIRS, Arguments, CommandError, LongCommand, LongResult, Result
+from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection
-from rafter_kv.values.table import BUCKET_MEMBERS_MAX, Picker, Table
+from rafter_kv.values.hash_value import HashValue
+from rafter_kv.values.set_value import SetValue
+from rafter_kv.values.sorted_set import SortedSet
+from rafter_kv.values.table import Table
 
-MEMBERS_AT_ONCE_MAX: Final = 1024
-COPIES_AT_ONCE_MAX: Final = 16
-"""Buckets that forks share and a change copies."""
-_WARM_MEMBERS_MAX: Final = 8192
-"""A larger value is not in the processor's cache: each member takes several times as long."""
-_COLD_AT_ONCE_MAX: Final = 256
-_PICK_STEPS: Final = 4
-_FIRST_PICK_STEPS: Final = 64
-"""To choose a member by chance, and one of a bucket that is not listed yet."""
-
-Item = TypeVar("Item")
+Members: TypeAlias = HashValue | SetValue | SortedSet
+Change: TypeAlias = Callable[[Any, Arguments, int, int], int]
+"""Applies `arguments[begin:end]` to a value, and returns what that adds to the reply."""
 
 
-def begin(work: Generator[int, None, Result]) -> Result:
-    """Do a part of some work, and return its result or, if that was not enough, a long command.
-
-    For work that changes something in its last step alone, if at all.
-    """
-    steps = 0
-    while steps < STEPS_PER_TURN // 2:
+def run_inline(work: Incremental[Result]) -> Result:
+    """Return the result of work or, if the budget does not suffice, the rest as a `LongCommand`."""
+    cost = 0
+    while cost < INLINE_BUDGET:
         try:
-            steps += next(work)
+            cost += next(work)
         except StopIteration as end:
             result: Result = end.value
             return result
     return LongCommand(work)
 
 
-def execute_after(
-    preparing: Iterator[int],
-    operation: Operation,
-    keyspace: KeySpace,
-    arguments: Arguments,
-    now_ms: int,
-) -> Generator[int, None, Result]:
-    """Do work in slices that changes no state, and then execute a command, which may be long."""
-    yield from preparing
-    result = operation(keyspace, arguments, now_ms)
-    if isinstance(result, LongCommand):
-        return (yield from result.executed())
+def incremental(handler: Callable[[KeySpace, Arguments, int], Incremental[Result]]) -> Operation:
+    """Turn a generator function into a command handler."""
+
+    def operation(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+        return run_inline(handler(keyspace, arguments, now_ms))
+
+    return operation
+
+
+def call_metered(
+    operation: Operation, keyspace: KeySpace, arguments: Arguments, now_ms: int
+) -> Result:
+    """Call a handler for a script, which is paced by cost and not by the clock.
+
+    An error becomes the result. When COPIES add up, it returns a `LongCommand` with their cost.
+    """
+    before = COPIES.cost
+    try:
+        result = operation(keyspace, arguments, now_ms)
+    except CommandError as error:
+        result = error.line
+    keyspace.copy_cost += COPIES.cost - before
+    if keyspace.copy_cost < INLINE_BUDGET or isinstance(result, LongResult):
+        return result
+    cost, keyspace.copy_cost = keyspace.copy_cost, 0
+    return LongCommand(_charging(cost, result))
+
+
+def _charging(cost: int, result: Result) -> Incremental[Result]:
+    yield cost
     return result
 
 
-def slices_of(items: Iterable[Item], steps: int = 1) -> Iterator[list[Item]]:
-    """Yield items in short lists, each for one slice, if every item takes so many steps."""
-    iterator = iter(items)
-    size = max(1, STEPS_PER_SLICE // steps)
-    while True:
-        part = [*islice(iterator, size)]
-        if not part:
-            return
-        yield part
+def change_members(
+    keyspace: KeySpace, arguments: Arguments, value: Members, change: Change, event: bytes
+) -> Result:
+    """Execute a command that lists members after its key. A single page needs no generator."""
+    if len(arguments) > 2 + CHANGES_PER_PAGE:
+        return run_inline(_change_pages(keyspace, arguments, value, change, event))
+    return _changed(keyspace, arguments, value, change(value, arguments, 2, len(arguments)), event)
 
 
-def taken(parts: list[Item]) -> Iterator[Item]:
-    """Yield lists in their order, and keep none, so that they are not all freed in one step."""
-    parts.reverse()
-    while parts:
-        yield parts.pop()
-
-
-def count_in_slices(parts: Iterator[list[Any]], limit: int) -> Generator[int, None, Result]:
-    """Count what is in lists, each of which takes a slice, up to a limit unless that is 0."""
+def _change_pages(
+    keyspace: KeySpace, arguments: Arguments, value: Members, change: Change, event: bytes
+) -> Incremental[Result]:
     count = 0
-    for part in parts:
-        count += len(part)
+    for begin in range(2, len(arguments), CHANGES_PER_PAGE):
+        count += change(value, arguments, begin, min(begin + CHANGES_PER_PAGE, len(arguments)))
+        yield CHANGES_PER_PAGE * value.table.change_cost
+    return _changed(keyspace, arguments, value, count, event)
+
+
+def _changed(
+    keyspace: KeySpace, arguments: Arguments, value: Collection, count: int, event: bytes
+) -> Result:
+    is_hset = event == b"hset"  # which does not count the fields that it overwrites
+    if count or is_hset:
+        keyspace.changed(arguments[1], value, event)
+    return OK if is_hset and arguments[0] == b"HMSET" else count
+
+
+def remove_members(value: Members, arguments: Arguments, begin: int, end: int) -> int:
+    """Remove members: the `Change` of HDEL, SREM and ZREM."""
+    return sum(value.remove(arguments[at]) for at in range(begin, end))
+
+
+def count_pages(pages: Iterator[list[Any]], limit: int) -> Incremental[Result]:
+    """Count the items of pages, up to `limit` unless that is 0."""
+    count = 0
+    for page in pages:
+        count += len(page)
         if limit and count >= limit:
             return limit
         yield STEPS_PER_SLICE
     return count
 
 
-def behind(key: bytes, popping: LongCommand) -> Generator[int, None, Result]:
-    """Return a key and the long result of a command, as LMPOP does."""
-    return array_of("", [key, (yield from popping.executed())])
+def reply_of_pages(
+    mark: str, pages: Iterator[list[Any]], cost: int, sources: Sequence[Collection]
+) -> Result:
+    """Return the items of pages; lazily, from `sources` as they are now, if `cost` is high."""
+    if cost > INLINE_BUDGET:
+        return reply_in_parts(mark, pages, sources)
+    reply: list[Result] = [mark] if mark else []
+    for page in pages:
+        reply += page
+    return reply
 
 
-def visits_long(table: Table, count: int, count_max: int = _COLD_AT_ONCE_MAX) -> bool:
-    """Tell whether it takes long to come to `count` members that lie all over a table."""
-    return count > (count_max if len(table) > _WARM_MEMBERS_MAX else MEMBERS_AT_ONCE_MAX)
+def random_members(value: Members, count: int, chance: Chance, has_values: bool = False) -> Result:
+    """Return the reply of SRANDMEMBER, HRANDFIELD or ZRANDMEMBER with a count."""
+    pages = value.table.sample(count, chance.below)
+    cost = PICK_COST * abs(min(count, len(value)))
+    if has_values:
+        return reply_of_pages(PAIRS, _with_values(value.table, pages), cost, [value])
+    return reply_of_pages("", pages, cost, [value])
 
 
-def removes_long(table: Table, count: int) -> bool:
-    """Tell whether it takes long to take up to `count` members out of a table."""
-    count = min(count, len(table))
-    return visits_long(table, count) or table.copies(count) > COPIES_AT_ONCE_MAX
-
-
-def samples_long(members: Collection, count: int) -> bool:
-    """Tell whether it takes long to choose `count` members, with repetitions if negative."""
-    count = -count if count < 0 else min(count, len(members))
-    buckets = min(count, len(members) // BUCKET_MEMBERS_MAX)
-    return _PICK_STEPS * count + _FIRST_PICK_STEPS * buckets > MEMBERS_AT_ONCE_MAX
-
-
-def sample_in_parts(table: Table, count: int, below: Callable[[int], int]) -> Iterator[list[bytes]]:
-    """Yield what `Table.sample` returns, in lists that are short or empty."""
-    picker = Picker(table, below)
-    pieces: list[Any] = []
-    if count < 0:
-        while count:
-            members = _picks(picker, -count)
-            count += len(members)
-            yield members
-    elif count >= len(table):
-        yield from slices_of(table.members())
-    elif 3 * count > len(table):
-        yield from _shuffled(table, count, below)
-    else:
-        chosen = Table()
-        while len(chosen) < count:
-            chosen.postpone_splits()
-            yield [each for each in _picks(picker, count - len(chosen)) if chosen.put(each, True)]
-            for _ in chosen.split_in_slices():
-                yield []
-        pieces += chosen.pieces()
-        chosen = Table()
-    pieces += picker.release()
-    for _ in slices_of(freeing(pieces), FREED_AT_ONCE):
-        yield []
-
-
-def _picks(picker: Picker, count_max: int) -> list[bytes]:
-    """Return as many members by chance as one slice may pick."""
-    steps = _PICK_STEPS if picker.has_listed_all else _FIRST_PICK_STEPS
-    return [picker.pick() for _ in range(min(count_max, STEPS_PER_SLICE // steps))]
-
-
-def pairs_with(table: Table, members: list[bytes]) -> list[Any]:
-    """Return members, and behind each what the table has for it."""
-    return [word for member in members for word in (member, table.get(member))]
-
-
-def pairs_in_parts(table: Table, parts: Iterator[list[bytes]]) -> Iterator[list[Any]]:
-    """Do as `pairs_with` for one list after the other."""
-    for part in parts:
-        yield pairs_with(table, part)
-
-
-def _shuffled(table: Table, count: int, below: Callable[[int], int]) -> Iterator[list[bytes]]:
-    # Short lists, all of one length but the last: one long list would be copied as it grows.
-    parts: list[list[bytes]] = []
-    for part in slices_of(table.members()):
-        parts.append(part)
-        yield []
-    size = len(table)
-    for begin in range(0, count, STEPS_PER_SLICE):
-        part = parts[begin // STEPS_PER_SLICE]
-        length = min(STEPS_PER_SLICE, count - begin)
-        for at in range(length):
-            other = begin + at + below(size - begin - at)
-            others, place = parts[other // STEPS_PER_SLICE], other % STEPS_PER_SLICE
-            part[at], others[place] = others[place], part[at]
-        yield part[:length]
-    while parts:
-        del parts[-4:]
-        yield []
+def _with_values(table: Table, pages: Iterator[list[bytes]]) -> Iterator[list[Any]]:
+    for page in pages:
+        yield [word for member in page for word in (member, table.get(member))]

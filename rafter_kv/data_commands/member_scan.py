@@ -1,11 +1,11 @@
 """HSCAN, SSCAN and ZSCAN: a step through the members of one value."""
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from rafter_kv.algorithms.patterns import parse_pattern
+from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.long_commands import begin
 from rafter_kv.results import (
     INVALID_CURSOR,
     NOT_AN_INTEGER,
@@ -30,7 +30,9 @@ def parse_cursor(text: bytes) -> int:
     return int(text)
 
 
-def scan_members(table: Table | None, position: int, words: Arguments, show: Show) -> Result:
+def scan_members(
+    table: Table | None, position: int, words: Arguments, show: Show
+) -> Incremental[Result]:
     """Return the next cursor, and what `show` makes of the matching members of one step.
 
     `words` are the options of the command. A cursor that no scan has returned is the end. Raises
@@ -56,14 +58,7 @@ def scan_members(table: Table | None, position: int, words: Arguments, show: Sho
     if position >= 1 << 32:
         return [b"0", []]
     position, members = table.scan(position, count)
-    if pattern == b"*":
-        return [b"%d" % position, show(table, members)]
-    return begin(_matching(table, position, members, pattern, show))
-
-
-def _matching(
-    table: Table, position: int, members: list[bytes], text: bytes, show: Show
-) -> Generator[int, None, Result]:
-    pattern = yield from parse_pattern(text)
-    found = yield from pattern.select(members)
-    return [b"%d" % position, show(table, found)]
+    if pattern != b"*":
+        matcher = yield from parse_pattern(pattern)
+        members = yield from matcher.select(members)
+    return [b"%d" % position, show(table, members)]

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
-from typing import Final
+from collections.abc import Iterator
 
 from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.costs import CHANGE_COST, Incremental, pages_of
 from rafter_kv.data_commands.arguments import INTEGER_MAX
 from rafter_kv.data_commands.expansion import check_expansion
-from rafter_kv.data_commands.long_commands import slices_of
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.values import (
     Consumer,
@@ -18,13 +17,10 @@ from rafter_kv.rdb.values import (
     StreamEntry,
     StreamId,
 )
-from rafter_kv.results import finish
 from rafter_kv.values import consumer_group
 from rafter_kv.values.consumer_group import UNKNOWN
 from rafter_kv.values.id_table import SEQUENCE_BITS, SEQUENCE_MAX, IdTable
 from rafter_kv.values.stream import Stream, unpack_fields
-
-_STEPS_OF_ENTRY: Final = 8
 
 
 def plain_parts_of_stream(stream: Stream) -> Iterator[StreamData]:
@@ -32,7 +28,7 @@ def plain_parts_of_stream(stream: Stream) -> Iterator[StreamData]:
 
     The stream must not change meanwhile, nor before the pending entries were gone through.
     """
-    for entries in slices_of(stream.entries.items(), steps=_STEPS_OF_ENTRY):
+    for entries in pages_of(stream.entries.items(), CHANGE_COST):
         yield StreamData([StreamEntry(_plain_id(at), unpack_fields(text)) for at, text in entries])
     yield StreamData(
         entries=[],
@@ -54,7 +50,7 @@ def plain_stream(stream: Stream) -> StreamData:
     return whole
 
 
-def keep_stream(parts: Iterator[StreamData]) -> Generator[int, None, Stream]:
+def keep_stream(parts: Iterator[StreamData]) -> Incremental[Stream]:
     """Return a stream for the key space, in slices. Equal data become equal streams.
 
     The parts are such as `plain_parts_of_stream` yields. Raises RdbError if a name is there twice.
@@ -67,7 +63,7 @@ def keep_stream(parts: Iterator[StreamData]) -> Generator[int, None, Stream]:
         size_bytes += sum(sum(map(len, entry.fields)) for entry in data.entries)
         check_expansion(size_bytes)
         yield STEPS_PER_SLICE  # to read the part, which may have no entries
-        for entries in slices_of(data.entries, steps=_STEPS_OF_ENTRY):
+        for entries in pages_of(data.entries, CHANGE_COST):
             for entry in entries:
                 stream.append(_kept_id(entry.id), entry.fields)
             yield STEPS_PER_SLICE
@@ -85,7 +81,7 @@ def keep_stream(parts: Iterator[StreamData]) -> Generator[int, None, Stream]:
             if group.consumer(consumer.name) is not None:
                 raise RdbError("a group has two consumers of one name")
             group.add_consumer(consumer.name, consumer.seen_ms).active_ms = consumer.active_ms
-        for part in slices_of(plain.pending, steps=_STEPS_OF_ENTRY):
+        for part in pages_of(plain.pending, CHANGE_COST):
             for pending in part:
                 deliveries = min(pending.deliveries, INTEGER_MAX)
                 entry_id = _kept_id(pending.id)
@@ -93,11 +89,6 @@ def keep_stream(parts: Iterator[StreamData]) -> Generator[int, None, Stream]:
             yield STEPS_PER_SLICE
         stream.settle(group)
     return stream
-
-
-def kept_stream(data: StreamData) -> Stream:
-    """Do as `keep_stream` with a stream in one part, at once."""
-    return finish(keep_stream(iter((data,))))
 
 
 class _PendingEntries:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from itertools import chain
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.data_commands.long_commands import slices_of
-from rafter_kv.data_commands.plain_streams import keep_stream, kept_stream, plain_stream
+from rafter_kv.costs import Incremental, pages_of
+from rafter_kv.data_commands.plain_streams import keep_stream, plain_stream
 from rafter_kv.rdb import values as plain
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.results import CommandError
@@ -84,54 +84,50 @@ def plain_parts(value: Value) -> Iterator[plain.Value] | None:
         case LongString():
             return iter(value.blocks())
         case HashValue():
-            return (_plain_hash(value, dict(items)) for items in slices_of(value.table.items()))
+            return (_plain_hash(value, dict(items)) for items in pages_of(value.table.items()))
         case SortedSet():
-            return (plain.SortedSetData(dict(items)) for items in slices_of(value.table.items()))
+            return (plain.SortedSetData(dict(items)) for items in pages_of(value.table.items()))
         case ListValue():
-            return map(plain.ListData, slices_of(value.between(0, len(value))))
+            return map(plain.ListData, pages_of(value.between(0, len(value))))
         case SetValue():
-            return map(plain.SetData, slices_of(value.table.members()))
+            return map(plain.SetData, pages_of(value.table.members()))
         case _:
             return None
 
 
-def keep_parts(parts: Iterator[plain.Value]) -> Generator[int, None, Value]:
-    """Return what `kept_value` does for a collection in parts.
+def keep_parts(parts: Iterator[plain.Value], *, is_converted: bool = False) -> Incremental[Value]:
+    """Build a value from pages of plain data. Equal data give the same order of members.
 
-    Raises RdbError if a member comes twice.
+    With `is_converted` a sorted set is not compact. Raises RdbError if a member comes twice.
     """
     fields, scores, members, elements = HashValue(), Table(), SetValue(), ListValue()
-    tables = fields.table, scores, members.table
-    is_sound = True
+    is_valid = True
     for part in parts:
-        for table in tables:
-            table.postpone_splits()
         match part:
             case plain.HashData(texts):
                 for field, text in texts.items():
-                    is_sound &= fields.put(field, text)
+                    is_valid &= fields.put(field, text)
                 fields = _with_deadlines(fields, part.deadlines)
             case plain.SortedSetData(numbers):
                 for member, score in numbers.items():
-                    is_sound &= scores.put(member, score)
+                    is_valid &= scores.put(member, score)
             case plain.SetData(each):
                 for member in each:
-                    is_sound &= members.add(member)
+                    is_valid &= members.add(member)
             case plain.ListData(each):
                 for member in each:
                     elements.push(member, at_left=False)
             case plain.StreamData():
                 return (yield from keep_stream(chain((part,), _streams(parts))))
-            case _:
-                return kept_value(part)
+            case bytes():
+                return part
         yield STEPS_PER_SLICE
-        for table in tables:
-            yield from table.split_in_slices()
     ordered = SortedSet()
+    ordered.is_compact = not is_converted
     yield from ordered.adopt(scores)
     ordered.settle_zeros()
     found: list[Collection] = [each for each in (fields, ordered, members, elements) if len(each)]
-    if not found or not is_sound:
+    if not found or not is_valid:
         raise RdbError("it has no members, or one of them twice")
     return found[0]
 
@@ -140,32 +136,3 @@ def _streams(parts: Iterator[plain.Value]) -> Iterator[plain.StreamData]:
     for part in parts:
         assert isinstance(part, plain.StreamData), "all parts are of one type"
         yield part
-
-
-def kept_value(data: plain.Value, *, is_converted: bool = False) -> Value:
-    """Return a value for the key space. Equal data become equal values, in the same order.
-
-    With `is_converted` a sorted set is not compact, however small it is.
-    """
-    match data:
-        case bytes():
-            return data
-        case plain.HashData(fields):
-            fresh = HashValue()
-            for field, text in fields.items():
-                fresh.put(field, text)
-            return _with_deadlines(fresh, data.deadlines)
-        case plain.SortedSetData(scores):
-            ordered = SortedSet()
-            ordered.is_compact = not is_converted
-            ordered.fill((score, member) for member, score in scores.items())
-            ordered.settle_zeros()
-            return ordered
-        case plain.SetData(members):
-            return SetValue(members)
-        case plain.ListData(elements):
-            return ListValue(elements)
-        case plain.StreamData():
-            return kept_stream(data)
-        case _:
-            raise CommandError(f"-ERR values of type {plain.type_name(data)} cannot be restored")

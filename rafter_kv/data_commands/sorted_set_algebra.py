@@ -1,12 +1,12 @@
 """Unions, intersections and differences of sorted sets, and of sets."""
 
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from math import isnan
-from typing import Final, TypeAlias
+from typing import Final
 
-from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.algorithms.doubles import parse_double
 from rafter_kv.command_spec import Access, Stores
+from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import (
     GROW,
@@ -17,14 +17,11 @@ from rafter_kv.data_commands.declare import (
     counted_keys_and_destination,
     data_commands,
 )
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, count_in_slices, slices_of
+from rafter_kv.data_commands.long_commands import count_pages, incremental, run_inline
 from rafter_kv.data_commands.sorted_set_keys import (
     gather,
-    long_range,
-    members_of,
-    pairs_of,
+    range_reply,
     store,
-    store_in_slices,
 )
 from rafter_kv.results import (
     NOT_AN_INTEGER,
@@ -32,17 +29,14 @@ from rafter_kv.results import (
     WRONG_TYPE,
     Arguments,
     CommandError,
-    LongCommand,
     Result,
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Value
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import Entry, SortedSet
-from rafter_kv.values.table import PUT_STEPS, Table
+from rafter_kv.values.table import Table
 
-Scores: TypeAlias = dict[bytes, float]
-"""Member -> score."""
 _MOVABLE_READ: Final = (*READ, MOVABLE)
 _SUM: Final = "O(N)+O(M*log(M)) where N is the size of all sets and M that of the result."
 _SMALLEST: Final = (
@@ -157,135 +151,54 @@ class _Request:
                 raise CommandError(SYNTAX_ERROR)
             at += 1
 
-    def reply(self, scores: Scores) -> Result:
-        """Return the result of a command that stores nothing."""
-        entries = sorted(_entries(scores))
-        return pairs_of(entries) if self.has_scores else members_of(entries)
-
-
-def _entries(scores: Scores) -> Iterator[Entry]:
-    for member, score in scores.items():
-        yield score, member
-
 
 def _smallest_first(sources: Sequence[_Source]) -> list[_Source]:
     """Return the sources in the order in which Redis adds their scores up."""
     return sorted(sources, key=lambda source: len(source.table))
 
 
-def _union(request: _Request) -> Scores:
-    result: Scores = {}
-    aggregate = request.aggregate
+def _union(request: _Request) -> Incremental[Table]:
+    scores, aggregate = Table(), request.aggregate
     for source in _smallest_first(request.sources):
-        for member, score in source.items():
-            weighted = source.weighted(score)
-            total = result.get(member)
-            result[member] = weighted if total is None else aggregate(total, weighted)
-    return result
-
-
-def _intersection(request: _Request) -> Scores:
-    sources = _smallest_first(request.sources)
-    return _shared(sources[0].items(), sources, request)
-
-
-def _shared(
-    items: Iterable[tuple[bytes, float]], sources: Sequence[_Source], request: _Request
-) -> Scores:
-    """Return those of the items, which are of the first source, that all others have."""
-    result: Scores = {}
-    aggregate = request.aggregate
-    first, *others = sources
-    for member, score in items:
-        total = first.weighted(score)
-        for other in others:
-            found = other.score(member)
-            if found is None:
-                break
-            total = aggregate(total, found * other.weight)
-        else:
-            result[member] = total
-            if len(result) == request.limit:
-                break
-    return result
-
-
-def _difference(request: _Request) -> Scores:
-    return _remaining(request.sources[0].items(), request.sources, request)
-
-
-def _remaining(
-    items: Iterable[tuple[bytes, float]],
-    sources: Sequence[_Source],
-    request: _Request,  # noqa: ARG001 - see `_in_parts`
-) -> Scores:
-    """Return those of the items, which are of the first source, that no other has."""
-    others = sources[1:]
-    return {
-        member: score
-        for member, score in items
-        if all(other.table.get(member) is None for other in others)
-    }
-
-
-_COMBINE: Final[dict[bytes, Callable[[_Request], Scores]]] = {
-    b"ZUNION": _union,
-    b"ZUNIONSTORE": _union,
-    b"ZINTER": _intersection,
-    b"ZINTERSTORE": _intersection,
-    b"ZDIFF": _difference,
-    b"ZDIFFSTORE": _difference,
-}
-
-
-# -- the same with very many members
-
-
-def _are_large(sources: Sequence[_Source]) -> bool:
-    count = 0
-    for source in sources:
-        count += len(source.table)
-    return count > MEMBERS_AT_ONCE_MAX
-
-
-def _union_in_slices(request: _Request) -> Generator[int, None, SortedSet]:
-    scores = Table()
-    aggregate = request.aggregate
-    for source in _smallest_first(request.sources):
-        for items in slices_of(source.items()):
-            scores.postpone_splits()
+        for items in pages_of(source.items()):
             for member, score in items:
                 weighted = source.weighted(score)
                 total: float | None = scores.get(member)
                 scores.put(member, weighted if total is None else aggregate(total, weighted))
-            yield PUT_STEPS * STEPS_PER_SLICE
-            yield from scores.split_in_slices()
-    result = SortedSet()
-    yield from result.adopt(scores)
-    return result
+            yield 2 * len(items)
+    return scores
 
 
-def _in_parts(name: bytes, request: _Request) -> Iterator[list[Entry]]:
-    """Yield the entries of an intersection or a difference, in lists that are short or empty."""
-    sources, select = request.sources, _remaining
-    if name.startswith(b"ZINTER"):
-        sources, select = _smallest_first(sources), _shared
-    for items in slices_of(sources[0].items(), len(sources)):
-        yield [*_entries(select(items, sources, request))]
+def _intersection(request: _Request) -> Iterator[list[Entry]]:
+    sources, aggregate = _smallest_first(request.sources), request.aggregate
+    first, others = sources[0], sources[1:]
+    for items in pages_of(first.items(), len(sources)):
+        page: list[Entry] = []
+        for member, score in items:
+            total = first.weighted(score)
+            for other in others:
+                found = other.score(member)
+                if found is None:
+                    break
+                total = aggregate(total, found * other.weight)
+            else:
+                page.append((total, member))
+        yield page
 
 
-def _combine_in_slices(name: bytes, request: _Request) -> Generator[int, None, SortedSet]:
-    """Return what `_COMBINE` does, as a sorted set."""
+def _difference(sources: list[_Source]) -> Iterator[list[Entry]]:
+    for items in pages_of(sources[0].items(), len(sources)):
+        page: list[Entry] = [(score, member) for member, score in items]
+        for other in sources[1:]:
+            page = [entry for entry in page if other.table.get(entry[1]) is None]
+        yield page
+
+
+def _combined(name: bytes, request: _Request) -> Incremental[Table]:
     if name.startswith(b"ZUNION"):
-        return _union_in_slices(request)
-    return gather(_in_parts(name, request))
-
-
-def _reply_in_slices(name: bytes, request: _Request) -> Generator[int, None, Result]:
-    """Do as `_Request.reply`."""
-    members = yield from _combine_in_slices(name, request)
-    members.is_dropped = True  # once the reply is made
-    return long_range(members, 0, len(members), has_scores=request.has_scores)
+        return _union(request)
+    is_shared = name.startswith(b"ZINTER")
+    return gather(_intersection(request) if is_shared else _difference(request.sources))
 
 
 @command(b"ZDIFF", -3, _MOVABLE_READ, "6.2.0", "Returns the difference of sorted sets.", _SUM,
@@ -294,15 +207,18 @@ def _reply_in_slices(name: bytes, request: _Request) -> Generator[int, None, Res
          _SMALLEST, positions=NONE, find_keys=counted_keys(1))  # fmt: skip
 @command(b"ZUNION", -3, _MOVABLE_READ, "6.2.0", "Returns the union of sorted sets.", _SUM,
          positions=NONE, find_keys=counted_keys(1))  # fmt: skip
-def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """ZUNION numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES].
 
     Also ZINTER, and ZDIFF, which has neither weights nor aggregates.
     """
     request = _Request(keyspace, arguments, now_ms)
-    if _are_large(request.sources):
-        return LongCommand(_reply_in_slices(arguments[0], request))
-    return request.reply(_COMBINE[arguments[0]](request))
+    scores = yield from _combined(arguments[0], request)
+    result = SortedSet()
+    yield from result.adopt(scores)
+    result.is_dropped = True  # so that it is freed incrementally after the reply
+    return range_reply(result, 0, len(result), is_reverse=False, has_scores=request.has_scores)
 
 
 @command(b"ZDIFFSTORE", -4, _MOVABLE_GROW, "6.2.0", "Stores the difference of sorted sets.", _SUM,
@@ -317,11 +233,8 @@ def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def combine_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZUNIONSTORE destination numkeys key [key ...] …, ZINTERSTORE and ZDIFFSTORE."""
     request, event = _Request(keyspace, arguments, now_ms), arguments[0].lower()
-    if _are_large(request.sources):
-        combining = _combine_in_slices(arguments[0], request)
-        return LongCommand(store_in_slices(keyspace, arguments[1], combining, now_ms, event))
-    scores = _COMBINE[arguments[0]](request)
-    return store(keyspace, arguments[1], _entries(scores), now_ms, event)
+    combining = _combined(arguments[0], request)
+    return run_inline(store(keyspace, arguments[1], combining, now_ms, event))
 
 
 @command(b"ZINTERCARD", -3, _MOVABLE_READ, "7.0.0",
@@ -330,6 +243,4 @@ def combine_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> 
 def zintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZINTERCARD numkeys key [key ...] [LIMIT limit]."""
     request = _Request(keyspace, arguments, now_ms)
-    if _are_large(request.sources):
-        return LongCommand(count_in_slices(_in_parts(arguments[0], request), request.limit))
-    return len(_intersection(request))
+    return run_inline(count_pages(_intersection(request), request.limit))

@@ -1,22 +1,22 @@
 """How the commands of sorted sets find and keep their values, and form their replies."""
 
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain
 from operator import itemgetter
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.data_commands.long_replies import long_reply
+from rafter_kv.costs import Incremental
+from rafter_kv.data_commands.long_replies import is_long, long_reply
 from rafter_kv.results import (
     PAIRS,
     WRONG_TYPE,
     CommandError,
-    PagedArray,
     Result,
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
 from rafter_kv.values.sorted_set import Entry, SortedSet
-from rafter_kv.values.table import PUT_STEPS, Table
+from rafter_kv.values.table import Table
 
 
 def _as_sorted_set(value: Value | None) -> SortedSet | None:
@@ -35,18 +35,6 @@ def take_sorted_set(keyspace: KeySpace, key: bytes, now_ms: int) -> SortedSet | 
     return _as_sorted_set(keyspace.take(key, now_ms))
 
 
-def store(
-    keyspace: KeySpace, key: bytes, entries: Iterable[Entry], now_ms: int, event: bytes
-) -> int:
-    """Put a sorted set in the place of whatever a key has; return its size. An empty one is none.
-
-    The members must differ.
-    """
-    result = SortedSet()
-    result.fill(entries)
-    return _keep(keyspace, key, result, now_ms, event)
-
-
 def as_added(entries: Iterable[Entry], expected: int) -> Iterator[Entry]:
     """Yield entries as a set keeps them that is made for `expected` members and filled in order.
 
@@ -61,32 +49,23 @@ def as_added(entries: Iterable[Entry], expected: int) -> Iterator[Entry]:
     yield from remaining
 
 
-def store_in_slices(
-    keyspace: KeySpace,
-    key: bytes,
-    gathering: Generator[int, None, SortedSet],
-    now_ms: int,
-    event: bytes,
-) -> Generator[int, None, Result]:
-    """Do as `store` with a set that is still to be made."""
-    return _keep(keyspace, key, (yield from gathering), now_ms, event)
-
-
-def gather(parts: Iterable[list[Entry]]) -> Generator[int, None, SortedSet]:
-    """Return a sorted set of all entries in short lists, or empty ones. The members must differ."""
+def gather(pages: Iterable[list[Entry]]) -> Incremental[Table]:
+    """Return the scores by member, given pages of entries."""
     scores = Table()
-    for entries in parts:
-        scores.postpone_splits()
+    for entries in pages:
         for score, member in entries:
             scores.put(member, score)
-        yield PUT_STEPS * STEPS_PER_SLICE
-        yield from scores.split_in_slices()
+        yield STEPS_PER_SLICE + len(entries)
+    return scores
+
+
+def store(
+    keyspace: KeySpace, key: bytes, gathering: Incremental[Table], now_ms: int, event: bytes
+) -> Incremental[Result]:
+    """Replace the value of a key by a sorted set and return its size. An empty set deletes it."""
+    scores = yield from gathering
     result = SortedSet()
     yield from result.adopt(scores)
-    return result
-
-
-def _keep(keyspace: KeySpace, key: bytes, result: SortedSet, now_ms: int, event: bytes) -> int:
     if len(result):
         result.settle_zeros()
         keyspace.put(key, result, event)
@@ -97,28 +76,19 @@ def _keep(keyspace: KeySpace, key: bytes, result: SortedSet, now_ms: int, event:
     return len(result)
 
 
-def long_range(
-    members: SortedSet, start: int, stop: int, *, is_reverse: bool = False, has_scores: bool = False
-) -> PagedArray:
-    """Return the reply with the entries from position `start` to before `stop` as a long one."""
-    entries = members.between(start, stop, is_reverse)
-    if has_scores:
-        return long_reply(members, PAIRS, chain.from_iterable(map(_turned, entries)))
-    return long_reply(members, "", map(itemgetter(1), entries))
-
-
-def _turned(entry: Entry) -> tuple[bytes, float]:
-    return entry[1], entry[0]
-
-
-def members_of(entries: Iterable[Entry]) -> list[Result]:
-    """Return the reply with members alone."""
-    return [member for _, member in entries]
-
-
-def pairs_of(entries: Iterable[Entry]) -> list[Result]:
-    """Return the reply with members and scores."""
-    result: list[Result] = [PAIRS]
-    for score, member in entries:
-        result += (member, score)
-    return result
+def range_reply(
+    members: SortedSet, start: int, stop: int, is_reverse: bool, has_scores: bool
+) -> Result:
+    """Return the members from position `start` to before `stop`."""
+    if is_long(members, (stop - start) * (2 if has_scores else 1)):
+        lazy = members.between(start, stop, is_reverse)
+        if has_scores:
+            return long_reply(members, PAIRS, chain.from_iterable(map(itemgetter(1, 0), lazy)))
+        return long_reply(members, "", map(itemgetter(1), lazy))
+    entries: list[Entry] = members.order().between(start, stop)
+    reply: list[Result] = [PAIRS] if has_scores else []
+    for score, member in entries[::-1] if is_reverse else entries:
+        reply.append(member)
+        if has_scores:
+            reply.append(score)
+    return reply

@@ -3,40 +3,34 @@
 Whatever it is named by, a range is a span of positions in the order of the set.
 """
 
-from collections.abc import Generator
 from math import inf, nextafter
 from typing import Final, TypeAlias
 
-from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.algorithms.doubles import parse_bound
 from rafter_kv.command_spec import Access, Stores, Trait
+from rafter_kv.costs import CHANGES_PER_PAGE, Incremental, pages_of
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import GROW, READ, READ_FAST, TWO, WRITE, data_commands
-from rafter_kv.data_commands.long_commands import removes_long, slices_of, visits_long
-from rafter_kv.data_commands.long_replies import is_long
-from rafter_kv.data_commands.shared_members import UNNAMED
+from rafter_kv.data_commands.long_commands import incremental, run_inline
 from rafter_kv.data_commands.sorted_set_keys import (
     as_added,
     gather,
-    long_range,
-    members_of,
-    pairs_of,
+    range_reply,
     read_sorted_set,
     store,
-    store_in_slices,
     take_sorted_set,
 )
 from rafter_kv.results import (
     NOT_AN_INTEGER,
+    PAIRS,
     SYNTAX_ERROR,
     Arguments,
     CommandError,
-    LongCommand,
     Result,
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.entry_order import EntryOrder
-from rafter_kv.values.sorted_set import Entry, SortedSet
+from rafter_kv.values.sorted_set import SortedSet
 
 Span: TypeAlias = tuple[int, int]
 """The first position, and the one behind the last: at least the first."""
@@ -249,15 +243,9 @@ def zrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """
     options = _Options(arguments[0], arguments[4:])
     members, (first, end) = _find(keyspace, arguments[1:4], options, now_ms)
-    values = (end - first) * (2 if options.has_scores else 1)
-    if members is not None and (
-        visits_long(members.table, values // 2) or is_long(members, values)
-    ):
-        return long_range(
-            members, first, end, is_reverse=options.is_reverse, has_scores=options.has_scores
-        )
-    selected = _selected(members, first, end, options)
-    return pairs_of(selected) if options.has_scores else members_of(selected)
+    if members is None:
+        return [PAIRS] if options.has_scores else []
+    return range_reply(members, first, end, options.is_reverse, options.has_scores)
 
 
 @command(b"ZRANGESTORE", -5, GROW, "6.2.0", "Stores the members in a range at another key.",
@@ -269,13 +257,9 @@ def zrangestore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     members, (first, end) = _find(keyspace, arguments[2:5], options, now_ms)
     # Redis counts the members beforehand only if they are asked for by rank.
     expected = end - first if options.kind == _RANK else 0
-    if members is not None and visits_long(members.table, end - first):
-        parts = slices_of(as_added(members.between(first, end, options.is_reverse), expected))
-        return LongCommand(
-            store_in_slices(keyspace, arguments[1], gather(parts), now_ms, b"zrangestore")
-        )
-    entries = as_added(_selected(members, first, end, options), expected)
-    return store(keyspace, arguments[1], entries, now_ms, b"zrangestore")
+    entries = (members or SortedSet()).between(first, end, options.is_reverse)
+    gathering = gather(pages_of(as_added(entries, expected)))
+    return run_inline(store(keyspace, arguments[1], gathering, now_ms, b"zrangestore"))
 
 
 def _find(
@@ -290,16 +274,6 @@ def _find(
     if members is None:
         return None, (0, 0)
     return members, options.limited(wanted.span(members.order(), options.is_reverse))
-
-
-def _selected(members: SortedSet | None, first: int, end: int, options: _Options) -> list[Entry]:
-    """Return the entries of a range, in the order that is asked for."""
-    if members is None:
-        return []
-    entries: list[Entry] = members.order().between(first, end)
-    if options.is_reverse:
-        entries.reverse()
-    return entries
 
 
 @command(b"ZCOUNT", 4, READ_FAST, "2.0.0", "Counts the members with scores in a range.", _LOG)
@@ -317,15 +291,16 @@ def zcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"ZREMRANGEBYLEX", 4, WRITE, "2.8.9", "Removes the members in a lexicographical range.",
-         _LOG_AND_RANGE, access=Access.WRITE, members=UNNAMED,
+         _LOG_AND_RANGE, access=Access.WRITE,
          traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
 @command(b"ZREMRANGEBYRANK", 4, WRITE, "2.0.0", "Removes the members in a range of ranks.",
-         _LOG_AND_RANGE, access=Access.WRITE, members=UNNAMED,
+         _LOG_AND_RANGE, access=Access.WRITE,
          traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
 @command(b"ZREMRANGEBYSCORE", 4, WRITE, "1.2.0", "Removes the members with scores in a range.",
-         _LOG_AND_RANGE, access=Access.WRITE, members=UNNAMED,
+         _LOG_AND_RANGE, access=Access.WRITE,
          traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
-def zremrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def zremrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """ZREMRANGEBYRANK key start stop, ZREMRANGEBYSCORE and ZREMRANGEBYLEX."""
     name, key, low, high = arguments
     wanted = parse_range(_KINDS[name][0], low, high)
@@ -333,20 +308,10 @@ def zremrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if members is None:
         return 0
     first, end = wanted.span(members.order(), False)
-    if removes_long(members.table, end - first):
-        return LongCommand(_remove_in_slices(keyspace, key, members, first, end, name.lower()))
+    for done in range(first, end, CHANGES_PER_PAGE):
+        count = min(end - done, CHANGES_PER_PAGE)
+        members.remove_between(first, first + count)
+        yield count * members.table.change_cost
     if first < end:
-        members.remove_between(first, end)
         keyspace.changed(key, members, name.lower())
-    return end - first
-
-
-def _remove_in_slices(
-    keyspace: KeySpace, key: bytes, members: SortedSet, first: int, end: int, event: bytes
-) -> Generator[int, None, Result]:
-    yield from members.table.copy_in_slices()
-    for left in range(end - first, 0, -STEPS_PER_SLICE):
-        members.remove_between(first, first + min(left, STEPS_PER_SLICE))
-        yield 2 * STEPS_PER_SLICE  # to take a member out takes as long as two steps
-    keyspace.changed(key, members, event)
     return end - first

@@ -1,12 +1,12 @@
 """The commands of sorted sets that name members, take the first or last ones, or any."""
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Sequence
 from math import isnan
-from typing import Any, Final
+from typing import Final
 
-from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.algorithms.doubles import parse_double
 from rafter_kv.command_spec import Access, Division, Trait
+from rafter_kv.costs import CHANGES_PER_PAGE, Incremental
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.declare import (
     COUNTED,
@@ -23,20 +23,14 @@ from rafter_kv.data_commands.declare import (
     data_commands,
 )
 from rafter_kv.data_commands.long_commands import (
-    COPIES_AT_ONCE_MAX,
-    pairs_in_parts,
-    removes_long,
-    sample_in_parts,
-    samples_long,
-    visits_long,
+    change_members,
+    random_members,
+    remove_members,
+    run_inline,
 )
-from rafter_kv.data_commands.long_replies import reply_in_parts
 from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
-from rafter_kv.data_commands.shared_members import UNNAMED
 from rafter_kv.data_commands.sorted_set_keys import (
-    long_range,
-    members_of,
-    pairs_of,
+    range_reply,
     read_sorted_set,
     take_sorted_set,
 )
@@ -52,11 +46,9 @@ from rafter_kv.results import (
     TOO_FEW_KEYS,
     Arguments,
     CommandError,
-    LongCommand,
     PagedArray,
     Result,
     array_of,
-    finish,
     wrong_arity,
 )
 from rafter_kv.state.keyspace import KeySpace
@@ -65,8 +57,6 @@ from rafter_kv.values.table import WHOLE_MAX, Table
 
 _REPEATED_MAX: Final = 1 << 20
 """Members that one ZRANDMEMBER with a negative count returns."""
-_CHANGES_PER_SLICE: Final = 32
-"""In a large set the search for the place of a member takes up to 20 microseconds."""
 _CONDITIONS: Final = (b"NX", b"XX", b"GT", b"LT")
 _ADD_OPTIONS: Final = (*_CONDITIONS, b"CH", b"INCR")
 _LOG_EACH: Final = "O(M*log(N)) where N is the size of the sorted set and M the number of members."
@@ -99,8 +89,8 @@ def _parse_score(text: bytes) -> float:
 @command(b"ZADD", -4, GROW_FAST, "1.2.0", "Adds members to a sorted set, or updates their scores.",
          _LOG_EACH,
          division=Division(step=2, find_first=_first_divisible,
-                           check=lambda words: _parse_score(words[0])), access=Access.WRITE,
-         members=slice(None, 2, -2))  # fmt: skip
+                           check=lambda words: _parse_score(words[0])),
+         access=Access.WRITE)  # fmt: skip
 def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]."""
     score = parse_double(arguments[2]) if len(arguments) == 4 else None
@@ -119,8 +109,7 @@ def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return add_members(keyspace, arguments[1], options, arguments[first:], now_ms)
 
 
-@command(b"ZINCRBY", 4, GROW_FAST, "1.2.0", "Increments the score of a member.", _LOG,
-         members=slice(None, 2, -2))  # fmt: skip
+@command(b"ZINCRBY", 4, GROW_FAST, "1.2.0", "Increments the score of a member.", _LOG)
 def zincrby(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZINCRBY key increment member."""
     if arguments[2].upper() in _ADD_OPTIONS:
@@ -143,12 +132,7 @@ def add_members(
         members = SortedSet()
     if is_increment:
         return _increment(keyspace, key, members, pairs[1], scores[0], conditions)
-    adding = _add(keyspace, key, members, options, scores, pairs[1::2])
-    return LongCommand(adding) if _changes_long(members, len(scores)) else finish(adding)
-
-
-def _changes_long(members: SortedSet, count: int) -> bool:
-    return visits_long(members.table, count, _CHANGES_PER_SLICE)
+    return run_inline(_add(keyspace, key, members, options, scores, pairs[1::2]))
 
 
 def _add(
@@ -158,7 +142,7 @@ def _add(
     options: set[bytes],
     scores: list[float],
     names: Arguments,
-) -> Generator[int, None, Result]:
+) -> Incremental[Result]:
     conditions = options.intersection(_CONDITIONS)
     added = updated = 0
     for score, member in zip(scores, names, strict=True):
@@ -170,8 +154,8 @@ def _add(
         else:
             updated += 1
         members.put(member, score)
-        if (added + updated) % _CHANGES_PER_SLICE == 0:
-            yield STEPS_PER_SLICE
+        if (added + updated) % CHANGES_PER_PAGE == 0:
+            yield CHANGES_PER_PAGE * members.table.change_cost
     if added or updated:
         keyspace.changed(key, members, b"zadd")
     return added + updated if b"CH" in options else added
@@ -225,30 +209,14 @@ def _is_wanted(old: float | None, score: float, conditions: set[bytes]) -> bool:
 
 @command(b"ZREM", -3, WRITE_FAST, "1.2.0",
          "Removes members from a sorted set, and the set if none remain.", _LOG_EACH,
-         division=COUNTED, access=Access.WRITE, members=slice(2, None),
+         division=COUNTED, access=Access.WRITE,
          traits=Trait.NO_OP_IF_ZERO)  # fmt: skip
 def zrem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZREM key member [member ...]."""
-    key = arguments[1]
-    members = take_sorted_set(keyspace, key, now_ms)
+    members = take_sorted_set(keyspace, arguments[1], now_ms)
     if members is None:
         return 0
-    removing = _remove(keyspace, key, members, arguments[2:])
-    return LongCommand(removing) if _changes_long(members, len(arguments) - 2) else finish(removing)
-
-
-def _remove(
-    keyspace: KeySpace, key: bytes, members: SortedSet, names: Arguments
-) -> Generator[int, None, Result]:
-    removed = 0
-    for member in names:
-        if members.remove(member):
-            removed += 1
-            if removed % _CHANGES_PER_SLICE == 0:
-                yield STEPS_PER_SLICE
-    if removed:
-        keyspace.changed(key, members, b"zrem")
-    return removed
+    return change_members(keyspace, arguments, members, remove_members, b"zrem")
 
 
 @command(b"ZCARD", 2, READ_FAST, "1.2.0", "Returns the number of members of a sorted set.",
@@ -298,68 +266,52 @@ def zrank(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"ZPOPMAX", -2, WRITE_FAST, "5.0.0",
-         "Removes and returns the members with the highest scores.", _LOG_EACH, members=UNNAMED,
+         "Removes and returns the members with the highest scores.", _LOG_EACH,
          traits=Trait.TAKES_VALUE)  # fmt: skip
 @command(b"ZPOPMIN", -2, WRITE_FAST, "5.0.0",
-         "Removes and returns the members with the lowest scores.", _LOG_EACH, members=UNNAMED,
+         "Removes and returns the members with the lowest scores.", _LOG_EACH,
          traits=Trait.TAKES_VALUE)  # fmt: skip
 def zpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZPOPMIN key [count], and ZPOPMAX."""
     if len(arguments) > 3:
         return SYNTAX_ERROR
-    count = 1
-    if len(arguments) == 3:
-        number = parse_integer(arguments[2])
-        if number is None or number < 0:
-            return NOT_POSITIVE
-        count = number
-    is_max = arguments[0] == b"ZPOPMAX"
-    if count > COPIES_AT_ONCE_MAX:
-        members = take_sorted_set(keyspace, arguments[1], now_ms)
-        if members is not None and removes_long(members.table, count):
-            return LongCommand(_pop_in_slices(keyspace, arguments[1], members, is_max, count))
-    entries = pop(keyspace, arguments[1], is_max, count, now_ms)
-    if len(arguments) == 3:
-        return pairs_of(entries)
-    return [entries[0][1], entries[0][0]] if entries else []
+    key, is_max = arguments[1], arguments[0] == b"ZPOPMAX"
+    if len(arguments) == 2:
+        return pop_member(keyspace, key, is_max, now_ms)
+    count = parse_integer(arguments[2])
+    if count is None or count < 0:
+        return NOT_POSITIVE
+    members = take_sorted_set(keyspace, key, now_ms)
+    if members is None or not count:
+        return [PAIRS]
+    return run_inline(_pop_some(keyspace, key, members, is_max, count, PAIRS))
 
 
-def _pop_in_slices(
-    keyspace: KeySpace, key: bytes, members: SortedSet, is_max: bool, count: int
-) -> Generator[int, None, PagedArray]:
-    yield from members.table.copy_in_slices()
-    popped = yield from PagedArray(PAIRS, _popped(members, is_max, count, is_flat=True)).stored()
+def pop_member(keyspace: KeySpace, key: bytes, is_max: bool, now_ms: int) -> list[Result]:
+    """Remove a member; return it and its score, or [] for a missing key. Raises CommandError."""
+    members = take_sorted_set(keyspace, key, now_ms)
+    if members is None:
+        return []
+    first = len(members) - 1 if is_max else 0
+    score, member = members.remove_between(first, first + 1)[0]
     keyspace.changed(key, members, b"zpopmax" if is_max else b"zpopmin")
-    return popped
+    return [member, score]
 
 
-def _pop_nested(
-    keyspace: KeySpace, key: bytes, members: SortedSet, is_max: bool, count: int
-) -> Generator[int, None, Result]:
-    """Do as `pop_first` with the set that it has found."""
-    yield from members.table.copy_in_slices()
-    popped = yield from PagedArray("", _popped(members, is_max, count, is_flat=False)).stored()
-    keyspace.changed(key, members, b"zpopmax" if is_max else b"zpopmin")
-    return array_of("", [key, popped])
-
-
-def _popped(members: SortedSet, is_max: bool, count: int, is_flat: bool) -> Iterator[list[Any]]:
-    """Take members out of a sorted set, some hundred at a time.
-
-    Yields lists of members with their scores: each a list of two, or one behind the other.
-    """
-    left = min(count, len(members))
-    while left:
-        size = min(left, STEPS_PER_SLICE // 2)  # to take a member out takes as long as two steps
+def _pop_some(
+    keyspace: KeySpace, key: bytes, members: SortedSet, is_max: bool, count: int, mark: str
+) -> Incremental[Result]:
+    """Remove up to `count` members; return them with their scores, as PAIRS or as lists of two."""
+    popped, kept = PagedArray(mark), max(len(members) - count, 0)
+    while len(members) > kept:
+        size = min(len(members) - kept, CHANGES_PER_PAGE)
         first = len(members) - size if is_max else 0
         entries = members.remove_between(first, first + size)
-        if is_max:
-            entries.reverse()
-        left -= size
-        if is_flat:
-            yield [word for score, member in entries for word in (member, score)]
-        else:
-            yield [[member, score] for score, member in entries]
+        for score, member in entries[::-1] if is_max else entries:
+            popped.extend([member, score] if mark else [[member, score]])
+        yield size * members.table.change_cost
+    keyspace.changed(key, members, b"zpopmax" if is_max else b"zpopmin")
+    return popped.result()
 
 
 @command(b"ZMPOP", -4, (*WRITE, MOVABLE), "7.0.0",
@@ -368,7 +320,7 @@ def _popped(members: SortedSet, is_max: bool, count: int, is_flat: bool) -> Iter
 def zmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZMPOP numkeys key [key ...] <MIN | MAX> [COUNT count]."""
     keys, is_max, count = parse_multiple_pop(arguments, 1)
-    return pop_first(keyspace, keys, is_max, count, now_ms)
+    return run_inline(pop_first(keyspace, keys, is_max, count, now_ms))
 
 
 def parse_multiple_pop(arguments: Arguments, at: int) -> tuple[Sequence[bytes], bool, int]:
@@ -397,37 +349,17 @@ def parse_multiple_pop(arguments: Arguments, at: int) -> tuple[Sequence[bytes], 
 
 def pop_first(
     keyspace: KeySpace, keys: Sequence[bytes], is_max: bool, count: int, now_ms: int
-) -> Result:
+) -> Incremental[Result]:
     """Take up to `count` members out of the first key that has any: `[key, [[member, score] …]]`.
 
     The null array if there are none. Raises CommandError for a value of another type.
     """
     for key in keys:
         members = take_sorted_set(keyspace, key, now_ms)
-        if members is not None and removes_long(members.table, count):
-            return LongCommand(_pop_nested(keyspace, key, members, is_max, count))
-        entries = pop(keyspace, key, is_max, count, now_ms)
-        if entries:
-            return [key, [[member, score] for score, member in entries]]
+        if members is not None:
+            popped = yield from _pop_some(keyspace, key, members, is_max, count, "")
+            return array_of("", [key, popped])
     return [NO_ARRAY]
-
-
-def pop(keyspace: KeySpace, key: bytes, is_max: bool, count: int, now_ms: int) -> list[Entry]:
-    """Take up to `count` members with the lowest scores, or the highest ones, out of a sorted set.
-
-    Raises CommandError for a value of another type.
-    """
-    members = take_sorted_set(keyspace, key, now_ms)
-    if members is None or not count:
-        return []
-    size = len(members)
-    if is_max:
-        entries = members.remove_between(max(size - count, 0), size)
-        entries.reverse()
-    else:
-        entries = members.remove_between(0, min(count, size))
-    keyspace.changed(key, members, b"zpopmax" if is_max else b"zpopmin")
-    return entries
 
 
 @command(b"ZRANDMEMBER", -2, READ, "6.2.0", "Returns random members of a sorted set.",
@@ -452,20 +384,9 @@ def zrandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     members = read_sorted_set(keyspace, arguments[1], now_ms)
     if members is None:
         return []
-    if samples_long(members, count):
-        if count >= len(members):
-            return long_range(members, 0, len(members), is_reverse=True, has_scores=has_scores)
-        parts = sample_in_parts(members.table, count, chance.below)
-        if has_scores:
-            parts = pairs_in_parts(members.table, parts)
-        return reply_in_parts(PAIRS if has_scores else "", parts, [members])
-    if count >= len(members):
-        # All of them in their order, as Redis does.
-        entries: list[Entry] = [*members.between(0, len(members), is_reverse=True)]
-    else:
-        table = members.table
-        entries = [(table.get(member), member) for member in table.sample(count, chance.below)]
-    return pairs_of(entries) if has_scores else members_of(entries)
+    if count >= len(members):  # in descending order, as in Redis
+        return range_reply(members, 0, len(members), is_reverse=True, has_scores=has_scores)
+    return random_members(members, count, chance, has_scores)
 
 
 @command(b"ZSCAN", -3, READ, "2.8.0", "Iterates over the members and scores of a sorted set.",
@@ -474,7 +395,9 @@ def zscan(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZSCAN key cursor [MATCH pattern] [COUNT count]. The scores are bulk strings."""
     position, words = parse_cursor(arguments[2]), arguments[3:]
     members = read_sorted_set(keyspace, arguments[1], now_ms)
-    return scan_members(None if members is None else members.table, position, words, _scanned)
+    return run_inline(
+        scan_members(None if members is None else members.table, position, words, _scanned)
+    )
 
 
 def _scanned(table: Table, members: list[bytes]) -> list[Result]:

@@ -2,28 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
-from itertools import chain, islice
+from itertools import islice
 from typing import Any, Final
 
 from rafter_core.sessions.session import ITEM_BYTES, kept_bytes
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_kv.algorithms.doubles import DIGITS_MAX, parse_double
 from rafter_kv.command_spec import Access, Stores, Trait
+from rafter_kv.costs import BYTES_PER_STEP, COMPARED_PER_STEP, Incremental, pages_of
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import GROW, MOVABLE, READ, data_commands
 from rafter_kv.data_commands.expansion import check_expansion
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX, begin, slices_of, taken
+from rafter_kv.data_commands.long_commands import reply_of_pages, run_inline
 from rafter_kv.data_commands.sorted_set_encoding import convert
 from rafter_kv.results import (
     NOT_AN_INTEGER,
+    PAGE_VALUES,
     SYNTAX_ERROR,
     WRONG_TYPE,
     Arguments,
     CommandError,
-    PagedArray,
     Result,
+    draining,
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Collection
@@ -35,11 +37,7 @@ from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 
 _NOT_DOUBLES: Final = "-ERR One or more scores can't be converted into double"
-_PART_ELEMENTS: Final = 512
 _AT_ONCE_BYTES_MAX: Final = 4 << 20
-_ELEMENTS_PER_STEP: Final = 2
-_BYTES_PER_STEP: Final = 1024
-_DIGITS_PER_STEP: Final = 32
 _COMPARED_BYTES_MAX: Final = 16 << 10
 """With longer strings, a few thousand comparisons take too long for one slice."""
 _SPACES: Final = b" \t\n\v\f\r"
@@ -186,12 +184,12 @@ def sort(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         # So that equal sets give equal lists.
         options.sorts = options.is_alpha = True
         options.by = None
-    return begin(_sort(keyspace, value, options, now_ms))
+    return run_inline(_sort(keyspace, value, options, now_ms))
 
 
 def _sort(
     keyspace: KeySpace, value: Collection, options: _Options, now_ms: int
-) -> Generator[int, None, Result]:
+) -> Incremental[Result]:
     start = min(options.first, len(value))
     end = len(value) if options.count < 0 else min(start + options.count, len(value))
     count = (end - start) * max(1, len(options.gets))
@@ -207,7 +205,7 @@ def _sort(
     for part in parts:
         elements = part[max(start - passed, 0) : max(end - passed, 0)]
         passed += len(part)
-        yield 1 + len(part) // _ELEMENTS_PER_STEP
+        yield len(part)
         if not options.gets:
             found.append(elements)
             continue
@@ -219,17 +217,15 @@ def _sort(
             yield STEPS_PER_SLICE
     if options.destination is not None:
         return (yield from _store(keyspace, options.destination, found))
-    if count > MEMBERS_AT_ONCE_MAX:
-        return PagedArray("", taken(found))
-    return [*chain.from_iterable(found)]
+    return reply_of_pages("", draining(found), count, ())
 
 
-def _store(keyspace: KeySpace, key: bytes, parts: list[list[Any]]) -> Generator[int, None, Result]:
+def _store(keyspace: KeySpace, key: bytes, parts: list[list[Any]]) -> Incremental[Result]:
     stored = ListValue()
-    for elements in taken(parts):
+    for elements in draining(parts):
         for element in elements:
             stored.push(element or b"", at_left=False)
-        yield 1 + len(elements) // _ELEMENTS_PER_STEP
+        yield len(elements)
     if len(stored):
         keyspace.put(key, stored, b"sortstore")
     else:
@@ -248,7 +244,7 @@ def _look_up(
             value = pattern.look_up(keyspace, element, now_ms)
             values.append(value)
             size_bytes = pattern.length + len(element) + (0 if value is None else len(value))
-            steps += 1 + size_bytes // _BYTES_PER_STEP
+            steps += 1 + size_bytes // BYTES_PER_STEP
             if steps >= STEPS_PER_SLICE:
                 yield values
                 values, steps = [], 0
@@ -275,15 +271,15 @@ def _parts_in_order(
 ) -> Iterator[list[bytes]]:
     """Yield the members from `start` to before `end` in short lists. Sets have one direction."""
     if isinstance(value, SetValue):
-        yield from slices_of(islice(value.table.members(), start, end))
+        yield from pages_of(islice(value.table.members(), start, end))
     else:
-        for first in range(start, end, _PART_ELEMENTS):
-            yield _in_order(value, first, min(first + _PART_ELEMENTS, end), is_descending)
+        for first in range(start, end, PAGE_VALUES):
+            yield _in_order(value, first, min(first + PAGE_VALUES, end), is_descending)
 
 
 def _sorted(
     keyspace: KeySpace, value: Collection, options: _Options, count: int, now_ms: int
-) -> Generator[int, None, Iterator[list[bytes]]]:
+) -> Incremental[Iterator[list[bytes]]]:
     """Return at least the first `count` elements, in short lists. Raises CommandError."""
     by, is_descending = options.by, options.is_descending
     is_plain = by is None and options.is_alpha
@@ -324,12 +320,12 @@ def _sorted(
     if is_at_once:
         return (yield from _by_scores(all_elements, all_scores, is_descending))
     ordered = yield from selection.ordered()
-    return taken(ordered) if is_plain else map(_elements_of, taken(ordered))
+    return draining(ordered) if is_plain else map(_elements_of, draining(ordered))
 
 
 def _by_scores(
     elements: list[bytes], scores: list[float], is_descending: bool
-) -> Generator[int, None, Iterator[list[bytes]]]:
+) -> Incremental[Iterator[list[bytes]]]:
     """Sort up to KEYS_AT_ONCE_MAX elements by score, then by content, without a tuple for each."""
     order = [*range(len(elements))]
     if len(set(scores)) < len(scores):
@@ -341,8 +337,8 @@ def _by_scores(
 
 
 def _picked(elements: list[bytes], order: list[int]) -> Iterator[list[bytes]]:
-    for first in range(0, len(order), _PART_ELEMENTS):
-        yield [elements[at] for at in order[first : first + _PART_ELEMENTS]]
+    for first in range(0, len(order), PAGE_VALUES):
+        yield [elements[at] for at in order[first : first + PAGE_VALUES]]
 
 
 def _elements_of(items: list[tuple[Any, ...]]) -> list[bytes]:
@@ -357,7 +353,7 @@ def _longest(texts: list[Any]) -> int:
     return longest
 
 
-def _scores(weights: list[Any], longest: int) -> Generator[int, None, list[float]]:
+def _scores(weights: list[Any], longest: int) -> Incremental[list[float]]:
     """Return the number in each weight, and 0 for None. Raises CommandError."""
     if longest <= DIGITS_MAX:
         # Python reads plain decimals as C does. None, or a malformed one, takes the long way.
@@ -368,7 +364,7 @@ def _scores(weights: list[Any], longest: int) -> Generator[int, None, list[float
     for weight in weights:
         scores.append(0.0 if weight is None else _score(weight))
         if weight is not None and len(weight) > DIGITS_MAX:
-            yield len(weight) // _DIGITS_PER_STEP
+            yield len(weight) // COMPARED_PER_STEP
     return scores
 
 

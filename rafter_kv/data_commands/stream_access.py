@@ -2,22 +2,25 @@
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import Any, Final
+from typing import Any
 
+from rafter_kv.costs import CHANGES_PER_PAGE
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_replies import is_long, long_reply
 from rafter_kv.data_commands.stream_ids import id_text
-from rafter_kv.results import NOT_AN_INTEGER, WRONG_TYPE, CommandError, Result, printable
+from rafter_kv.results import (
+    NOT_AN_INTEGER,
+    PAGE_VALUES,
+    WRONG_TYPE,
+    CommandError,
+    Result,
+    printable,
+)
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.collection import Value
 from rafter_kv.values.consumer_group import Consumer, ConsumerGroup
 from rafter_kv.values.id_table import ID_MAX, IdTable
 from rafter_kv.values.stream import Stream, unpack_fields
-
-ENTRIES_PER_SLICE: Final = 32
-"""To deliver an entry, or to show it, takes as long as several steps of other commands."""
-ENTRIES_AT_ONCE_MAX: Final = 512
-"""With more of them a command takes long."""
 
 
 def _as_stream(value: Value | None) -> Stream | None:
@@ -88,10 +91,8 @@ def range_reply(
     """
     entries = stream.entries
     find = entries.between_backwards if is_backwards else entries.between
-    found = find(first, last, min(count or ENTRIES_AT_ONCE_MAX + 1, ENTRIES_AT_ONCE_MAX + 1))
-    if not found[0] or (
-        len(found[0]) <= ENTRIES_AT_ONCE_MAX and not is_long(stream, len(found[0]))
-    ):
+    found = find(first, last, min(count or PAGE_VALUES + 1, PAGE_VALUES + 1))
+    if not found[0] or (len(found[0]) <= PAGE_VALUES and not is_long(stream, len(found[0]))):
         return entry_replies(found)
     every = _all_between(entries, first, last, is_backwards)
     return long_reply(stream, "", islice(every, count) if count else every)
@@ -104,7 +105,7 @@ def pages(ids: IdTable, first: int, count: int) -> Iterator[tuple[list[int], lis
     """
     left = count or len(ids)
     while left:
-        page = ids.between(first, ID_MAX, min(left, ENTRIES_PER_SLICE))
+        page = ids.between(first, ID_MAX, min(left, CHANGES_PER_PAGE))
         if not page[0]:
             return
         first = page[0][-1] + 1
@@ -116,11 +117,11 @@ def _all_between(entries: IdTable, first: int, last: int, is_backwards: bool) ->
     """Yield the replies for all entries from one ID to another, a page at a time."""
     while True:
         if is_backwards:
-            ids, values = entries.between_backwards(first, last, ENTRIES_PER_SLICE)
+            ids, values = entries.between_backwards(first, last, CHANGES_PER_PAGE)
         else:
-            ids, values = entries.between(first, last, ENTRIES_PER_SLICE)
+            ids, values = entries.between(first, last, CHANGES_PER_PAGE)
         yield from entry_replies((ids, values))
-        if len(ids) < ENTRIES_PER_SLICE:
+        if len(ids) < CHANGES_PER_PAGE:
             return
         if is_backwards:
             last = ids[-1] - 1

@@ -1,17 +1,15 @@
 """The commands on consumer groups: XGROUP, XACK, XPENDING, XCLAIM, XAUTOCLAIM."""
 
-from collections.abc import Generator
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Access, Division, Trait
+from rafter_kv.costs import CHANGE_COST, CHANGES_PER_PAGE, Incremental
 from rafter_kv.data_commands.absolute_times import shift_options
 from rafter_kv.data_commands.arguments import INTEGER_MAX
 from rafter_kv.data_commands.declare import GROW, READ, VARIES, WRITE, WRITE_FAST, data_commands
-from rafter_kv.data_commands.long_commands import begin
+from rafter_kv.data_commands.long_commands import incremental
 from rafter_kv.data_commands.stream_access import (
-    ENTRIES_AT_ONCE_MAX,
-    ENTRIES_PER_SLICE,
     entry_reply,
     integer_option,
     meet_consumer,
@@ -33,17 +31,15 @@ from rafter_kv.results import (
     SYNTAX_ERROR,
     Arguments,
     CommandError,
-    LongCommand,
     PagedArray,
     Result,
     array_of,
-    finish,
     printable,
     unfit_subcommand,
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.consumer_group import UNKNOWN, Consumer, ConsumerGroup, Pending
-from rafter_kv.values.id_table import ID_MAX, IdTable
+from rafter_kv.values.id_table import ID_MAX
 from rafter_kv.values.stream import Stream
 
 _KEY_NEEDED: Final = (
@@ -167,20 +163,15 @@ def xgroup_createconsumer(keyspace: KeySpace, arguments: Arguments, now_ms: int)
 @command(b"XGROUP|DELCONSUMER", 5, WRITE, "5.0.0", "Removes a consumer from a consumer group.",
          "O(N) where N is the number of pending entries of the group.", positions=_SUBCOMMAND,
          access=Access.WRITE)  # fmt: skip
-def xgroup_delconsumer(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def xgroup_delconsumer(
+    keyspace: KeySpace, arguments: Arguments, now_ms: int
+) -> Incremental[Result]:
     """XGROUP DELCONSUMER key group consumer: its pending entries go, too."""
     stream, group = _group_of(keyspace, arguments, now_ms)
     consumer = group.consumer(arguments[4])
     if consumer is None:
         return 0
-    removing = _remove_consumer(keyspace, arguments, stream, group)
-    is_long = len(consumer.pending) > ENTRIES_AT_ONCE_MAX
-    return LongCommand(removing) if is_long else finish(removing)
-
-
-def _remove_consumer(
-    keyspace: KeySpace, arguments: Arguments, stream: Stream, group: ConsumerGroup
-) -> Generator[int, None, Result]:
     before = len(group.pending)
     parts = yield from group.remove_consumer(arguments[4])
     keyspace.let_go(parts)
@@ -213,7 +204,8 @@ def xack(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 @command(b"XPENDING", -3, READ, "5.0.0",
          "Returns the entries that consumers have not acknowledged.",
          "O(N) where N is the number of entries returned.", tips=VARIES)  # fmt: skip
-def xpending(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def xpending(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """XPENDING key group [[IDLE min-idle-time] start end count [consumer]]."""
     words = len(arguments)
     if words != 3 and not 6 <= words <= 9:
@@ -240,24 +232,11 @@ def xpending(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         if consumer is None:
             return []
         pending_ids = consumer.pending
-    return begin(_pending_replies(group, pending_ids, (first, last), count, idle_ms, now_ms))
-
-
-def _pending_replies(
-    group: ConsumerGroup,
-    pending_ids: IdTable,
-    interval: tuple[int, int],
-    count: int,
-    idle_ms: int,
-    now_ms: int,
-) -> Generator[int, None, Result]:
-    """Return up to `count` pending entries within an interval that were idle for long enough."""
-    first, last = interval
     replies = PagedArray()
     left = count
     while left and first <= last:
         # Those that are not idle for long enough do not count, so nobody knows how many to take.
-        ids = pending_ids.between(first, last, min(left, ENTRIES_PER_SLICE))[0]
+        ids = pending_ids.between(first, last, min(left, CHANGES_PER_PAGE))[0]
         if not ids:
             break
         first = ids[-1] + 1
@@ -328,7 +307,8 @@ class _ClaimOptions:
 @command(b"XCLAIM", -6, WRITE_FAST, "5.0.0", "Transfers pending entries to a consumer.", _PER_ID,
          tips=VARIES, traits=Trait.DROPPABLE_REPLY,
          shift_times=shift_options(6, b"TIME"))  # fmt: skip
-def xclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def xclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """XCLAIM key group consumer min-idle-time id [id ...], and the options of `_ClaimOptions`."""
     key, group_name, name, idle_text = arguments[1:5]
     stream, group = take_group(keyspace, key, group_name, now_ms)
@@ -340,31 +320,13 @@ def xclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         except CommandError:
             break
     options = _ClaimOptions(arguments[5 + len(ids) :], now_ms)
-    is_long = len(ids) > ENTRIES_AT_ONCE_MAX
-    claiming = _claim(keyspace, key, (stream, group), name, ids, idle_ms, options, now_ms)
-    return LongCommand(claiming) if is_long else finish(claiming)
-
-
-def _claim(
-    keyspace: KeySpace,
-    key: bytes,
-    place: tuple[Stream, ConsumerGroup],
-    name: bytes,
-    ids: list[int],
-    idle_ms: int,
-    options: _ClaimOptions,
-    now_ms: int,
-) -> Generator[int, None, Result]:
-    """Do as XCLAIM for entries of a group, which are all there is to change."""
-    stream, group = place
     group.last_id = max(group.last_id, options.last_id)
     consumer = meet_consumer(keyspace, key, group, name, now_ms)
     replies = PagedArray()
     # An ID may be repeated any number of times: its replies share one copy of the fields.
     made: dict[int, Result] = {}
-    for at, entry_id in enumerate(ids):
-        if at % ENTRIES_PER_SLICE == ENTRIES_PER_SLICE - 1:
-            yield STEPS_PER_SLICE
+    for entry_id in ids:
+        yield CHANGE_COST
         fields: bytes | None = stream.entries.get(entry_id)
         if fields is None:
             group.release(entry_id)
@@ -392,7 +354,8 @@ def _claim(
 
 @command(b"XAUTOCLAIM", -6, WRITE_FAST, "6.2.0", "Transfers idle pending entries to a consumer.",
          tips=VARIES, traits=Trait.DROPPABLE_REPLY)  # fmt: skip
-def xautoclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def xautoclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]."""
     key, group_name, name, idle_text = arguments[1:5]
     idle_ms = integer_option(idle_text, "-ERR Invalid min-idle-time argument for XAUTOCLAIM")
@@ -410,31 +373,11 @@ def xautoclaim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         else:
             return SYNTAX_ERROR
     stream, group = take_group(keyspace, key, group_name, now_ms)
-    is_long = min(count, len(group.pending) // _LOOKED_AT) > _CLAIMED_DEFAULT
-    claiming = _claim_next(
-        keyspace, key, (stream, group), name, (position, count), idle_ms, is_id_only, now_ms
-    )
-    return LongCommand(claiming) if is_long else finish(claiming)
-
-
-def _claim_next(
-    keyspace: KeySpace,
-    key: bytes,
-    place: tuple[Stream, ConsumerGroup],
-    name: bytes,
-    span: tuple[int, int],
-    idle_ms: int,
-    is_id_only: bool,
-    now_ms: int,
-) -> Generator[int, None, Result]:
-    """Do as XAUTOCLAIM with up to a number of pending entries from an ID on: the `span`."""
-    stream, group = place
-    position, count = span
     consumer = meet_consumer(keyspace, key, group, name, now_ms)
     claimed, deleted = PagedArray(), PagedArray()
     wanted, left = count, _LOOKED_AT * count
     while left and wanted:
-        ids = group.pending.between(position, ID_MAX, min(left, wanted, ENTRIES_PER_SLICE))[0]
+        ids = group.pending.between(position, ID_MAX, min(left, wanted, CHANGES_PER_PAGE))[0]
         if not ids:
             break
         position, left = ids[-1] + 1, left - len(ids)

@@ -7,7 +7,6 @@ from typing import Any, Final
 from rafter_kv.data_commands.declare import READ, VARIES, data_commands
 from rafter_kv.data_commands.long_replies import reply_in_parts
 from rafter_kv.data_commands.stream_access import (
-    ENTRIES_AT_ONCE_MAX,
     entry_replies,
     integer_option,
     pages,
@@ -18,6 +17,7 @@ from rafter_kv.data_commands.stream_ids import id_text
 from rafter_kv.results import (
     MAP,
     NO_SUCH_KEY,
+    PAGE_VALUES,
     Arguments,
     CommandError,
     Result,
@@ -174,7 +174,7 @@ def _pending_replies(
 ) -> Result:
     """Return the first pending entries among `ids`: ID, consumer if wanted, time, deliveries."""
     parts = _pending_in_parts(group, ids, count, has_name)
-    if min(count or len(ids), len(ids)) > ENTRIES_AT_ONCE_MAX:
+    if min(count or len(ids), len(ids)) > PAGE_VALUES:
         return reply_in_parts("", parts, [stream])
     return [*chain.from_iterable(parts)]
 

@@ -4,14 +4,15 @@ With BLOCK they are tried again and again until there is an entry: see
 `rafter_kv.dispatch.blocking`. An empty answer tells for each key the last ID that was there.
 """
 
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import NO_WAIT, Access, Blocking, Trait
+from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.declare import NONE, READ_OPTIONS_LEVEL, data_commands
+from rafter_kv.data_commands.long_commands import incremental
 from rafter_kv.data_commands.stream_access import (
-    ENTRIES_AT_ONCE_MAX,
     entry_reply,
     integer_option,
     meet_consumer,
@@ -29,11 +30,9 @@ from rafter_kv.results import (
     SYNTAX_ERROR,
     Arguments,
     CommandError,
-    LongCommand,
     PagedArray,
     Result,
     array_of,
-    finish,
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.consumer_group import UNKNOWN, ConsumerGroup, Pending
@@ -195,7 +194,8 @@ _READING_AS_GROUP: Final = Blocking(
          find_keys=find_keys, blocking=_READING_AS_GROUP, access=Access.READ,
          traits=Trait.STREAM_READ | Trait.DROPPABLE_REPLY,
          differs="A newly arrived consumer may receive an entry before a blocked one.")  # fmt: skip
-def xreadgroup(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def xreadgroup(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """XREADGROUP GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key ... id ..."""
     request = ReadRequest(arguments)
     found: list[tuple[bytes, int]] = []
@@ -206,37 +206,6 @@ def xreadgroup(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         if text == b"$":
             return DOLLAR_IN_GROUP
         found.append((key, NEW_ENTRIES if text == b">" else parse_id(text)))
-    is_long = any(_reads_many(keyspace, request, key, after, now_ms) for key, after in found)
-    reading = _read_as_group(keyspace, request, found, now_ms)
-    return LongCommand(reading) if is_long else finish(reading)
-
-
-def _reads_many(
-    keyspace: KeySpace, request: ReadRequest, key: bytes, after: int, now_ms: int
-) -> bool:
-    """Tell whether to read a stream takes long."""
-    if 0 < request.count <= ENTRIES_AT_ONCE_MAX:
-        return False
-    stream = read_stream(keyspace, key, now_ms)
-    group = None if stream is None else stream.group(request.group)
-    if stream is None or group is None:
-        return False
-    ids, first = stream.entries, group.last_id + 1
-    if after != NEW_ENTRIES:
-        consumer = group.consumer(request.consumer)
-        if consumer is None:
-            return False
-        ids, first = consumer.pending, after + 1
-    return len(ids.between(first, ID_MAX, ENTRIES_AT_ONCE_MAX + 1)[0]) > ENTRIES_AT_ONCE_MAX
-
-
-def _read_as_group(
-    keyspace: KeySpace,
-    request: ReadRequest,
-    found: list[tuple[bytes, int]],
-    now_ms: int,
-) -> Generator[int, None, Result]:
-    """Read streams, each behind an ID or what is new to the group."""
     result = PagedArray(BY_KEY)
     seen: list[Result] = []
     for key, after in found:
@@ -257,7 +226,7 @@ def _read_as_group(
 
 def _read_new(
     stream: Stream, group: ConsumerGroup, request: ReadRequest, now_ms: int, replies: PagedArray
-) -> Generator[int, None, None]:
+) -> Incremental[None]:
     """Deliver entries that no consumer of the group was given."""
     for page in pages(stream.entries, group.last_id + 1, request.count):
         for entry_id, fields in zip(*page, strict=True):
@@ -281,7 +250,7 @@ def _read_again(
     after: int,
     now_ms: int,
     replies: PagedArray,
-) -> Generator[int, None, None]:
+) -> Incremental[None]:
     """Deliver pending entries of the consumer again; those that were deleted without fields."""
     consumer = group.consumer(request.consumer)
     assert consumer is not None, "it was met"

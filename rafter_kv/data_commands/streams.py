@@ -1,11 +1,9 @@
 """The commands on the entries of streams."""
 
-from collections.abc import Callable, Generator
-from functools import partial
 from typing import Final
 
-from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.command_spec import Access, Division, Trait
+from rafter_kv.costs import INLINE_BUDGET
 from rafter_kv.data_commands.declare import (
     GROW_FAST,
     READ,
@@ -29,7 +27,6 @@ from rafter_kv.results import (
     SYNTAX_ERROR,
     Arguments,
     CommandError,
-    LongCommand,
     Result,
     wrong_arity,
 )
@@ -38,9 +35,6 @@ from rafter_kv.values.id_table import CHUNK_IDS_MAX, ID_MAX, SEQUENCE_BITS, SEQU
 from rafter_kv.values.stream import Stream
 
 _LIMIT_DEFAULT: Final = 100 * CHUNK_IDS_MAX
-_TRIMMED_PER_SLICE: Final = 500 * CHUNK_IDS_MAX
-_CHUNKS_AT_ONCE: Final = 10
-"""Chunks of a stream that are freed in one step."""
 
 _CONFLICT: Final = "-ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
 _TOO_LOW: Final = (
@@ -104,33 +98,17 @@ class _Trimming:
                 "-ERR syntax error, LIMIT cannot be used without the special ~ option"
             )
 
-    def takes_long(self, stream: Stream) -> bool:
-        """Tell whether there is more to remove than in two slices."""
-        if not self.is_given or 0 < self._limit() <= 2 * _TRIMMED_PER_SLICE:
-            return False
-        return stream.entries.surplus(self.keep, self.below) > 2 * _TRIMMED_PER_SLICE
-
-    def trim_most(
-        self, keyspace: KeySpace, stream: Stream, finish: Callable[[], Result]
-    ) -> Generator[int, None, Result]:
-        """Remove in slices most of what is too much; `finish` has to call `trim` for the rest."""
-        while self.takes_long(stream):
-            before = len(stream)
-            keyspace.let_go(stream.entries.trim(self.keep, self.below, _TRIMMED_PER_SLICE, False))
-            if self._limit():
-                self.limit = self._limit() - (before - len(stream))
-            yield STEPS_PER_TURN
-        return finish()
-
-    def _limit(self) -> int:
-        """Return how many entries may be removed, 0 for any number."""
-        return max(0, self.limit) if self.limit >= 0 or self.is_exact else _LIMIT_DEFAULT
-
-    def trim(self, keyspace: KeySpace, stream: Stream) -> None:
-        """Remove what is too much."""
-        chunks = stream.entries.trim(self.keep, self.below, self._limit(), self.is_exact)
-        if len(chunks) > _CHUNKS_AT_ONCE:
+    def trim(self, keyspace: KeySpace, key: bytes, stream: Stream) -> int:
+        """Remove the surplus entries, by whole chunks where possible; return how many."""
+        before = len(stream)
+        limit = max(0, self.limit) if self.limit >= 0 or self.is_exact else _LIMIT_DEFAULT
+        chunks = stream.entries.trim(self.keep, self.below, limit, self.is_exact)
+        removed = before - len(stream)
+        if removed > INLINE_BUDGET:
             keyspace.let_go(chunks)
+        if removed:
+            keyspace.changed(key, stream, b"xtrim")
+        return removed
 
 
 @command(b"XADD", -5, GROW_FAST, "5.0.0",
@@ -165,26 +143,10 @@ def xadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
             return None
         stream = Stream()
     entry_id = _new_id(stream.last_id, text, now_ms)
-    fields, length = arguments[at + 1 :], len(stream) + 1
-    if trimming.takes_long(stream):
-        add = partial(_add, keyspace, key, stream, entry_id, fields, trimming, length)
-        return LongCommand(trimming.trim_most(keyspace, stream, add))
-    return _add(keyspace, key, stream, entry_id, fields, trimming, length)
-
-
-def _add(
-    keyspace: KeySpace,
-    key: bytes,
-    stream: Stream,
-    entry_id: int,
-    fields: Arguments,
-    trimming: _Trimming,
-    untrimmed: int,
-) -> Result:
-    stream.append(entry_id, fields)
+    stream.append(entry_id, arguments[at + 1 :])
     keyspace.changed(key, stream, b"xadd")
     if trimming.is_given:
-        _trim(keyspace, key, stream, trimming, untrimmed)
+        trimming.trim(keyspace, key, stream)
     return id_text(entry_id)
 
 
@@ -224,22 +186,7 @@ def xtrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         at = following
     trimming.check(is_needed=True)
     stream = take_stream(keyspace, arguments[1], now_ms)
-    if stream is None:
-        return 0
-    trim = partial(_trim, keyspace, arguments[1], stream, trimming, len(stream))
-    if trimming.takes_long(stream):
-        return LongCommand(trimming.trim_most(keyspace, stream, trim))
-    return trim()
-
-
-def _trim(
-    keyspace: KeySpace, key: bytes, stream: Stream, trimming: _Trimming, untrimmed: int
-) -> int:
-    """Trim a stream; return how many it has lost of its `untrimmed` entries, in slices or now."""
-    trimming.trim(keyspace, stream)
-    if len(stream) < untrimmed:
-        keyspace.changed(key, stream, b"xtrim")
-    return untrimmed - len(stream)
+    return 0 if stream is None else trimming.trim(keyspace, arguments[1], stream)
 
 
 @command(b"XLEN", 2, READ_FAST, "5.0.0", "Returns the number of entries of a stream.",

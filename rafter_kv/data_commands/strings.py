@@ -1,10 +1,10 @@
 """Operations on values as strings of bytes: SET with all its options, GET and its kin, ranges."""
 
-from collections.abc import Generator
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import Access, Routing, Trait
+from rafter_kv.costs import BYTES_PER_STEP, Incremental
 from rafter_kv.data_commands.absolute_times import shift_options
 from rafter_kv.data_commands.arguments import (
     VALUE_CONDITIONS,
@@ -27,13 +27,10 @@ from rafter_kv.data_commands.declare import (
     WRITE_FAST,
     data_commands,
 )
+from rafter_kv.data_commands.long_commands import incremental
 from rafter_kv.data_commands.long_strings import (
-    after_dividing,
-    after_joining,
-    is_undivided,
     text_between,
     whole_text,
-    write_part,
 )
 from rafter_kv.results import (
     NOT_AN_INTEGER,
@@ -43,11 +40,10 @@ from rafter_kv.results import (
     SYNTAX_ERROR,
     WRONG_TYPE,
     Arguments,
-    LongCommand,
     Result,
     wrong_arity,
 )
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, joined
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
 from rafter_kv.values.long_string import LongString
 
 command: Final = data_commands(group="string")
@@ -99,9 +95,9 @@ def set_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     old = keyspace.take(key, now_ms)
     is_compared = options.condition in VALUE_CONDITIONS
     if (options.returns_old or is_compared) and old is not None and not isinstance(old, bytes):
-        if isinstance(old, LongString):
-            return after_joining((key,), set_, keyspace, arguments, now_ms)
-        return WRONG_TYPE
+        old = keyspace.joined(key, old)
+        if not isinstance(old, bytes):
+            return WRONG_TYPE
     if is_compared:
         is_set = is_met(options.condition, options.expected, old if type(old) is bytes else None)
     else:
@@ -141,7 +137,7 @@ def setex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"GETSET", 3, GROW_FAST, "1.0.0", "Sets the value of a key and returns the previous one.",
-         traits=Trait.WHOLE_STRINGS | Trait.TAKES_VALUE)  # fmt: skip
+         traits=Trait.TAKES_VALUE)  # fmt: skip
 def getset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETSET key value."""
     old = keyspace.get(arguments[1], now_ms)
@@ -150,7 +146,7 @@ def getset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"GETDEL", 2, WRITE_FAST, "6.2.0", "Returns the value of a key and deletes the key.",
-         traits=Trait.WHOLE_STRINGS | Trait.TAKES_VALUE)  # fmt: skip
+         traits=Trait.TAKES_VALUE)  # fmt: skip
 def getdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETDEL key."""
     old = keyspace.get(arguments[1], now_ms)
@@ -160,7 +156,7 @@ def getdel(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 @command(b"GETEX", -2, WRITE_FAST, "6.2.0",
          "Returns the value of a key and sets or removes its expiration.",
-         traits=Trait.WHOLE_STRINGS | Trait.DROPPABLE_REPLY,
+         traits=Trait.DROPPABLE_REPLY,
          shift_times=shift_options(2, b"EXAT", b"PXAT"))  # fmt: skip
 def getex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]."""
@@ -186,12 +182,19 @@ def getex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"MGET", -2, READ_FAST, "1.0.0", "Returns the values of one or more keys.", PER_KEY,
-         positions=EACH, routing=Routing.SPLIT_ARRAY, tips=BY_SHARD,
-         traits=Trait.WHOLE_STRINGS)  # fmt: skip
-def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+         positions=EACH, routing=Routing.SPLIT_ARRAY, tips=BY_SHARD)  # fmt: skip
+@incremental
+def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """MGET key [key ...]. Values that are no strings are answered as if they were not there."""
-    values = [joined(keyspace.read(key, now_ms)) for key in arguments[1:]]
-    return [value if isinstance(value, bytes) else None for value in values]
+    values: list[Result] = []
+    for key in arguments[1:]:
+        value = keyspace.read(key, now_ms)
+        if isinstance(value, LongString):
+            cost = len(value) // BYTES_PER_STEP
+            value = keyspace.joined(key, value)
+            yield cost
+        values.append(value if isinstance(value, bytes) else None)
+    return values
 
 
 @command(b"MSET", -3, GROW, "1.0.1", "Sets the values of one or more keys atomically.", PER_KEY,
@@ -201,37 +204,21 @@ def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
          "Sets the values of one or more keys, only if none of them exists.", PER_KEY,
          positions=PAIRS, routing=Routing.SAME_GROUP, tips=(*BY_SHARD, "response_policy:agg_min"),
          access=Access.WRITE)  # fmt: skip
-def mset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def mset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """MSET key value [key value ...], and MSETNX, which sets all or, if one is there, none."""
     if len(arguments) % 2 == 0:
         return wrong_arity(arguments[0])
     only_new = arguments[0] == b"MSETNX"
-    if only_new and len(arguments) > STEPS_PER_SLICE:
-        return LongCommand(_msetnx_in_slices(keyspace, arguments, now_ms))
-    keys = arguments[1::2]
-    if only_new and any(keyspace.take(key, now_ms) is not None for key in keys):
-        return 0
-    for key, value in zip(keys, arguments[2::2], strict=True):
-        keyspace.put(key, value, b"set")
-    return 1 if only_new else OK
-
-
-def _msetnx_in_slices(
-    keyspace: KeySpace, arguments: Arguments, now_ms: int
-) -> Generator[int, None, Result]:
-    """Do what `mset` does for MSETNX, some hundred keys at a time: it cannot be divided."""
-    size = STEPS_PER_SLICE
-    for begin in range(1, len(arguments), size):
-        keys = arguments[begin : begin + size : 2]
-        if any(keyspace.take(key, now_ms) is not None for key in keys):
+    for at in range(1, len(arguments) if only_new else 0, 2):
+        if keyspace.take(arguments[at], now_ms) is not None:
             return 0
-        yield size
-    for begin in range(1, len(arguments), size):
-        pairs = arguments[begin : begin + size]
-        for key, value in zip(pairs[::2], pairs[1::2], strict=True):
-            keyspace.put(key, value, b"set")
-        yield size
-    return 1
+        yield 1
+    for at in range(1, len(arguments), 2):
+        keyspace.put(arguments[at], arguments[at + 1], b"set")
+        if (at + 1) % STEPS_PER_SLICE == 0:
+            yield STEPS_PER_SLICE
+    return 1 if only_new else OK
 
 
 @command(b"APPEND", 3, GROW_FAST, "2.0.0", "Appends to the value of a key, creating it if needed.",
@@ -243,9 +230,7 @@ def append(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     length = 0 if value is None else len(value)
     if length and length + len(tail) > VALUE_BYTES_MAX:
         return STRING_TOO_LONG
-    if is_undivided(value):
-        return after_dividing(append, keyspace, arguments, now_ms)
-    return write_part(keyspace, key, value, length, tail, b"append")
+    return keyspace.write_part(key, value, length, tail, b"append")
 
 
 @command(b"STRLEN", 2, READ_FAST, "2.2.0", "Returns the length of the value of a key.",
@@ -289,9 +274,7 @@ def setrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
         return 0 if value is None else len(value)
     if offset + len(patch) > VALUE_BYTES_MAX:
         return STRING_TOO_LONG
-    if is_undivided(value):
-        return after_dividing(setrange, keyspace, arguments, now_ms)
-    return write_part(keyspace, key, value, offset, patch, b"setrange")
+    return keyspace.write_part(key, value, offset, patch, b"setrange")
 
 
 def _put_until(

@@ -5,14 +5,13 @@ differ by 0 or 1, so a row is one integer with a bit for each byte of the second
 operations on integers make the next one (Hyyrö, Bit-Parallel LCS-length Computation Revisited).
 """
 
-from collections.abc import Generator
 from typing import Final, NamedTuple
 
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.command_spec import Trait
+from rafter_kv.costs import BYTES_PER_STEP, CHANGE_COST, Incremental
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import READ, TWO, data_commands
-from rafter_kv.data_commands.long_commands import begin, slices_of
+from rafter_kv.data_commands.long_commands import incremental
 from rafter_kv.results import (
     MAP,
     NOT_AN_INTEGER,
@@ -23,13 +22,11 @@ from rafter_kv.results import (
     Result,
     array_of,
 )
-from rafter_kv.state.keyspace import KeySpace, joined
+from rafter_kv.state.keyspace import KeySpace
 
 _CELLS_MAX: Final = 1 << 27
 """Cells of the table, of four bytes, in the 512 MiB that Redis allows for it."""
 _LENGTH_MAX: Final = 1 << 18
-_BYTES_PER_STEP: Final = 512
-"""What a step goes through of a string, or of a row of the table."""
 
 command: Final = data_commands(group="string")
 
@@ -76,12 +73,12 @@ def _parse(words: Arguments) -> _Options:
 
 @command(b"LCS", -3, READ, "7.0.0", "Finds the longest common subsequence of two strings.",
          "O(N*M) where N and M are the lengths of the strings.", positions=TWO,
-         traits=Trait.WHOLE_STRINGS,
          differs="Each string is limited to 256 KiB, and the product of their lengths to "
                  "2²⁷.")  # fmt: skip
-def lcs(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
+@incremental
+def lcs(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """LCS key1 key2 [LEN | IDX] [MINMATCHLEN length] [WITHMATCHLEN]."""
-    first, second = [joined(keyspace.read(key, now_ms)) for key in arguments[1:3]]
+    first, second = [keyspace.joined(key, keyspace.read(key, now_ms)) for key in arguments[1:3]]
     # Not by truth: a stream may be empty.
     first, second = b"" if first is None else first, b"" if second is None else second
     if not isinstance(first, bytes) or not isinstance(second, bytes):
@@ -90,26 +87,15 @@ def lcs(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     cells = (len(first) + 1) * (len(second) + 1)
     if cells > _CELLS_MAX or max(len(first), len(second)) > _LENGTH_MAX:
         return "-ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"
-    return begin(_compare(first, second, options))
-
-
-def _compare(first: bytes, second: bytes, options: _Options) -> Generator[int, None, Result]:
-    """Return the answer for two strings, in slices."""
     rows, length = yield from _table(first, second, keeps_all=not options.wants_length)
     if options.wants_length:
         return length
     matches = yield from _matches(first, second, rows)
     if not options.wants_matches:
-        matches.reverse()
-        pieces: list[bytes] = []
-        for part in slices_of(matches):
-            pieces.append(b"".join([first[at : at + size] for at, _, size in part]))
-            yield len(part)
-        return b"".join(pieces)
+        return b"".join([first[at : at + size] for at, _, size in reversed(matches)])
     found = PagedArray()
-    for at, match in enumerate(matches):
-        if at % STEPS_PER_SLICE == STEPS_PER_SLICE - 1:
-            yield STEPS_PER_SLICE
+    for match in matches:
+        yield CHANGE_COST
         if match.length >= options.least_length:
             places: list[Result] = [
                 [match.first, match.first + match.length - 1],
@@ -121,9 +107,7 @@ def _compare(first: bytes, second: bytes, options: _Options) -> Generator[int, N
     return array_of(MAP, [b"matches", found.result(), b"len", length])
 
 
-def _table(
-    first: bytes, second: bytes, *, keeps_all: bool
-) -> Generator[int, None, tuple[list[int], int]]:
+def _table(first: bytes, second: bytes, *, keeps_all: bool) -> Incremental[tuple[list[int], int]]:
     """Return the rows and the length: bit j is 0 if the length grows with byte j of the second.
 
     There is no row if they need not be kept.
@@ -134,11 +118,11 @@ def _table(
         flags = bytearray(b"0" * 256)
         flags[byte] = ord("1")
         places[byte] = int(b"0" + second[::-1].translate(flags), 2)
-        yield 1 + len(second) // _BYTES_PER_STEP
+        yield 1 + len(second) // BYTES_PER_STEP
     row = all_ones
     rows = [row] if keeps_all else []
     # A row takes as long as it has bytes, and some operations.
-    steps = 1 + len(second) // (8 * _BYTES_PER_STEP)
+    steps = 1 + len(second) // (8 * BYTES_PER_STEP)
     size = max(1, STEPS_PER_SLICE // steps)
     for start in range(0, len(first), size):
         for byte in first[start : start + size]:
@@ -150,11 +134,8 @@ def _table(
     return rows, len(second) - row.bit_count()
 
 
-def _matches(first: bytes, second: bytes, rows: list[int]) -> Generator[int, None, list[_Match]]:
-    """Go back through the table on the way that Redis takes, and return the matches, last first.
-
-    The rows are let go of on the way, since to free all of them at once would take long.
-    """
+def _matches(first: bytes, second: bytes, rows: list[int]) -> Incremental[list[_Match]]:
+    """Trace the table back as Redis does, and return the matches, last first."""
     matches: list[_Match] = []
     row_bytes = (len(second) + 7) // 8
     i, j = len(first), len(second)
@@ -171,7 +152,7 @@ def _matches(first: bytes, second: bytes, rows: list[int]) -> Generator[int, Non
             length += 1
             i, j = i - 1, j - 1
             row = rows[i].to_bytes(row_bytes, "little")
-            steps += row_bytes // _BYTES_PER_STEP
+            steps += row_bytes // BYTES_PER_STEP
             continue
         if length:
             matches.append(_Match(i, j, length))
@@ -181,10 +162,7 @@ def _matches(first: bytes, second: bytes, rows: list[int]) -> Generator[int, Non
         else:
             i -= 1
             row = rows[i].to_bytes(row_bytes, "little")
-            steps += row_bytes // _BYTES_PER_STEP
+            steps += row_bytes // BYTES_PER_STEP
     if length:
         matches.append(_Match(i, j, length))
-    while rows:
-        del rows[-STEPS_PER_SLICE:]
-        yield STEPS_PER_SLICE
     return matches

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from rafter_kv.command_spec import CommandSpec, Operation, Trait
+from rafter_kv.command_spec import CommandSpec, Trait
 from rafter_kv.data_commands import (
     bitfields,
     bitmaps,
@@ -36,8 +36,6 @@ from rafter_kv.data_commands import (
     subsequences,
     waiting,
 )
-from rafter_kv.data_commands.long_strings import joining_first
-from rafter_kv.data_commands.shared_members import copying_first
 
 _MODULES: Final = (
     bitfields, bitmaps, conditional, counters, dumping, event_scope, evicting, expiry, field_expiry,
@@ -56,15 +54,7 @@ def names_with(traits: Trait) -> frozenset[bytes]:
     return frozenset(name for name, spec in DATA_COMMANDS.items() if spec.traits & traits)
 
 
-def _operation(spec: CommandSpec) -> Operation:
-    operation = spec.operation
-    assert operation is not None, "it is a data command"
-    if Trait.WHOLE_STRINGS in spec.traits:
-        return joining_first(operation, spec.keys)
-    return operation if spec.members is None else copying_first(operation, spec.members)
-
-
-OPERATIONS: Final = {name: _operation(spec) for name, spec in DATA_COMMANDS.items()}
+OPERATIONS: Final = {name: spec.operation for name, spec in DATA_COMMANDS.items() if spec.operation}
 """What the apply loop calls, by canonical name."""
 READ_OPERATIONS: Final = {
     name: operation for name, operation in OPERATIONS.items() if not DATA_COMMANDS[name].is_write

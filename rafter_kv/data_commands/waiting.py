@@ -10,8 +10,16 @@ from typing import Final
 from rafter_kv.algorithms import long_double
 from rafter_kv.command_spec import Access, Blocking, Trait
 from rafter_kv.data_commands.declare import MOVABLE, NONE, TWO, counted_keys, data_commands
-from rafter_kv.data_commands.lists import lmove, parse_ends, parse_lmpop, pop_from_first, rpoplpush
-from rafter_kv.data_commands.sorted_sets import parse_multiple_pop, pop_first
+from rafter_kv.data_commands.lists import (
+    lmove,
+    parse_ends,
+    parse_lmpop,
+    pop_from_first,
+    pop_one,
+    rpoplpush,
+)
+from rafter_kv.data_commands.long_commands import run_inline
+from rafter_kv.data_commands.sorted_sets import parse_multiple_pop, pop_first, pop_member
 from rafter_kv.resp.double_text import double_text
 from rafter_kv.results import NO_ARRAY, Arguments, CommandError, Result
 from rafter_kv.state.keyspace import KeySpace
@@ -80,13 +88,11 @@ _LIST_POP: Final = Blocking(
          positions=_ALL_BUT_LAST, blocking=_LIST_POP, traits=Trait.MULTI_POP)  # fmt: skip
 def blpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BLPOP and BRPOP key [key ...] timeout."""
-    popped = pop_from_first(keyspace, arguments[1:-1], 1, arguments[0] == b"BLPOP", now_ms)
-    if popped is None:
-        return [NO_ARRAY]
-    assert isinstance(popped, list), "one element never takes long"
-    key, elements = popped
-    assert isinstance(elements, list)
-    return [key, elements[0]]
+    for key in arguments[1:-1]:
+        element = pop_one(keyspace, key, arguments[0] == b"BLPOP", now_ms)
+        if element is not None:
+            return [key, element]
+    return [NO_ARRAY]
 
 
 def _blmpop_timeout(arguments: Arguments) -> float | None:
@@ -100,9 +106,7 @@ def _blmpop_timeout(arguments: Arguments) -> float | None:
          traits=Trait.MULTI_POP)  # fmt: skip
 def blmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count]."""
-    keys, count, at_left = parse_lmpop(arguments[2:])
-    popped = pop_from_first(keyspace, keys, count, at_left, now_ms)
-    return [NO_ARRAY] if popped is None else popped
+    return run_inline(pop_from_first(keyspace, arguments[2:], now_ms))
 
 
 def _blmove_timeout(arguments: Arguments) -> float | None:
@@ -161,15 +165,11 @@ _SORTED_SET_POP: Final = Blocking(
          traits=Trait.MULTI_POP)  # fmt: skip
 def bzpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BZPOPMIN and BZPOPMAX key [key ...] timeout."""
-    popped = pop_first(keyspace, arguments[1:-1], arguments[0] == b"BZPOPMAX", 1, now_ms)
-    assert isinstance(popped, list)
-    if len(popped) == 1:
-        return popped
-    key, entries = popped
-    assert isinstance(entries, list)
-    (entry,) = entries
-    assert isinstance(entry, list)
-    return [key, *entry]
+    for key in arguments[1:-1]:
+        popped = pop_member(keyspace, key, arguments[0] == b"BZPOPMAX", now_ms)
+        if popped:
+            return [key, *popped]
+    return [NO_ARRAY]
 
 
 def _bzmpop_timeout(arguments: Arguments) -> float | None:
@@ -185,4 +185,4 @@ def _bzmpop_timeout(arguments: Arguments) -> float | None:
 def bzmpop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BZMPOP timeout numkeys key [key ...] <MIN | MAX> [COUNT count]."""
     keys, is_max, count = parse_multiple_pop(arguments, 2)
-    return pop_first(keyspace, keys, is_max, count, now_ms)
+    return run_inline(pop_first(keyspace, keys, is_max, count, now_ms))

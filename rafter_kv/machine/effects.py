@@ -11,7 +11,7 @@ their database prefixes. Replayed at that time, the commands do what they did at
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 import msgpack
@@ -19,10 +19,11 @@ import msgspec
 
 from rafter_core.long_unpacking import WINDOW_BYTES, unpacking
 from rafter_core.slices import STEPS_PER_TURN
+from rafter_kv.costs import Incremental
+from rafter_kv.data_commands.long_commands import call_metered
 from rafter_kv.data_commands.table import OPERATIONS
 from rafter_kv.results import (
     Arguments,
-    CommandError,
     LongResult,
     Result,
     discard_result,
@@ -73,8 +74,8 @@ def locked_keys(effects: Arguments) -> list[bytes] | None:
 
 def replay(
     databases: Databases, effects: Arguments, on_command: Callable[[Arguments], None]
-) -> Generator[int, None, Result]:
-    """Apply effects incrementally and return the reply. Few and short commands never yield.
+) -> Incremental[Result]:
+    """Apply effects incrementally and return the reply.
 
     `on_command` is called after each write, and with each message to publish.
     """
@@ -115,10 +116,7 @@ def replay(
 
 def begin_command(keyspace: KeySpace, command: Arguments, now_ms: int) -> Result:
     """Run a data command; an error becomes its result, and long work is returned unfinished."""
-    try:
-        return _OPERATIONS[command[0]](keyspace, command, now_ms)
-    except CommandError as error:
-        return error.line
+    return call_metered(_OPERATIONS[command[0]], keyspace, command, now_ms)
 
 
 def unseeded(keyspace: KeySpace, command: Arguments) -> Arguments:

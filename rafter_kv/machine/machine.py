@@ -5,20 +5,18 @@ batch. The outcome is a function of the log: the time is the entry's stamp, and 
 attaches to an entry (its decoded batches) saves work and changes nothing.
 """
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
 from rafter_core.entries import new_tuple
-from rafter_core.long_bytes import LongBytes
 from rafter_core.sessions.batch import (
     Batch,
     BatchError,
     PayloadError,
     gather_pieces,
     unpack_commands,
-    unpack_in_slices,
     unpack_payload,
     unpacking_commands,
 )
@@ -26,6 +24,8 @@ from rafter_core.sessions.batch import BatchOutcome as BatchOutcome  # noqa: PLC
 from rafter_core.sessions.session import BatchStatus, Session
 from rafter_core.slices import slice_end
 from rafter_core.state_machine import Update
+from rafter_kv.costs import Incremental
+from rafter_kv.data_commands.long_commands import run_inline
 from rafter_kv.data_commands.newer_payloads import NEWER_LEVEL
 from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
 from rafter_kv.machine.admission import admitted, with_newer_payloads
@@ -64,8 +64,8 @@ from rafter_kv.state.keyspace import KeySpace
 DUE_KEYS_PER_UPDATE_MAX: Final = 64
 """Keys past their deadline that one entry removes. Those left are hidden, and go with the next."""
 
-_HEAD_BYTES: Final = 32
-"""Of a packed batch: its first command has its name here."""
+_UNPACKED_BYTES_MAX: Final = 256 << 10
+"""A longer batch is unpacked and freed incrementally."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -85,12 +85,7 @@ class KeyValueMachine(MachineState):
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
         self._replies = ReplyBudget()
         self._stores = StoreBudget()
-        # A command that takes long, with the commands from it on that `_run` has left.
-        self._long_command: LongResult | None = None
-        self._left: Sequence[Arguments] = ()
-        # What is left of the batch and of the entry with that command.
-        self._batch_rest: Generator[int, None, None] | None = None
-        self._entry_rest: Generator[int, None, list[BatchOutcome]] | None = None
+        self._suspended: Incremental[list[BatchOutcome]] | None = None
 
     def watch_with(self, watch: KeyWatch) -> None:
         """Have a watch hear of the changes that entries make."""
@@ -101,6 +96,10 @@ class KeyValueMachine(MachineState):
         if self.feature_level() >= NEWER_LEVEL:
             batch = with_newer_payloads(batch)
         return admitted(batch, pending, self._databases, self._stamp_ms)
+
+    def rest(self, live_bytes_max: int) -> bool:
+        """See `MachineState`. A value that a command has half changed must not be packed."""
+        return self.is_mid_entry or super().rest(live_bytes_max)
 
     def open(self) -> int:
         """Start from nothing: the log and the snapshot under it are the only copy on disk."""
@@ -117,42 +116,49 @@ class KeyValueMachine(MachineState):
         """
         results: list[object] = []
         for update in updates:
-            outcomes = self._apply(update)
-            if self._entry_rest is not None:
-                if self.may_stop:
-                    break
-                outcomes = finish(self.update_in_slices(update))
-            results.append(outcomes)
+            work = self._apply(update, False)
+            try:
+                next(work)
+            except StopIteration as end:
+                results.append(end.value)
+                continue
+            if self.may_stop:
+                self._suspended = work
+                break
+            results.append(finish(work))
         return results
 
-    def update_in_slices(self, update: Update) -> Generator[int, None, list[BatchOutcome]]:
-        """Apply one entry as `update` does; each yield tells how many steps that took.
+    def update_in_slices(self, update: Update) -> Incremental[list[BatchOutcome]]:
+        """Apply one entry as `update` does; each yield reports a cost.
 
         Between two yields the state is in the middle of the entry: look up nothing, and prepare no
         snapshot, before the end.
         """
-        rest, self._entry_rest = self._entry_rest, None
-        if rest is not None:
-            return (yield from rest)
-        batches = _batches_of(update)
-        return (yield from self._apply_in_slices(self._begin_entry(update, batches), batches))
+        work, self._suspended = self._suspended, None
+        return self._apply(update, True) if work is None else work
 
-    def _apply(self, update: Update) -> list[BatchOutcome]:
+    def _apply(self, update: Update, is_large: bool) -> Incremental[list[BatchOutcome]]:
+        """Apply an entry. Unless it `is_large`, only a long command or the clock makes it yield."""
         outcomes: list[BatchOutcome] = []
         if not update.payload:
             return outcomes
-        batches = _batches_of(update)
+        batches = update.context
+        assert batches is None or isinstance(batches, list), "an entry's context is its batches"
         items = self._begin_entry(update, batches)
-        if items and isinstance(items[3], LongBytes):
-            self._entry_rest = self._apply_in_slices(items, batches)
-            return outcomes
         for at in range(len(items) // 4):
-            outcomes.append(
-                self._apply_batch(items[4 * at : 4 * at + 4], batches[at] if batches else None)
+            identity, sequence, acknowledged_below, blob = items[4 * at : 4 * at + 4]
+            batch: Batch | None = batches[at] if batches else None
+            status, session = self._sessions.admit(
+                identity, sequence, acknowledged_below, self._stamp_ms
             )
-            if self._batch_rest is not None:
-                self._entry_rest = self._apply_rest(items, batches, outcomes)
-                return outcomes
+            if session is None:
+                outcomes.append(BatchOutcome(status, []))
+            elif status is BatchStatus.DUPLICATE:
+                repeated = yield from self._repeat_batch(batch, session.results[sequence])
+                outcomes.append(repeated)
+            else:
+                results = yield from self._run_batch(session, sequence, batch, blob, is_large)
+                outcomes.append(new_tuple(BatchOutcome, (status, results)))
         self._end_entry(batches)
         return outcomes
 
@@ -176,60 +182,6 @@ class KeyValueMachine(MachineState):
         self._sessions.evict(now_ms)
         return items
 
-    def _apply_in_slices(
-        self, items: list[Any], batches: list[Batch] | None
-    ) -> Generator[int, None, list[BatchOutcome]]:
-        outcomes: list[BatchOutcome] = []
-        for at in range(len(items) // 4):
-            fields = items[4 * at : 4 * at + 4]
-            batch: Batch | None = batches[at] if batches else None
-            identity, sequence, acknowledged_below, blob = fields
-            status, session = self._sessions.admit(
-                identity, sequence, acknowledged_below, self._stamp_ms
-            )
-            if session is None or status is not BatchStatus.RUN:
-                # To admit it again changes nothing.
-                outcomes.append(self._apply_batch(fields, batch))
-                yield from self._end_batch()
-                yield 1
-                continue
-            results: list[Result] = []
-            self._begin_batch(batch)
-            if batch is not None:
-                yield from self._run_in_slices(batch.commands, results)
-            elif isinstance(blob, bytes) and TOGETHER not in blob[:_HEAD_BYTES]:
-                for commands in unpack_in_slices(blob):
-                    yield from self._run_slice(commands, results)
-            else:
-                unpacked = yield from _unpacking(blob)
-                yield from self._run_in_slices(unpacked, results)
-            positions = None if batch is None else batch.write_positions
-            yield from session.record_in_slices(sequence, _of_writes(results, positions))
-            outcomes.append(BatchOutcome(status, results))
-        self._end_entry(batches)
-        return outcomes
-
-    def _apply_rest(
-        self, items: list[Any], batches: list[Batch] | None, outcomes: list[BatchOutcome]
-    ) -> Generator[int, None, list[BatchOutcome]]:
-        """Apply the rest of an entry, from within the last batch that has an outcome."""
-        while True:
-            yield from self._end_batch()
-            at = len(outcomes)
-            if 4 * at == len(items):
-                break
-            outcomes.append(
-                self._apply_batch(items[4 * at : 4 * at + 4], batches[at] if batches else None)
-            )
-        self._end_entry(batches)
-        return outcomes
-
-    def _end_batch(self) -> Generator[int, None, None]:
-        """Do what `_apply_batch` has left, if anything."""
-        rest, self._batch_rest = self._batch_rest, None
-        if rest is not None:
-            yield from rest
-
     def _end_entry(self, batches: list[Batch] | None) -> None:
         self.is_mid_entry = False
         if self._watch is not None:
@@ -238,135 +190,101 @@ class KeyValueMachine(MachineState):
             self.take_counts()
         self._counted = None
 
-    def _apply_batch(self, fields: list[Any], batch: Batch | None) -> BatchOutcome:
-        identity, sequence, acknowledged_below, blob = fields
-        status, session = self._sessions.admit(
-            identity, sequence, acknowledged_below, self._stamp_ms
-        )
-        if session is None:
-            return BatchOutcome(status, [])
-        positions = None if batch is None else batch.write_positions
-        if status is BatchStatus.DUPLICATE:
-            written = self._written(session.results[sequence])
-            if batch is None:
-                return BatchOutcome(status, written)
-            if len(batch.writes()) != len(written):
-                # Its router used a number twice. What it asks about now was never applied.
-                return BatchOutcome(BatchStatus.EXPIRED, [])
-            if positions is None:
-                return BatchOutcome(status, written)
-            return BatchOutcome(status, self._answer_again(batch, positions, written))
-        commands = _commands(blob) if batch is None else batch.commands
-        is_together = len(commands) > 0 and commands[0][0] == TOGETHER
-        self._begin_batch(batch)
-        results = self._run_together(commands) if is_together else self._run(commands)
-        if self._long_command is not None:
-            count = len(commands) if is_together else 0
-            self._batch_rest = self._run_rest(session, sequence, positions, results, count)
-        else:
-            session.record(sequence, _of_writes(results, positions))
-        return new_tuple(BatchOutcome, (status, results))
+    def _repeat_batch(
+        self, batch: Batch | None, written: list[Result]
+    ) -> Incremental[BatchOutcome]:
+        """Answer a duplicate with the recorded results of its writes; evaluate its reads again."""
+        self.has_long_results |= any(isinstance(each, PagedArray) for each in written)
+        if batch is not None and len(batch.writes()) != len(written):
+            # Its router used a number twice. What it asks about now was never applied.
+            return BatchOutcome(BatchStatus.EXPIRED, [])
+        if batch is None or batch.write_positions is None:
+            return BatchOutcome(BatchStatus.DUPLICATE, written)
+        recorded = dict(zip(batch.write_positions, written, strict=True))
+        results: list[Result] = []
+        for at, command in enumerate(batch.commands):
+            result = recorded[at] if at in recorded else self.lookup(([command], 0))[0]
+            if isinstance(result, LongCommand):
+                result = yield from result.executed()
+            results.append(result)
+            if self.is_late():
+                yield 1
+        return BatchOutcome(BatchStatus.DUPLICATE, results)
 
-    def _begin_batch(self, batch: Batch | None) -> None:
+    def _run_batch(
+        self, session: Session, sequence: int, batch: Batch | None, blob: object, is_large: bool
+    ) -> Incremental[list[Result]]:
+        """Execute a new batch, and record the results of its writes in its session."""
+        is_huge = not isinstance(blob, bytes) or len(blob) > _UNPACKED_BYTES_MAX
+        commands: Sequence[Arguments]
+        try:
+            if batch is not None:
+                commands = batch.commands
+            elif is_huge:
+                commands = yield from unpacking_commands(blob)
+            else:
+                commands = unpack_commands(blob)
+        except BatchError as error:  # the leader has checked it, so it is not a client's fault
+            raise PayloadError(f"a batch is unreadable: {error}") from error
         self._replies.begin(_logged_positions(batch))
         self._stores.begin()
         self._transactions.timestamp_ms = 0
-
-    def _written(self, results: list[Result]) -> list[Result]:
-        """Return the results that a session has kept, to be sent once more."""
-        self.has_long_results |= any(isinstance(result, PagedArray) for result in results)
-        return results
-
-    def _run_rest(
-        self,
-        session: Session,
-        sequence: int,
-        positions: list[int] | None,
-        results: list[Result],
-        together: int,
-    ) -> Generator[int, None, None]:
-        """Run the rest of a batch; `together` counts its commands if it is executed as one."""
-        yield from self._run_left(results)
-        if together:
-            self._databases.repeat_reads(False)
-            results[:] = fit_results(results, together)
-        yield from session.record_in_slices(sequence, _of_writes(results, positions))
-
-    def _begin_together(
-        self, commands: Sequence[Arguments]
-    ) -> tuple[list[Result], Sequence[Arguments]]:
-        if step_of(commands)[0] == HOLD:
-            self._replies.begin([])  # a coordinator would take a dropped value for a missing key
-        return begin_batch(self._transactions, commands, self._stamp_ms, self._databases)
-
-    def _run_together(self, commands: Sequence[Arguments]) -> list[Result]:
-        """Run a transaction, or a step of one."""
-        results, waiting = self._begin_together(commands)
-        if waiting:
-            self._databases.repeat_reads(True)
-            results += self._run(waiting)
-            if self._long_command is not None:
-                return results
-            self._databases.repeat_reads(False)
-        return fit_results(results, len(commands))
-
-    def _run_in_slices(
-        self, commands: Sequence[Arguments], results: list[Result]
-    ) -> Generator[int, None, None]:
-        """Run all commands of a batch, and yield after some."""
-        is_together = len(commands) > 0 and commands[0][0] == TOGETHER
+        known: list[Result] | None = None
         waiting = commands
-        if is_together:
-            known, waiting = self._begin_together(commands)
-            results += known
+        if len(commands) > 0 and commands[0][0] == TOGETHER:
+            if step_of(commands)[0] == HOLD:
+                self._replies.begin([])  # a coordinator would take a dropped value for no key
+            known, waiting = begin_batch(
+                self._transactions, commands, self._stamp_ms, self._databases
+            )
             self._databases.repeat_reads(True)
-        begin = 0
-        while begin < len(waiting):
-            end, _ = slice_end(waiting, begin)
-            yield from self._run_slice(waiting[begin:end], results)
-            begin = end
-        if is_together:
+        results: list[Result] = []
+        is_paged, has_yielded = is_large or is_huge, False
+        while len(results) < len(waiting):
+            end, cost = slice_end(waiting, len(results)) if is_paged else (len(waiting), 1)
+            is_done = self._execute(waiting, end, results)
+            if is_paged or not is_done:
+                has_yielded = True
+                yield cost if is_done else 1
+                if isinstance(results[-1], LongResult):
+                    yield from self._complete(waiting[len(results) - 1], results)
+            if self._watch is not None:
+                self._watch.collect(self._databases)
+        if known is not None:
             self._databases.repeat_reads(False)
-            results[:] = fit_results(results, len(commands))
-            yield 1
-        self.let_go(commands)
-
-    def _run(self, commands: Sequence[Arguments]) -> list[Result]:
-        """Run commands at the log's time.
-
-        Returns fewer results if it has come to a `_long_command`: `_run_left` goes on there.
-        """
-        results = self._execute(commands)
-        self._replies.position += len(results)
-        if self._watch is not None:
-            self._watch.collect(self._databases)
+            results = fit_results(known + results, len(commands))
+        positions = None if batch is None else batch.write_positions
+        written = results if positions is None else [results[at] for at in positions]
+        if has_yielded:
+            yield from session.record_in_slices(sequence, written)
+        else:
+            session.record(sequence, written)
+        if is_huge:
+            self.let_go(commands)
         return results
 
-    def _run_left(self, results: list[Result]) -> Generator[int, None, None]:
-        """Go on in slices where `_run` has stopped, if it has, up to the end."""
-        while self._long_command is not None:
-            long_command, self._long_command = self._long_command, None
-            commands, self._left = self._left, ()
-            _, command = without_mark(commands[0])
-            result: Result = long_command
-            if isinstance(long_command, LongCommand):
-                result = yield from long_command.executed()
-            if isinstance(result, PagedArray) and not self._replies.drops(command[0], result):
-                self.has_long_results = True
-                if self._is_to_keep(command, result):
-                    made = result
-                    result = yield from made.stored()
-                    self.let_go_of_source(made)
-            results.append(self._replies.take(command[0], result, 0))
-            self._replies.position += 1
-            results += self._run(commands[1:])
-            yield len(commands)
+    def _complete(self, marked: Arguments, results: list[Result]) -> Incremental[None]:
+        """Finish the command whose `LongResult` is the last of `results`."""
+        name, result = without_mark(marked)[1][0], results.pop()
+        if isinstance(result, LongCommand):
+            result = yield from result.executed()
+        if isinstance(result, PagedArray) and not self._replies.drops(name, result, len(results)):
+            self.has_long_results = True
+            # Sessions keep the replies of transactions and of writes, so these cannot be lazy.
+            is_kept = self._databases.first.repeats_reads or name not in READ_OPERATIONS
+            if is_kept and not result.is_stored:
+                lazy = result
+                result = yield from lazy.stored()
+                self.let_go_of_source(lazy)
+        results.append(self._replies.take(name, result, len(results)))
 
-    def _execute(self, commands: Sequence[Arguments]) -> list[Result]:
-        """Run commands, up to one that takes long. A plain SET looks nothing up: this is hot."""
+    def _execute(self, commands: Sequence[Arguments], end: int, results: list[Result]) -> bool:
+        """Run the commands before `end` that have no result yet. This is the hot loop.
+
+        Returns False if it has stopped: after a `LongResult`, or because the time is over.
+        """
         databases, now_ms = self._databases, self._transactions.timestamp_ms or self._stamp_ms
-        results: list[Result] = []
-        for marked in commands:
+        for marked in commands[len(results) : end]:
             keyspace = databases.first
             if _set_plainly(keyspace, marked):
                 results.append(OK)
@@ -391,23 +309,18 @@ class KeyValueMachine(MachineState):
             except CommandError as error:
                 result = error.line
             if isinstance(result, LongResult):
-                if not isinstance(result, PagedArray) or self._is_to_keep(command, result):
-                    self._long_command = result
-                    self._left = commands[len(results) :]
-                    return results
-                self.has_long_results = True
-            elif self.is_late():
-                self._long_command = LongCommand(_after_a_turn(result))
-                self._left = commands[len(results) :]
-                return results
+                results.append(result)
+                return False
             results.append(self._replies.take(command[0], result, len(results)))
-        return results
+            if self.is_late():
+                return False
+        return True
 
     def _execute_internal(self, marked: Arguments, command: Arguments) -> Result:
         """Execute a command that no client can send."""
         name = marked[0]
         if name == EFFECTS:
-            return self._replay(command)
+            return run_inline(replay(self._databases, command, self._effect_applied))
         if command[0] in (WATCH, VERSION, RUN):  # a read of the leader, between writes
             return self._read_for_router(marked, self._stamp_ms)
         if name not in MIGRATION_COMMANDS:
@@ -416,61 +329,12 @@ class KeyValueMachine(MachineState):
             self._stamp_ms = max(self._stamp_ms, int(command[4]))
         return execute_migration(self._databases, self.holds, command, self._stamp_ms)
 
-    def _replay(self, effects: Arguments) -> Result:
-        """Apply the effects of a script; return its reply, or the rest of long work."""
-        work = replay(self._databases, effects, self._effect_applied)
-        try:
-            next(work)
-        except StopIteration as end:
-            reply: Result = end.value
-            return reply
-        return LongCommand(work)
-
     def _effect_applied(self, command: Arguments) -> None:
         if command[0] in MESSAGES:
             if self.publish is not None and self.scripts.is_heard:
                 self.publish(command)
         elif self._watch is not None:
             self._watch.collect(self._databases)
-
-    def _is_to_keep(self, command: Arguments, result: PagedArray) -> bool:
-        """Tell whether a long array has to be made now, since the session keeps it.
-
-        That is so in a transaction, and for a write that has only read, such as SORT without STORE.
-        """
-        is_read = command[0] in READ_OPERATIONS
-        return self._databases.first.repeats_reads or not (is_read or result.is_stored)
-
-    def _run_slice(
-        self, commands: Sequence[Arguments], results: list[Result]
-    ) -> Generator[int, None, None]:
-        """Run a few commands, some of which may take long."""
-        before = len(results)
-        results += self._run(commands)
-        yield sum(map(len, commands[: len(results) - before]))
-        yield from self._run_left(results)
-
-    def _answer_again(
-        self, batch: Batch, positions: list[int], written: list[Result]
-    ) -> list[Result]:
-        """Join the writes' results of the first time with the reads' of now."""
-        by_position = dict(zip(positions, written, strict=True))
-        reads = [command for at, command in enumerate(batch.commands) if at not in by_position]
-        read = iter(self.lookup((reads, self._stamp_ms)))
-        results = [
-            by_position[at] if at in by_position else next(read)
-            for at in range(len(batch.commands))
-        ]
-        if any(isinstance(result, LongCommand) for result in results):
-            self._batch_rest = _executing(results)
-        return results
-
-
-def _executing(results: list[Result]) -> Generator[int, None, None]:
-    """Execute the long commands among results in their places, before the state changes."""
-    for at, result in enumerate(results):
-        if isinstance(result, LongCommand):
-            results[at] = yield from result.executed()
 
 
 def _set_plainly(keyspace: KeySpace, command: Arguments) -> bool:
@@ -488,41 +352,8 @@ def _set_plainly(keyspace: KeySpace, command: Arguments) -> bool:
     return False
 
 
-def _after_a_turn(result: Result) -> Generator[int, None, Result]:
-    """Return the result of a command behind which the time was over; that ends the turn."""
-    yield 1
-    return result
-
-
 def _logged_positions(batch: Batch | None) -> list[int] | None:
     """Return which commands all replicas execute; None for all, with those that a HOLD kept."""
     if batch is None or batch.write_positions is None:
         return None
     return batch.write_positions if len(batch.write_positions) < len(batch.commands) else None
-
-
-def _of_writes(results: list[Result], positions: list[int] | None) -> list[Result]:
-    """Return the results that a session keeps. Without positions all commands are writes."""
-    return results if positions is None else [results[at] for at in positions]
-
-
-def _batches_of(update: Update) -> list[Batch] | None:
-    batches = update.context
-    assert batches is None or isinstance(batches, list), "the context of an entry is its batches"
-    return batches
-
-
-def _unpacking(blob: object) -> Generator[int, None, Sequence[Arguments]]:
-    """Do as `_commands`, in slices."""
-    try:
-        return (yield from unpacking_commands(blob))
-    except BatchError as error:
-        raise PayloadError(str(error)) from error
-
-
-def _commands(blob: object) -> Sequence[Arguments]:
-    """Unpack what the leader checked before it proposed it; a failure here is not a client's."""
-    try:
-        return unpack_commands(blob)
-    except BatchError as error:
-        raise PayloadError(str(error)) from error

@@ -31,26 +31,24 @@ _BOUNDED: Final = names_with(Trait.DROPPABLE_REPLY) | {
 class ReplyBudget:
     """Counts the replies of the batch that is being applied."""
 
-    __slots__ = ("_logged", "_used_bytes", "position")
+    __slots__ = ("_logged", "_used_bytes")
 
     def __init__(self) -> None:
         self._logged: list[int] | None = None
         self._used_bytes = 0
-        self.position = 0
-        """How many commands of the batch have their results; the machine advances it."""
 
     def begin(self, logged: list[int] | None) -> None:
         """Begin a batch whose commands at these positions are in the log; None for all."""
         self._logged = logged
-        self._used_bytes = self.position = 0
+        self._used_bytes = 0
 
-    def drops(self, name: bytes, result: Result) -> bool:
+    def drops(self, name: bytes, result: Result, position: int) -> bool:
         """Tell whether the reply at `position` is dropped, so that it need not be built."""
-        return self._used_bytes > REPLY_BYTES_MAX and self._counts(name, result, self.position)
+        return self._used_bytes > REPLY_BYTES_MAX and self._counts(name, result, position)
 
-    def take(self, name: bytes, result: Result, offset: int) -> Result:
-        """Count the reply that is `offset` behind `position`; return it, or REPLY_DROPPED."""
-        if not self._counts(name, result, self.position + offset):
+    def take(self, name: bytes, result: Result, position: int) -> Result:
+        """Count the reply at `position`; return it, or REPLY_DROPPED."""
+        if not self._counts(name, result, position):
             return result
         if self._used_bytes > REPLY_BYTES_MAX:
             return REPLY_DROPPED

@@ -115,7 +115,7 @@ def _set_fields(keyspace: KeySpace, command: Arguments) -> Work:
     assert isinstance(fields, ExpiringHash), "a value that changes its type is sent whole"
     for at in range(2, len(command), 3):
         name, text, deadline = command[at : at + 3]
-        yield STEPS_PER_SLICE if fields.unshare(name) else 4
+        yield fields.table.change_cost
         if not deadline:
             fields.remove(name)
             continue

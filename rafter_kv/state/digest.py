@@ -12,7 +12,7 @@ from xxhash import xxh3_64, xxh3_64_intdigest
 
 from rafter_core.long_bytes import views_of
 from rafter_kv.state.databases import Databases
-from rafter_kv.state.frozen_keys import FrozenKeys
+from rafter_kv.state.frozen_keys import REPLICA_CHECK, FrozenKeys
 from rafter_kv.state.removed import dropped
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.kinds import EXPIRING_HASH, NUMBERS
@@ -38,7 +38,7 @@ class StateDigest:
         self._first = first
         self._end = end
         self._views = [
-            (number, keyspace, keyspace.freeze_for_check(first, end))
+            (number, keyspace, keyspace.freeze(REPLICA_CHECK).narrow(first, end))
             for number, keyspace in databases.numbered()
         ]
         self._libraries = {} if first else {**databases.scripts.libraries}
@@ -85,7 +85,7 @@ class StateDigest:
         views, self._views = self._views, []
         for _, keyspace, keys in views:
             keys.close(keyspace.let_go)
-            if keyspace.databases is not self._databases and keyspace.frozen is None:
+            if keyspace.databases is not self._databases and not keyspace.is_frozen:
                 keyspace.let_go(keyspace.release())  # the state was replaced
 
 

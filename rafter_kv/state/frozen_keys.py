@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from rafter_kv.state.deadlines import NO_KEYS, Deadlines
 from rafter_kv.state.removed import RemovedBuckets, dropped, free
@@ -11,20 +11,28 @@ from rafter_kv.values.collection import Value
 
 Item = TypeVar("Item")
 
+SNAPSHOT: Final = 0
+REPLICA_CHECK: Final = 1
+"""What keys are frozen for. Each purpose has at most one view at a time."""
+
 
 class KeyBuckets:
     """Values and deadlines by bucket: the part of a key space that can be frozen."""
 
-    __slots__ = ("buckets", "checked", "collection_count", "deadlines", "frozen")
+    __slots__ = ("buckets", "collection_count", "deadlines", "views")
 
     def __init__(self, bucket_count: int) -> None:
         self.buckets: list[dict[bytes, Value]] = [NO_KEYS] * bucket_count
         self.deadlines = Deadlines(bucket_count)
         self.collection_count = 0
         """The number of keys whose value is no string."""
-        self.frozen: FrozenKeys | None = None
-        self.checked: FrozenKeys | None = None
-        """A second view, for the comparison of replicas."""
+        self.views: list[FrozenKeys | None] = [None, None]
+        """By purpose. Another thread may close a view at any time."""
+
+    @property
+    def is_frozen(self) -> bool:
+        """Whether any view is open."""
+        return any(view is not None for view in self.views)
 
     @property
     def key_count(self) -> int:
@@ -70,10 +78,11 @@ class FrozenKeys:
         self.expires_count = keyspace.expires_count
         self.collection_count = keyspace.collection_count
 
-    def narrow(self, first: int, end: int) -> None:
-        """Give up all buckets outside a range."""
+    def narrow(self, first: int, end: int) -> FrozenKeys:
+        """Give up all buckets outside a range, and return this view."""
         self._originals[:first] = [None] * first
         self._originals[end:] = [None] * (len(self._originals) - end)
+        return self
 
     def keep(self, number: int, key: bytes) -> None:
         """Keep a key of bucket `number` as it is before its first change. Owner's thread."""
@@ -111,7 +120,7 @@ class FrozenKeys:
         originals = self._originals[number]
         changed = {} if originals is None else originals.copy()
         self._originals[number] = None
-        if (keyspace.frozen is not self and keyspace.checked is not self) or originals is None:
+        if self not in keyspace.views or originals is None:
             raise RuntimeError("these frozen keys were read, closed, or given up for later ones")
         kept_deadlines = self._deadlines.pop(number, {})
         for key, value in changed.items():
@@ -121,10 +130,9 @@ class FrozenKeys:
 
     def close(self, let_go: Callable[[list[Any]], None] = free) -> None:
         """Let the key space change without keeping anything. Closing twice is harmless."""
-        if self._keyspace.frozen is self:
-            self._keyspace.frozen = None
-        if self._keyspace.checked is self:
-            self._keyspace.checked = None
+        for purpose, view in enumerate(self._keyspace.views):
+            if view is self:
+                self._keyspace.views[purpose] = None
         for number in range(len(self._originals)):
             originals, self._originals[number] = self._originals[number], None
             self._deadlines.pop(number, None)

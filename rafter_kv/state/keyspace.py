@@ -16,12 +16,13 @@ from typing import Final, TypeAlias
 from mypy_extensions import mypyc_attr
 from xxhash import xxh3_64_digest
 
+from rafter_kv.costs import BYTES_PER_STEP, COPIES
 from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
 from rafter_kv.state.chance import Chance
 from rafter_kv.state.change_journal import ChangeJournal
 from rafter_kv.state.deadlines import NO_KEYS, Deadlines, earlier
 from rafter_kv.state.event_sink import EventSink
-from rafter_kv.state.frozen_keys import FrozenKeys, KeyBuckets
+from rafter_kv.state.frozen_keys import SNAPSHOT, FrozenKeys, KeyBuckets
 from rafter_kv.state.key_changes import CHANGED, EXPIRED, FLUSHED, REMOVED, KeyChange
 from rafter_kv.state.key_usage import KeyUsage
 from rafter_kv.state.removed import RemovedBuckets, RemovedKeys
@@ -71,20 +72,10 @@ def type_name(value: Value) -> str:
     return "string" if isinstance(value, bytes) else value.type_name
 
 
-def joined(value: Value | None) -> Value | None:
-    """Return a value as it is, but a `LongString` as a copy in one piece."""
-    return value.whole() if isinstance(value, LongString) else value
-
-
 def _text(value: Value | None) -> Text | None:
     if value is None or isinstance(value, (bytes, LongString)):
         return value
     raise CommandError(WRONG_TYPE)
-
-
-def _string(value: Value | None) -> bytes | None:
-    text = _text(value)
-    return text.whole() if isinstance(text, LongString) else text
 
 
 def _free(_parts: list[Sized]) -> None:
@@ -157,8 +148,8 @@ class KeySpace(KeyBuckets):
         "_reads_by_chance",
         "awaited",
         "changes",
+        "copy_cost",
         "databases",
-        "divided_count",
         "entry",
         "events",
         "expired",
@@ -184,8 +175,8 @@ class KeySpace(KeyBuckets):
         super().__init__(BUCKET_COUNT)
         self.used_bytes = 0
         """The memory that keys, values and deadlines take, nearly."""
-        self.divided_count = 0
-        """The number of keys whose value is a `LongString`, which may differ between replicas."""
+        self.copy_cost = 0
+        """What `call_metered` has not charged yet. Not replicated."""
         self.field_deadlines: Deadlines | None = None
         """For each hash, the earliest deadline of its fields; None until a field has one."""
         self.usage: KeyUsage | None = None
@@ -285,30 +276,23 @@ class KeySpace(KeyBuckets):
     def begin_entry(self, index: int) -> None:
         """Take note of the log entry whose commands come next."""
         self.entry = index
-        self._draws = self._dropped_bytes = 0
+        self.copy_cost = self._draws = self._dropped_bytes = 0
 
-    def freeze(self) -> FrozenKeys:
+    def freeze(self, purpose: int = SNAPSHOT) -> FrozenKeys:
         """Return the keys as they are now, for as long as it takes to read them.
 
-        One at a time: an earlier one that is still open is given up.
+        An earlier view for the same purpose is given up if it is still open.
         """
         self._epoch += 1
-        self.frozen = FrozenKeys(self)
-        return self.frozen
-
-    def freeze_for_check(self, first: int, end: int) -> FrozenKeys:
-        """Like `freeze`, for a range of buckets. Neither gives up the view of the other."""
-        self._epoch += 1
-        keys = self.checked = FrozenKeys(self)
-        keys.narrow(first, end)
-        return keys
+        view = self.views[purpose] = FrozenKeys(self)
+        return view
 
     def release(self) -> list[Sized]:
         """Return the parts of the key space, so that the caller can free them one by one.
 
         May be called from any thread. Frozen keys are given up; look-ups go on to work.
         """
-        self.frozen = self.checked = None
+        self.views = [None, None]
         others = [] if self.field_deadlines is None else self.field_deadlines.parts()
         if self.usage is not None:
             others.append(self.usage.clear())
@@ -317,9 +301,9 @@ class KeySpace(KeyBuckets):
     def get(self, key: bytes, now_ms: int) -> bytes | None:
         """Return the string of a key that is there at `now_ms`. Changes no key.
 
-        Raises CommandError if the value is no string. Copies a `LongString`.
+        Raises CommandError if the value is no string. See `joined`.
         """
-        return _string(self.read(key, now_ms))
+        return self._string(key, self.read(key, now_ms))
 
     def read(self, key: bytes, now_ms: int) -> Value | None:
         """Return the value of a key, whatever its type, that is there at `now_ms`. For reading."""
@@ -369,11 +353,18 @@ class KeySpace(KeyBuckets):
             return self.look_at(key, now_ms)
         return value
 
-    def has_more_members(self, key: bytes, count: int) -> bool:
-        """Tell whether a key, due or not, has a collection of more than `count` members."""
-        value = self.buckets[self._number_of(key)].get(key)
-        # Each takes a byte at least, and to ask for their number takes longer.
-        return isinstance(value, Collection) and value.counted_bytes > count and len(value) > count
+    def joined(self, key: bytes, value: Value | None) -> Value | None:
+        """Return the value of a key, but a `LongString` as bytes, which the key then keeps."""
+        return self._string(key, value) if isinstance(value, LongString) else value
+
+    def _string(self, key: bytes, value: Value | None) -> bytes | None:
+        text = _text(value)
+        if not isinstance(text, LongString):
+            return text
+        whole = text.whole()
+        COPIES.cost += len(whole) // BYTES_PER_STEP
+        self.renew(key, whole)
+        return whole
 
     def _number_of(self, key: bytes) -> int:
         """Do as `bucket_of`, and remember the result: a command looks at its key several times."""
@@ -475,7 +466,7 @@ class KeySpace(KeyBuckets):
 
     def take_string(self, key: bytes, now_ms: int) -> bytes | None:
         """Return a string as `get` does, for a write: see `take`."""
-        return _string(self.take(key, now_ms))
+        return self._string(key, self.take(key, now_ms))
 
     def take_text(self, key: bytes, now_ms: int) -> Text | None:
         """Return a string of which only a part is to be written, by `write_part`.
@@ -492,12 +483,14 @@ class KeySpace(KeyBuckets):
         A gap before the part is filled with zero bytes. The deadline stays. Copies no more than
         LONG_BYTES and the patch, but for the first part of a long string.
         """
+        COPIES.cost += len(patch) // BYTES_PER_STEP
         if isinstance(value, LongString):
             value.write(begin, patch)
             self.changed(key, value, event)
             return len(value)
         value = value or b""
         if max(len(value), begin + len(patch)) > LONG_BYTES:
+            COPIES.cost += len(value) // BYTES_PER_STEP
             text = LongString(value)
             text.write(begin, patch)
             self.replace(key, text, event)
@@ -512,7 +505,7 @@ class KeySpace(KeyBuckets):
 
         An image or a long reply may go on reading the present one.
         """
-        if self.frozen is None and self.checked is None and not value.readers:
+        if not self.is_frozen and not value.readers:
             value.epoch = self._epoch
             return value
         number = bucket_of(key)
@@ -698,7 +691,7 @@ class KeySpace(KeyBuckets):
 
     def clear(self) -> None:
         """Remove all keys, in a time that does not depend on their number: see `let_go`."""
-        for frozen in (self.frozen, self.checked):
+        for frozen in self.views:
             if frozen is not None:
                 frozen.keep_all()
         # A key that is not there does not change.
@@ -714,7 +707,7 @@ class KeySpace(KeyBuckets):
             parts.append(self.usage.clear())
         parts += (RemovedBuckets(self.buckets), RemovedKeys(self._live))
         self.buckets, self._live = [NO_KEYS] * BUCKET_COUNT, {}
-        self.used_bytes = self.collection_count = self.divided_count = 0
+        self.used_bytes = self.collection_count = 0
         self.note(FLUSHED, b"")
         self.set_moving(self.moving)
         self.watched.update(absent)
@@ -740,7 +733,7 @@ class KeySpace(KeyBuckets):
             value.counted_bytes = value.size_bytes
             value.is_dropped = False
             self.used_bytes += value.counted_bytes
-            self._count(value, 1)
+            self.collection_count += not isinstance(value, LongString)
             self._index_fields(key, value.first_deadline_ms())
             if not isinstance(value, PackedCollection):
                 self._use(key)
@@ -754,7 +747,7 @@ class KeySpace(KeyBuckets):
             self.used_bytes -= len(value)
             return
         self.used_bytes -= value.counted_bytes
-        self._count(value, -1)
+        self.collection_count -= not isinstance(value, LongString)
         self._index_fields(key, 0)
         if self.awaited and key in self.awaited:
             self.touched[key] = None
@@ -765,18 +758,8 @@ class KeySpace(KeyBuckets):
             if self._dropped_bytes > LARGE_BYTES:
                 self.let_go(value.pieces())
 
-    def _count(self, value: Collection, change: int) -> None:
-        if isinstance(value, LongString):
-            self.divided_count += change
-        else:
-            self.collection_count += change
-
     def _keep(self, number: int, key: bytes) -> None:
         """Let a key be kept as it is before it changes, if there are frozen keys."""
-        # Read once: another thread may close the frozen keys at any moment.
-        frozen = self.frozen
-        if frozen is not None:
-            frozen.keep(number, key)
-        checked = self.checked
-        if checked is not None:
-            checked.keep(number, key)
+        for view in self.views:
+            if view is not None:
+                view.keep(number, key)

@@ -5,8 +5,7 @@ To free a million objects takes a tenth of a second, in which no thread of the p
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sized
-from itertools import islice
+from collections.abc import Iterable, Sized
 from typing import Any
 
 from rafter_core.slices import STEPS_PER_SLICE, freeing
@@ -18,34 +17,25 @@ from rafter_kv.values.packed_collection import PackedCollection
 class RemovedBuckets:
     """The buckets of keys that are gone: dicts of values or of deadlines, or heaps of deadlines."""
 
-    __slots__ = ("_buckets", "_found", "_unseen")
+    __slots__ = ("_buckets",)
 
     def __init__(self, buckets: list[Any]) -> None:
         """Take over a list, which is emptied as they are freed. The buckets stay as they are."""
         self._buckets = buckets
-        # Of the last bucket: the values that are still to be looked at, the collections so far.
-        self._unseen: Iterator[object] | None = None
-        self._found: list[Collection] = []
 
     def __len__(self) -> int:
         return len(self._buckets)
 
     def pieces(self) -> list[Sized]:
-        """Return the rest; once a bucket is looked through, also its collections and itself."""
+        """Return the rest, and the last bucket with its collections."""
         buckets = self._buckets
         while buckets and not buckets[-1]:
             buckets.pop()
         if not buckets:
             return []
-        if self._unseen is None:
-            self._unseen = iter(buckets[-1].values() if isinstance(buckets[-1], dict) else ())
-        values = [*islice(self._unseen, STEPS_PER_SLICE)]
-        for value in _collections(values):
+        found = _collections([*buckets[-1].values()] if isinstance(buckets[-1], dict) else [])
+        for value in found:
             value.is_dropped = True  # a long reply may be the last to hold it
-            self._found.append(value)
-        if len(values) == STEPS_PER_SLICE:
-            return [self]
-        found, self._found, self._unseen = self._found, [], None
         return [self, *found, buckets.pop()]
 
 

@@ -1,147 +1,166 @@
-"""The order of a sorted set: a `SortedList`, made of short lists, so that no step takes long.
+"""A sorted list with positions and copy-on-write clones, in chunks of bounded length.
 
-An entry is a tuple (score, member); they compare as Redis orders them, and no two are equal.
+Entries are distinct tuples such as (score, member). They are typed `Any` because mypyc would unpack
+and repack a typed tuple at each call.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sized
-from typing import Any
-
-from sortedcontainers import SortedList
+from typing import Any, Final
 
 from rafter_kv.values.untracked import untracked
+
+_CHUNK_MAX: Final = 2048
+_CHUNK_MIN: Final = 128
 
 
 class EntryOrder:
     """Entries at the positions 0 to len - 1."""
 
-    __slots__ = ("_entries", "_shared")
+    __slots__ = ("_chunks", "_count", "_index", "_lasts", "_shared")
 
     def __init__(self, entries: Iterable[Any] = ()) -> None:
-        self._entries: Any = SortedList(entries)
-        # The ids of lists that forks share. An id that is used again costs a needless copy.
-        self._shared: set[int] = set()
+        first = sorted(entries)
+        self._chunks: list[list[Any]] = [first] if first else []  # none is empty
+        self._lasts = first[-1:]  # the last entry of each chunk
+        self._shared = [False] if first else []  # whether a clone has the chunk too
+        self._count = len(first)
+        self._index: list[int] = []  # a Fenwick tree of the chunk lengths, or empty until needed
 
     def __len__(self) -> int:
-        return len(self._entries)
+        return self._count
 
     def __iter__(self) -> Iterator[Any]:
-        yield from self._entries
+        for chunk in self._chunks:
+            yield from chunk
 
-    def add(self, entry: Any) -> None:  # noqa: ANN401 - to mypyc a tuple with types is no object
-        """Put in an entry that is not there."""
-        self.unshare(entry)
-        self._entries.add(entry)
+    def add(self, entry: Any) -> None:  # noqa: ANN401
+        """Insert an entry that is not present."""
+        number = bisect_left(self._lasts, entry)
+        if number == len(self._chunks):
+            self.append_sorted([entry])
+        else:
+            chunk = self._own(number)
+            chunk.insert(bisect_left(chunk, entry), entry)
+            self._resized(number, 1)
 
-    def remove(self, entry: Any) -> None:  # noqa: ANN401 - as above
-        """Take out an entry that is there."""
-        self.unshare(entry)
-        self._entries.remove(entry)
+    def append_sorted(self, page: list[Any]) -> None:
+        """Append a short, sorted list of entries that are above all present ones."""
+        if not self._chunks:
+            self._chunks, self._lasts, self._shared = [[]], [None], [False]
+        last = len(self._chunks) - 1
+        self._own(last).extend(page)
+        self._resized(last, len(page))
 
-    def position(self, entry: Any) -> int:  # noqa: ANN401 - as above
-        """Return how many entries are below one that may be there or not."""
-        position: int = self._entries.bisect_left(entry)
+    def remove(self, entry: Any) -> None:  # noqa: ANN401
+        """Remove an entry that is present."""
+        number = bisect_left(self._lasts, entry)
+        chunk = self._own(number)
+        chunk.pop(bisect_left(chunk, entry))
+        self._resized(number, -1)
+
+    def position(self, entry: Any) -> int:  # noqa: ANN401
+        """Return how many entries are below one, which need not be present."""
+        number = bisect_left(self._lasts, entry)
+        if number == len(self._chunks):
+            return self._count
+        position = bisect_left(self._chunks[number], entry)
+        while number:
+            position += self._tree()[number - 1]
+            number &= number - 1
         return position
 
-    def at(self, position: int) -> Any:  # noqa: ANN401 - as above
-        """Return the entry at a position."""
-        return self._entries[position]
+    def at(self, position: int) -> Any:  # noqa: ANN401
+        """Return the entry at a position; a negative one counts from the end."""
+        number, offset = self._locate(position % self._count)
+        return self._chunks[number][offset]
 
     def between(self, start: int, stop: int) -> list[Any]:
         """Return the entries from position `start` to before `stop`, as far as there are any."""
-        return list(self._entries.islice(max(start, 0), max(stop, 0)))
-
-    def cut(self, start: int, stop: int) -> list[Any]:
-        """Remove the same entries, and return them.
-
-        Removes whole runs, and not one entry after the other as a `SortedList` does.
-        """
-        found = self.between(start, stop)
-        if found:
-            at, begin = self._entries._pos(max(start, 0))
-            left = len(found)
-            while left:
-                length = len(self._entries._lists[at])
-                count = min(left, length - begin)
-                self._cut_run(at, begin, count)
-                if count < length:
-                    at += 1
-                begin, left = 0, left - count
+        count = min(stop, self._count) - start
+        if count <= 0:
+            return []
+        number, offset = self._locate(start)
+        found = self._chunks[number][offset : offset + count]
+        while len(found) < count:
+            number += 1
+            found += self._chunks[number][: count - len(found)]
         return found
 
-    def _cut_run(self, at: int, begin: int, count: int) -> None:
-        """Remove entries of one list, or the whole list."""
-        entries = self._entries
-        lists, index = entries._lists, entries._index
-        entries._len -= count
-        if count == len(lists[at]):
-            self._shared.discard(id(lists[at]))
-            del lists[at], entries._maxes[at]
-            index.clear()
-            return
-        self._own(at)
-        del lists[at][begin : begin + count]
-        entries._maxes[at] = lists[at][-1]
-        # The index is a tree of the lengths, laid out as a heap. To build it anew reads all lists.
-        node: int = entries._offset + at if index else -1
-        while node >= 0:
-            index[node] -= count
-            node = (node - 1) // 2
-
-    def append_sorted(self, part: list[Any]) -> None:
-        """Take over a short list of entries: in order, not empty, and behind all that are there."""
-        entries = self._entries
-        lists = entries._lists
-        # A SortedList would join a short list at the first removal, and lose its index each time.
-        if lists and 4 * len(lists[-1]) < 3 * entries._load:
-            self._own(len(lists) - 1)
-            lists[-1] += part
-            entries._maxes[-1] = part[-1]
-        else:
-            lists.append(part)
-            entries._maxes.append(part[-1])
-        entries._len += len(part)
-        entries._index.clear()
+    def cut(self, start: int, stop: int) -> list[Any]:
+        """Remove and return what `between` returns."""
+        found = self.between(start, stop)
+        left = len(found)
+        while left:
+            number, offset = self._locate(start)
+            chunk = self._own(number)
+            count = min(left, len(chunk) - offset)
+            del chunk[offset : offset + count]
+            self._resized(number, -count)
+            left -= count
+        return found
 
     def fork(self) -> EntryOrder:
-        """Return an order with the same entries, to be changed instead of this one."""
+        """Return a copy-on-write clone, to be changed instead of this one."""
         other = EntryOrder()
-        entries = other._entries
-        entries._lists = self._entries._lists.copy()
-        entries._maxes = self._entries._maxes.copy()
-        entries._len = len(self._entries)
-        other._shared = set(map(id, entries._lists))
+        other._chunks, other._lasts = self._chunks.copy(), self._lasts.copy()
+        other._count, other._index = self._count, self._index.copy()
+        other._shared = [True] * len(self._chunks)
         return other
 
-    @property
-    def is_shared(self) -> bool:
-        """Whether forks may share some of its lists."""
-        return bool(self._shared)
-
-    def unshare(self, entry: Any) -> bool:  # noqa: ANN401 - as above
-        """Copy the shared lists that change when an entry comes or goes; tell if there were any.
-
-        These are its own list and the one before, which takes in a list that has become short.
-        """
-        shared = self._shared
-        if not shared:
-            return False
-        lists, count = self._entries._lists, len(shared)
-        last = min(bisect_left(self._entries._maxes, entry), len(lists) - 1)
-        for at in range(max(last - 1, 0), last + 1):
-            self._own(at)
-        return len(shared) < count
-
-    def _own(self, at: int) -> None:
-        """Copy a list if forks share it."""
-        lists = self._entries._lists
-        if id(lists[at]) in self._shared:
-            self._shared.remove(id(lists[at]))
-            lists[at] = untracked(lists[at].copy())
-
     def pieces(self) -> list[Sized]:
-        """Return the lists that it is made of, so that they can be freed one by one."""
-        # A SortedList has no public name for them.
-        return [*self._entries._lists]
+        """Return the chunks, so that they can be freed one by one."""
+        return [*self._chunks]
+
+    def _own(self, number: int) -> list[Any]:
+        if self._shared[number]:
+            self._chunks[number] = untracked(self._chunks[number].copy())
+            self._shared[number] = False
+        return self._chunks[number]
+
+    def _resized(self, number: int, growth: int) -> None:
+        """Account for a change of a chunk; split or merge it if its length requires that."""
+        self._count += growth
+        chunks, chunk = self._chunks, self._chunks[number]
+        if len(chunk) > _CHUNK_MAX:
+            half = len(chunk) // 2
+            self._replace(number, number + 1, [chunk[:half], chunk[half:]])
+        elif not chunk:
+            self._replace(number, number + 1, [])
+        elif len(chunk) < _CHUNK_MIN and number:
+            self._replace(number - 1, number + 1, [chunks[number - 1] + chunk])
+            self._resized(number - 1, 0)
+        else:
+            self._lasts[number] = chunk[-1]
+            while number < len(self._index):
+                self._index[number] += growth
+                number |= number + 1
+
+    def _replace(self, begin: int, end: int, chunks: list[list[Any]]) -> None:
+        self._chunks[begin:end] = [untracked(chunk) for chunk in chunks]
+        self._lasts[begin:end] = [chunk[-1] for chunk in chunks]
+        self._shared[begin:end] = [False] * len(chunks)
+        self._index = []
+
+    def _tree(self) -> list[int]:
+        if not self._index:
+            index = self._index = [len(chunk) for chunk in self._chunks]
+            for node in range(len(index)):
+                if node | node + 1 < len(index):
+                    index[node | node + 1] += index[node]
+        return self._index
+
+    def _locate(self, position: int) -> tuple[int, int]:
+        """Return the number of the chunk that has a position, and the offset in it."""
+        if position < len(self._chunks[0]):
+            return 0, position
+        index, number = self._tree(), 0
+        width = 1 << len(index).bit_length()
+        while width:
+            if number + width <= len(index) and index[number + width - 1] <= position:
+                number += width
+                position -= index[number - 1]
+            width >>= 1
+        return number, position

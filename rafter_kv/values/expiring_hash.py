@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Sized
+from collections.abc import Iterator, Sized
 from typing import Any, Final
 
-from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.values.collection import PART_BYTES, PART_ITEMS
+from rafter_kv.costs import CHANGES_PER_PAGE, Incremental
 from rafter_kv.values.entry_order import EntryOrder
 from rafter_kv.values.hash_value import EMPTY_BYTES, FIELD_BYTES, HashValue
 from rafter_kv.values.table import Table
@@ -15,7 +14,6 @@ DEADLINE_MAX: Final = (1 << 46) - 1
 """The latest deadline of a field, as in Redis."""
 _INDEX_BYTES: Final = 1100
 _DEADLINE_BYTES: Final = 150
-_REMOVED_AT_ONCE: Final = 16
 
 
 class ExpiringHash(HashValue):
@@ -83,11 +81,6 @@ class ExpiringHash(HashValue):
         self.persist(field)
         return super().remove(field)
 
-    def unshare(self, field: bytes) -> bool:
-        """See `HashValue`."""
-        is_copied = self._deadlines.unshare(field)
-        return self.table.unshare(field) or is_copied
-
     def remove_expired(self, now_ms: int, count_max: int) -> int:
         """Remove up to `count_max` expired fields, earliest first, and return how many."""
         count = min(count_max, self.expired_count(now_ms))
@@ -96,11 +89,11 @@ class ExpiringHash(HashValue):
             super().remove(field)
         return count
 
-    def without_expired(self, now_ms: int) -> Generator[int, None, HashValue]:
+    def without_expired(self, now_ms: int) -> Incremental[HashValue]:
         """Return a copy without the expired fields."""
         other = self.fork()
-        while other.remove_expired(now_ms, _REMOVED_AT_ONCE):
-            yield STEPS_PER_SLICE
+        while other.remove_expired(now_ms, CHANGES_PER_PAGE):
+            yield CHANGES_PER_PAGE * other.table.change_cost
         return other
 
     def fork(self) -> ExpiringHash:
@@ -114,16 +107,7 @@ class ExpiringHash(HashValue):
 
     def image_parts(self) -> Iterator[list[Any]]:
         """Yield `[buckets, field, value, deadline, …]`, and then `[field, value, deadline, …]`."""
-        part: list[Any] = [self.table.bucket_count]
-        size_bytes = 0
-        for field, value in self.table.items():
-            part += (field, value, self.deadline_ms(field))
-            size_bytes += len(field) + len(value)
-            if size_bytes > PART_BYTES or len(part) > PART_ITEMS:
-                yield part
-                part, size_bytes = [], 0
-        if part:
-            yield part
+        return self.table.image_parts(self.table.bucket_count, 0, self._deadlines)
 
     def take_part(self, part: list[Any]) -> None:
         """See `Collection`."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sized
 from typing import Any, Final
 
-from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
+from rafter_kv.values.collection import Collection
 from rafter_kv.values.table import Table
 
 EMPTY_BYTES: Final = 500
@@ -58,10 +58,6 @@ class HashValue(Collection):
         """Remove the deadline of a field; tell whether it had one."""
         return False
 
-    def unshare(self, field: bytes) -> bool:
-        """Copy what forks share and a change of a field needs; tell whether there was any."""
-        return self.table.unshare(field)
-
     def put(self, field: bytes, value: bytes) -> bool:
         """Set a field and keep its deadline; tell whether it is new."""
         old: bytes | None = self.table.exchange(field, value)
@@ -85,16 +81,7 @@ class HashValue(Collection):
 
     def image_parts(self) -> Iterator[list[Any]]:
         """Yield `[buckets, field, value, …]`, and then `[field, value, …]`."""
-        part: list[Any] = [self.table.bucket_count]
-        size_bytes = 0
-        for field, value in self.table.items():
-            part += (field, value)
-            size_bytes += len(field) + len(value)
-            if size_bytes > PART_BYTES or len(part) > PART_ITEMS:
-                yield part
-                part, size_bytes = [], 0
-        if part:
-            yield part
+        return self.table.image_parts(self.table.bucket_count, 0)
 
     def take_part(self, part: list[Any]) -> None:
         """See `Collection`."""

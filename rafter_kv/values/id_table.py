@@ -12,7 +12,6 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sized
 from typing import Any, Final
 
-from rafter_kv.values.paged_list import PagedList
 from rafter_kv.values.untracked import untracked
 
 CHUNK_IDS_MAX: Final = 100
@@ -63,7 +62,7 @@ class IdTable:
     __slots__ = ("_chunks", "_count", "_generation", "size_bytes")
 
     def __init__(self, generation: int = 0) -> None:
-        self._chunks: PagedList[Chunk] = PagedList()
+        self._chunks: list[Chunk] = []
         self._count = 0
         # Larger than that of the table it is a fork of, and so than that of each shared chunk.
         self._generation = generation
@@ -73,7 +72,7 @@ class IdTable:
         return self._count
 
     @property
-    def chunks(self) -> PagedList[Chunk]:
+    def chunks(self) -> list[Chunk]:
         """The chunks in their order. For reading."""
         return self._chunks
 
@@ -143,7 +142,7 @@ class IdTable:
         self.size_bytes -= size_bytes
         self._count -= 1
         if not chunk.ids:
-            self._chunks.replace(number, [])
+            del self._chunks[number]
         return value
 
     def remove_all(self, ids: list[int]) -> None:
@@ -164,11 +163,7 @@ class IdTable:
             if kept:
                 number += 1
             else:
-                chunks.replace(number, [])
-
-    def surplus(self, keep: int, below: int) -> int:
-        """Return about how many IDs `trim` would remove without a limit: rather more than fewer."""
-        return min(self._count - keep, self._find(below) * CHUNK_IDS_MAX)
+                del chunks[number]
 
     def trim(self, keep: int, below: int, limit: int, is_exact: bool) -> list[Sized]:
         """Remove the IDs under `below`, lowest first, and leave at least `keep`.
@@ -189,7 +184,8 @@ class IdTable:
             removed += size
             left -= size
             self.size_bytes -= chunk.size_bytes
-        parts: list[Any] = chunks.remove_first(whole)
+        parts: list[Any] = chunks[:whole]
+        del chunks[:whole]
         self._count = left
         if is_exact and left > keep and chunks[0].ids[0] < below:
             chunk = self._own(0)
@@ -244,10 +240,10 @@ class IdTable:
     def fork(self, generation: int) -> IdTable:
         """Return a table with the same IDs, to be changed instead of this one.
 
-        `generation` is above that of this one. Takes the time of a pointer to each page of chunks.
+        `generation` is above that of this one. Takes the time of a pointer to each chunk.
         """
         other = IdTable(generation)
-        other._chunks = self._chunks.fork()
+        other._chunks = self._chunks.copy()
         other._count = self._count
         other.size_bytes = self.size_bytes
         return other
@@ -270,12 +266,14 @@ class IdTable:
         self._add(chunk, entry_id, value)
 
     def pieces(self) -> list[Sized]:
-        """Return the pages of chunks, so that they can be freed one by one."""
-        return self._chunks.pieces()
+        """Return the chunks, so that they can be freed one by one."""
+        return [*self._chunks]
 
     def _find(self, entry_id: int) -> int:
         """Return the number of the first chunk that ends at an ID or above it, or one behind."""
-        return self._chunks.find(entry_id, _last_id)
+        if entry_id > self.last_id:
+            return len(self._chunks)
+        return bisect_left(self._chunks, entry_id, key=_last_id)
 
     def _append(self, entry_id: int, value: Any) -> None:  # noqa: ANN401 - any but None
         """Put an ID that is above all others."""
@@ -301,7 +299,7 @@ class IdTable:
         chunk = self._chunks[number]
         if chunk.generation != self._generation:
             chunk = chunk.copy(self._generation)
-            self._chunks.replace(number, [chunk])
+            self._chunks[number] = chunk
         return chunk
 
     def _split(self, number: int) -> None:
@@ -312,7 +310,7 @@ class IdTable:
         del chunk.ids[middle:], chunk.values[middle:]
         size_bytes = sum([_size(value) for value in values])
         chunk.size_bytes -= size_bytes
-        self._chunks.replace(number, [chunk, Chunk(self._generation, ids, values, 0, size_bytes)])
+        self._chunks.insert(number + 1, Chunk(self._generation, ids, values, 0, size_bytes))
 
 
 def _last_id(chunk: Chunk) -> int:

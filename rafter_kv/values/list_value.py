@@ -8,10 +8,10 @@ How the elements are divided is no part of the state: it may differ between repl
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator, Sized
+from collections.abc import Iterable, Iterator, Sized
 from typing import Any, Final, TypeAlias
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.costs import COMPARED_PER_STEP, Incremental
 from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
 from rafter_kv.values.untracked import untracked
 
@@ -20,8 +20,6 @@ Chunk: TypeAlias = list[bytes] | tuple[bytes, ...]
 CHUNK_MEMBERS: Final = 512
 """Elements in a chunk between the ends, nearly; a chunk has less than twice as many."""
 
-_SEARCHED_PER_SLICE: Final = 16
-"""Chunks: to compare an element takes some nanoseconds."""
 
 _TRACKED_MAX: Final = 16
 """A chunk is `untracked` when it gets so long: for a queue that is mostly empty it does not pay."""
@@ -153,51 +151,28 @@ class ListValue(Collection):
         self._count += 1
         self._bytes += len(value)
 
-    def remove(self, value: bytes, count: int, from_left: bool) -> int:
+    def remove(self, value: bytes, count: int, from_left: bool) -> Incremental[int]:
         """Remove the first or the last `count` elements that equal `value`; return how many."""
         chunks = self._chunks
         rest = count
-        changed: dict[int, Chunk] = {}
+        changed: list[int] = []
         for step in range(len(chunks)):
             number = step if from_left else len(chunks) - 1 - step
-            found = chunks[number].count(value)
+            chunk = chunks[number]
+            found = min(chunk.count(value), rest)
             if found:
-                changed[number] = _without(chunks[number], value, min(found, rest), from_left)
-                rest -= min(found, rest)
+                chunks[number] = _without(chunk, value, found, from_left)
+                changed.append(number)
+                rest -= found
                 if not rest:
                     break
+            yield len(chunk) if found else len(chunk) // COMPARED_PER_STEP
         if changed:
             # With a neighbour on each side, so that no two of them stay small.
             begin, end = max(min(changed) - 1, 0), max(changed) + 2
-            chunks[begin:end] = _joined(
-                [changed.get(begin + at, chunk) for at, chunk in enumerate(chunks[begin:end])]
-            )
+            chunks[begin:end] = _joined(chunks[begin:end])
             if not chunks:
                 chunks.append([])
-        removed = count - rest
-        self._count -= removed
-        self._bytes -= removed * len(value)
-        return removed
-
-    def remove_in_slices(
-        self, value: bytes, count: int, from_left: bool
-    ) -> Generator[int, None, int]:
-        """Do as `remove`. The list stays as it is until the end."""
-        rest = count
-        kept: list[Chunk] = []
-        chunks = self._chunks if from_left else self._chunks[::-1]
-        for number, chunk in enumerate(chunks):
-            found = min(chunk.count(value), rest)
-            left = _without(chunk, value, found, from_left) if found else chunk
-            rest -= found
-            if kept and len(kept[-1]) + len(left) <= CHUNK_MEMBERS:
-                pair = (kept.pop(), left) if from_left else (left, kept.pop())
-                left = (*pair[0], *pair[1])
-            if left:
-                kept.append(tuple(left))
-            if found or number % _SEARCHED_PER_SLICE == 0:
-                yield STEPS_PER_SLICE
-        self._chunks = (kept if from_left else kept[::-1]) or [[]]
         removed = count - rest
         self._count -= removed
         self._bytes -= removed * len(value)
@@ -222,8 +197,8 @@ class ListValue(Collection):
             left -= len(elements)
             number, offset = number + 1, 0
 
-    def positions(self, value: bytes, from_left: bool, length_max: int) -> Iterator[int]:
-        """Yield the indexes of elements that equal `value`, from one end towards the other.
+    def positions(self, value: bytes, from_left: bool, length_max: int) -> Iterator[list[int]]:
+        """Yield for each chunk, from one end on, the indexes of the elements that equal `value`.
 
         Looks at `length_max` elements at most. The list must not change meanwhile.
         """
@@ -231,12 +206,12 @@ class ListValue(Collection):
         for chunk in self._chunks if from_left else reversed(self._chunks):
             if looked >= length_max:
                 return
+            found: list[int] = []
             if value in chunk:
                 for at, element in enumerate(chunk if from_left else reversed(chunk), looked):
-                    if at >= length_max:
-                        return
-                    if element == value:
-                        yield at if from_left else self._count - 1 - at
+                    if at < length_max and element == value:
+                        found.append(at if from_left else self._count - 1 - at)
+            yield found
             looked += len(chunk)
 
     def fork(self) -> ListValue:

@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from heapq import heappop, heappush
 from itertools import chain
 from operator import itemgetter
 from typing import Any, Final
 
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
+from rafter_kv.costs import Incremental
+from rafter_kv.results import PAGE_VALUES
 
 SORTED_AT_ONCE_MAX: Final = 512
 KEYS_AT_ONCE_MAX: Final = 32768
 """So many floats or short strings are sorted in about 10 ms. The longest pause allowed is 50 ms."""
 _BORDERS_MAX: Final = 64
 _SAMPLES_PER_BORDER: Final = 16
-_PART_ITEMS: Final = 512
 _SCORE: Final = itemgetter(0)
-_HEAP_STEPS: Final = 32
 
 
 class Selection:
@@ -52,7 +52,7 @@ class Selection:
         if items:
             self._first = sorted(first + items, reverse=self._is_descending)[: self._count]
 
-    def ordered(self) -> Generator[int, None, list[list[Any]]]:
+    def ordered(self) -> Incremental[list[list[Any]]]:
         """Return the sorted items in short lists. Call it once."""
         parts = self._parts
         if not parts:
@@ -66,43 +66,43 @@ class Selection:
         return result
 
 
-def first_indexes(keys: Sequence[float], count: int) -> Generator[int, None, list[list[int]]]:
+def first_indexes(keys: Sequence[float], count: int) -> Incremental[list[list[int]]]:
     """Return the indexes of the `count` lowest keys, in short lists. The sort is stable."""
     if len(keys) <= (KEYS_AT_ONCE_MAX if count > SORTED_AT_ONCE_MAX else SORTED_AT_ONCE_MAX):
         order = sorted(range(len(keys)), key=keys.__getitem__)
         yield min(len(keys), STEPS_PER_TURN)
-        return [order[at : min(at + _PART_ITEMS, count)] for at in range(0, count, _PART_ITEMS)]
+        return [order[at : min(at + PAGE_VALUES, count)] for at in range(0, count, PAGE_VALUES)]
     selection = Selection(count, False)
-    for at in range(0, len(keys), _PART_ITEMS):
-        selection.add([*zip(keys[at : at + _PART_ITEMS], range(at, len(keys)), strict=False)])
-        yield _PART_ITEMS // 4
+    for at in range(0, len(keys), PAGE_VALUES):
+        selection.add([*zip(keys[at : at + PAGE_VALUES], range(at, len(keys)), strict=False)])
+        yield PAGE_VALUES // 4
     ordered = yield from selection.ordered()
     ordered.reverse()
     first: list[list[int]] = []
     while ordered:
         first.append([item[1] for item in ordered.pop()[:count]])
         count -= len(first[-1])
-        yield _PART_ITEMS // 4
+        yield PAGE_VALUES // 4
     return first
 
 
-def _heap_sort(parts: list[list[Any]]) -> Generator[int, None, list[list[Any]]]:
+def _heap_sort(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
     """Sort with a yield for each item."""
     heap: list[Any] = []
     while parts:
         for item in parts.pop():
             heappush(heap, item)
-            yield _HEAP_STEPS
+            yield STEPS_PER_SLICE
     result: list[list[Any]] = [[]]
     while heap:
-        if len(result[-1]) == _PART_ITEMS:
+        if len(result[-1]) == PAGE_VALUES:
             result.append([])
         result[-1].append(heappop(heap))
-        yield _HEAP_STEPS
+        yield STEPS_PER_SLICE
     return result
 
 
-def sort_in_slices(parts: list[list[Any]]) -> Generator[int, None, list[list[Any]]]:
+def sort_in_slices(parts: list[list[Any]]) -> Incremental[list[list[Any]]]:
     """Sort the items of many short lists; return short lists again. Equal items keep their order.
 
     Takes the items out of `parts`, so that none of these lists takes long to be freed.
@@ -148,7 +148,7 @@ def _distribute(
             at = bisect_left(borders, item)
             number = 2 * at + 1 if at < len(borders) and borders[at] == item else 2 * at
         place = places[number]
-        if len(place[-1]) >= _PART_ITEMS:
+        if len(place[-1]) >= PAGE_VALUES:
             place.append([])
         place[-1].append(item)
 
@@ -166,7 +166,7 @@ def _place_by_score(scores: list[float], item: tuple[Any, ...]) -> int:
     return -1 if low < len(scores) and scores[low] == score else 2 * low
 
 
-def _borders(parts: list[list[Any]], count: int) -> Generator[int, None, list[Any]]:
+def _borders(parts: list[list[Any]], count: int) -> Incremental[list[Any]]:
     """Return some different items, in order, that divide all into about equal numbers."""
     wanted = min(_BORDERS_MAX, 2 * count // SORTED_AT_ONCE_MAX)
     step = max(1, count // (_SAMPLES_PER_BORDER * wanted))

@@ -11,12 +11,13 @@ a value of Redis is good until the next element.
 
 import binascii
 import math
-from collections.abc import Generator
 from functools import lru_cache
 from typing import Final
 
 from mypy_extensions import i64
 
+from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.costs import Incremental
 from rafter_kv.values.murmur import murmur_hash_64a
 from rafter_kv.values.sparse_registers import (
     ALL_ZERO,
@@ -28,7 +29,6 @@ from rafter_kv.values.sparse_registers import (
 
 SPARSE_BYTES_MAX: Final = 3000
 """The default of Redis' `hll-sparse-max-bytes`. Part of the state machine."""
-_REGISTERS_PER_SLICE: Final = 256
 _CACHED_MAX: Final = 256
 """Values whose estimates a process remembers. They take 3 MiB if they are dense."""
 _HEADER_BYTES: Final = 16
@@ -133,21 +133,18 @@ def _raised_dense(header: bytes, value: bytes, places: list[tuple[int, int]]) ->
     return header[:4] + bytes([_DENSE]) + header[5:] + bytes(packed[_HEADER_BYTES:])
 
 
-def merged(value: bytes, registers: bytes, is_dense_wanted: bool) -> Generator[int, None, bytes]:
-    """Return a valid one whose registers are `registers`, none of which is below its own.
-
-    Yields steps, as work in `rafter_core.slices` does.
-    """
+def merged(value: bytes, registers: bytes, is_dense_wanted: bool) -> Incremental[bytes]:
+    """Return a valid one whose registers are `registers`, none of which is below its own."""
     header = value[: _HEADER_BYTES - 1] + bytes([value[_HEADER_BYTES - 1] | _STALE])
     if is_dense_wanted or max(registers) > VALUE_MAX:
         return _dense(header, registers)
     sparse = SparseRegisters(value[_HEADER_BYTES:])
-    for first in range(0, REGISTERS, _REGISTERS_PER_SLICE):
-        for index in range(first, first + _REGISTERS_PER_SLICE):
+    for first in range(0, REGISTERS, STEPS_PER_SLICE):
+        for index in range(first, first + STEPS_PER_SLICE):
             count = registers[index]
             if count and sparse.raise_to(index, count, SPARSE_BYTES_MAX - _HEADER_BYTES) < 0:
                 return _dense(header, registers)
-        yield _REGISTERS_PER_SLICE // 4
+        yield STEPS_PER_SLICE // 4
     return header + sparse.runs
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sized
 from typing import Any, Final
 
-from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
+from rafter_kv.values.collection import Collection
 from rafter_kv.values.table import Table
 
 EMPTY_BYTES: Final = 350
@@ -67,16 +67,7 @@ class SetValue(Collection):
 
     def image_parts(self) -> Iterator[list[Any]]:
         """Yield `[buckets, member, …]`, and then `[member, …]`."""
-        part: list[Any] = [self.table.bucket_count]
-        size_bytes = 0
-        for member in self.table.members():
-            part.append(member)
-            size_bytes += len(member) + _PACKED_BYTES
-            if size_bytes > PART_BYTES or len(part) > PART_ITEMS:
-                yield part
-                part, size_bytes = [], 0
-        if part:
-            yield part
+        return self.table.image_parts(self.table.bucket_count, _PACKED_BYTES)
 
     def take_part(self, part: list[Any]) -> None:
         """See `Collection`."""

@@ -8,17 +8,15 @@ look, so that only those pay for it who ask for it.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator, Sized
-from itertools import islice
+from collections.abc import Iterator, Sized
 from math import copysign
 from typing import Any, Final, TypeAlias
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.costs import Incremental, pages_of
+from rafter_kv.results import PAGE_VALUES, draining
 from rafter_kv.values.collection import (
     LISTPACK_MEMBER_BYTES_MAX,
     LISTPACK_MEMBERS_MAX,
-    PART_BYTES,
-    PART_ITEMS,
     Collection,
 )
 from rafter_kv.values.entry_order import EntryOrder
@@ -35,7 +33,6 @@ SORTED_AT_ONCE_MAX: Final = 2048
 _CHANGES_SHARE: Final = 8
 """A change to each so many members is more than sorting them again takes."""
 _SCORE_BYTES: Final = 9
-_PAGE_MEMBERS: Final = 256
 
 Entry: TypeAlias = tuple[float, bytes]
 """Score and member: they compare as Redis orders them."""
@@ -135,44 +132,30 @@ class SortedSet(Collection):
         return not self.is_compact and self._fits_listpack()
 
     def settle_zeros(self) -> None:
-        """Turn -0 into 0 where `put` would; for a set that `fill` or `adopt` has made."""
+        """Turn -0 into 0 where `put` would; for a set that `adopt` has made."""
         if self.is_compact:
             for member in [member for member, score in self.table.items() if score == 0.0]:
                 self.table.put(member, 0.0)
                 self._order = None
 
-    def fill(self, entries: Iterable[Entry]) -> None:
-        """Put different members into an empty set: faster than one by one."""
-        table = self.table
-        for score, member in entries:
-            table.put(member, score)
-            self._count(member)
-        self.order()
-
-    def adopt(self, table: Table) -> Generator[int, None, None]:
-        """Put the members of a table with their scores into an empty set, in slices.
-
-        The table is the set's from then on.
-        """
+    def adopt(self, table: Table) -> Incremental[None]:
+        """Take over a table of members and scores. The set must be empty."""
         self.table = table
-        self.is_compact = self._fits_listpack()
-        parts: list[list[Any]] = []
+        self.is_compact = self.is_compact and self._fits_listpack()
+        pages: list[list[Any]] = []
         for bucket in table.pieces():
             assert isinstance(bucket, dict), "a bucket has scores by members"
             self._bytes += sum(map(len, bucket))
-            items = iter(bucket.items())
-            while part := [(score, member) for member, score in islice(items, STEPS_PER_SLICE)]:
-                parts.append(part)
-                yield len(part)
-        if len(table) > UNSORTED_MAX:
-            parts = yield from sort_in_slices(parts)
-            order = EntryOrder()
-            parts.reverse()
-            while parts:
-                part = parts.pop()
-                order.append_sorted(part)
-                yield len(part)
-            self._order = order
+            if len(table) > SORTED_AT_ONCE_MAX:
+                for entries in pages_of(zip(bucket.values(), bucket, strict=True)):
+                    pages.append(entries)
+                    yield len(entries)
+        if pages:
+            pages = yield from sort_in_slices(pages)
+            order = self._order = EntryOrder()
+            for page in draining(pages):
+                order.append_sorted(page)
+                yield len(page)
 
     def remove(self, member: bytes) -> bool:
         """Remove a member; tell whether it was there."""
@@ -191,13 +174,13 @@ class SortedSet(Collection):
         Begins at the end if `is_reverse`. Only a fork may be changed meanwhile.
         """
         order = self.order()
-        for done in range(0, stop - start, _PAGE_MEMBERS):
+        for done in range(0, stop - start, PAGE_VALUES):
             if is_reverse:
                 end = stop - done
-                yield from reversed(order.between(max(start, end - _PAGE_MEMBERS), end))
+                yield from reversed(order.between(max(start, end - PAGE_VALUES), end))
             else:
                 begin = start + done
-                yield from order.between(begin, min(begin + _PAGE_MEMBERS, stop))
+                yield from order.between(begin, min(begin + PAGE_VALUES, stop))
 
     def remove_between(self, start: int, stop: int) -> list[Entry]:
         """Remove the entries from position `start` to before `stop` of the order; return them."""
@@ -221,35 +204,13 @@ class SortedSet(Collection):
             other._order, self._order = self._order, None
         return other
 
-    @property
-    def is_shared(self) -> bool:
-        """Whether a change may have to copy what forks share."""
-        return self.table.copies(1) > 0 or (self._order is not None and self._order.is_shared)
-
-    def unshare(self, member: bytes, score: float | None) -> bool:
-        """Copy what forks share and a new score of a member changes; tell if there was any."""
-        has_copied = self.table.unshare(member)
-        for each in (self.score(member), score):
-            if each is not None and self._order is not None:
-                has_copied |= self._order.unshare((each, member))
-        return has_copied
-
     def image_parts(self) -> Iterator[list[Any]]:
         """Yield `[buckets, member, score, …]`, and then `[member, score, …]`.
 
         The number of buckets is negative if the set `is_converted`.
         """
         buckets = self.table.bucket_count
-        part: list[Any] = [-buckets if self.is_converted else buckets]
-        size_bytes = 0
-        for member, score in self.table.items():
-            part += (member, score)
-            size_bytes += len(member) + _SCORE_BYTES
-            if size_bytes > PART_BYTES or len(part) > PART_ITEMS:
-                yield part
-                part, size_bytes = [], 0
-        if part:
-            yield part
+        return self.table.image_parts(-buckets if self.is_converted else buckets, _SCORE_BYTES)
 
     def take_part(self, part: list[Any]) -> None:
         """See `Collection`. The order grows with each member, as sorting all would take long."""

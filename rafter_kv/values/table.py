@@ -12,7 +12,7 @@ the same order.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Generator, Iterator, Sized
+from collections.abc import Callable, Iterator, Sized
 from itertools import islice
 from struct import unpack
 from typing import Any, Final
@@ -20,11 +20,11 @@ from typing import Any, Final
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
 from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.costs import CHANGE_COST, COPIED_PER_STEP, COPIES, SHARED_COST, pages_of
+from rafter_kv.values.collection import PART_BYTES, PART_ITEMS
 
 BUCKET_MEMBERS_MAX: Final = 1024
 """Members in a bucket, on average, before the next bucket splits."""
-PUT_STEPS: Final = 2
-"""What it counts to put a member into a large table, or to take one out."""
 _BUCKET_MEMBERS_MIN: Final = 128
 _POSITION_BITS: Final = 32
 WHOLE_MAX: Final = 128
@@ -54,7 +54,7 @@ def _placed(bucket: dict[bytes, Any], first: int) -> list[Any]:
 class Table:
     """Members, each with a value that is never None. Values are immutable."""
 
-    __slots__ = ("_buckets", "_count", "_only", "_owned", "_round", "_splits_later")
+    __slots__ = ("_buckets", "_count", "_only", "_owned", "_round")
 
     def __init__(self) -> None:
         self._buckets: list[dict[bytes, Any]] = [{}]
@@ -65,7 +65,6 @@ class Table:
         self._owned: set[int] | None = None
         # The bucket of a table that has one and shares none: memory on the way to it is cold.
         self._only: dict[bytes, Any] | None = self._buckets[0]
-        self._splits_later = False
 
     def __len__(self) -> int:
         return self._count
@@ -129,10 +128,10 @@ class Table:
 
         The table must not be empty.
         """
-        number, place = self.choose(below)
+        number, place = self._choose(below)
         return _member_at(self._buckets[number], place)
 
-    def choose(self, below: Callable[[int], int]) -> tuple[int, int]:
+    def _choose(self, below: Callable[[int], int]) -> tuple[int, int]:
         """Do as `pick`, and return where the member is: the number of its bucket, and the place."""
         buckets = self._buckets
         number, place = 0, 0
@@ -152,26 +151,56 @@ class Table:
                     number += 1
         return number, place
 
-    def sample(self, count: int, below: Callable[[int], int]) -> list[bytes]:
-        """Return `count` different members by chance, or all; -count with repetitions if negative.
+    def sample(self, count: int, below: Callable[[int], int]) -> Iterator[list[bytes]]:
+        """Yield pages of `count` distinct random members, or of -count with repetitions.
 
-        See `pick`.
+        Empty pages stand for time spent. The table must not change meanwhile. SPOP makes the
+        algorithm, including the factor 3, part of the state machine.
         """
-        picker = Picker(self, below)
-        if count < 0:
-            return [picker.pick() for _ in range(-count)] if self._count else []
-        if count >= self._count:
-            return list(self.members())
-        if 3 * count > self._count:
-            members = list(self.members())
-            for at in range(count):
+        if count >= self._count or not self._count:
+            return pages_of(self.members())
+        return self._shuffle(count, below) if 3 * count > self._count else self._draw(count, below)
+
+    def _shuffle(self, count: int, below: Callable[[int], int]) -> Iterator[list[bytes]]:
+        members: list[bytes] = []
+        for bucket in self._buckets:
+            members.extend(bucket)
+            yield []
+        for page in pages_of(range(count)):
+            for at in page:
                 other = at + below(len(members) - at)
                 members[at], members[other] = members[other], members[at]
-            return members[:count]
-        chosen: dict[bytes, None] = {}
-        while len(chosen) < count:
-            chosen[picker.pick()] = None
-        return list(chosen)
+            yield members[page[0] : page[-1] + 1]
+        while members:
+            del members[-BUCKET_MEMBERS_MAX:]
+            yield []
+
+    def _draw(self, count: int, below: Callable[[int], int]) -> Iterator[list[bytes]]:
+        chosen, left = Table(), abs(count)
+        listed: dict[int, list[bytes]] = {}  # a bucket is listed at its second pick
+        while left:
+            page: list[bytes] = []
+            for _ in range(min(left, STEPS_PER_SLICE)):
+                number, position = self._choose(below)
+                if number in listed:
+                    members = listed[number] = listed[number] or [*self._buckets[number]]
+                    member = members[position]
+                else:
+                    listed[number], member = [], _member_at(self._buckets[number], position)
+                if count < 0 or chosen.put(member, True):
+                    page.append(member)
+            left -= len(page)
+            yield page
+        while listed:
+            if listed.popitem()[1]:
+                yield []
+        yield from chosen.discard()
+
+    def discard(self) -> Iterator[list[bytes]]:
+        """Free a scratch table, and yield an empty page for each bucket."""
+        while len(self._buckets) > 1:
+            self._buckets.pop()
+            yield []
 
     def scan(self, position: int, count: int) -> tuple[int, list[bytes]]:
         """Look at about `count` members from `position` on; return the next position (0: the end).
@@ -215,6 +244,30 @@ class Table:
         other._only = None
         return other
 
+    def image_parts(
+        self, head: int, member_bytes: int, deadlines: Table | None = None
+    ) -> Iterator[list[Any]]:
+        """Yield snapshot data in pages: `head`, then each member, its value and its deadline.
+
+        The value True, of sets, is left out. `member_bytes` is added to the size of each member.
+        """
+        page: list[Any] = [head]
+        size_bytes = 0
+        for bucket in self._buckets:
+            for member, value in bucket.items():
+                page.append(member)
+                size_bytes += len(member) + member_bytes
+                if value is not True:
+                    page.append(value)
+                    size_bytes += len(value) if isinstance(value, bytes) else 0
+                if deadlines is not None:
+                    page.append(deadlines.get(member) or 0)
+                if size_bytes > PART_BYTES or len(page) > PART_ITEMS:
+                    yield page
+                    page, size_bytes = [], 0
+        if page:
+            yield page
+
     def begin_with(self, bucket_count: int) -> None:
         """Take the number of buckets of the table that an empty one is to equal.
 
@@ -230,39 +283,10 @@ class Table:
         self._buckets[self._number(member)][member] = value
         self._count += 1
 
-    def postpone_splits(self) -> None:
-        """Split no bucket until `split_in_slices`: a split takes up to 3 ms.
-
-        For work that puts some hundred members, and takes none out, into a table that nobody else
-        uses yet. The members end up in the same order.
-        """
-        self._splits_later = True
-
-    def split_in_slices(self) -> Generator[int, None, None]:
-        """Make the splits that were postponed, and postpone no more."""
-        while self._is_crowded():
-            yield from self._splitting()
-        self._splits_later = False
-
-    def copies(self, changes: int) -> int:
-        """Return how many buckets so many changes may have to copy, because forks share them.
-
-        To copy a bucket takes a tenth of a millisecond.
-        """
-        return 0 if self._owned is None else min(changes, len(self._buckets) - len(self._owned))
-
-    def unshare(self, member: bytes) -> bool:
-        """Copy the bucket of a member if forks share it; tell whether they did."""
-        number = self._number(member)
-        bucket = self._buckets[number]
-        return self._own(number) is not bucket
-
-    def copy_in_slices(self) -> Generator[int, None, None]:
-        """Copy all that forks share, so that the changes that follow need not."""
-        for number in range(len(self._buckets)):
-            if self._owned is not None and number not in self._owned:
-                self._own(number)
-                yield STEPS_PER_SLICE
+    @property
+    def change_cost(self) -> int:
+        """The cost of changing one member."""
+        return CHANGE_COST if self._owned is None else SHARED_COST
 
     def pieces(self) -> list[Sized]:
         """Return the buckets, so that they can be freed one by one."""
@@ -281,12 +305,8 @@ class Table:
 
     def _count_new(self) -> None:
         count = self._count = self._count + 1
-        if count > BUCKET_MEMBERS_MAX and self._is_crowded() and not self._splits_later:
-            for _ in self._splitting():
-                pass
-
-    def _is_crowded(self) -> bool:
-        return self._count > BUCKET_MEMBERS_MAX * len(self._buckets)
+        if count > BUCKET_MEMBERS_MAX and count > BUCKET_MEMBERS_MAX * len(self._buckets):
+            self._split()
 
     def _reshaped(self) -> None:
         """Set what follows from the number of buckets, and of those that forks share."""
@@ -301,25 +321,19 @@ class Table:
         owned = self._owned
         if owned is not None and number not in owned:
             self._buckets[number] = self._buckets[number].copy()
+            COPIES.cost += len(self._buckets[number]) // COPIED_PER_STEP
             owned.add(number)
             self._reshaped()
         return self._buckets[number]
 
-    def _splitting(self) -> Generator[int, None, None]:
+    def _split(self) -> None:
         """Add a bucket, and move to it what belongs there: about half of one other."""
         added = len(self._buckets)
         old = self._own(added - self._round)
         mask = 2 * self._round - 1
         digest: Any = xxh3_64_intdigest  # a call of `_hash` for each would take twice as long
-        bucket: dict[bytes, Any] = {}
-        members = [*old]  # the processor fetches many of them from memory at once
-        while members:
-            part = members[:STEPS_PER_SLICE]
-            del members[:STEPS_PER_SLICE]
-            for member in [member for member in part if digest(member) & mask == added]:
-                bucket[member] = old.pop(member)
-            yield len(part)
-        self._buckets.append(bucket)
+        moved = [member for member in [*old] if digest(member) & mask == added]
+        self._buckets.append({member: old.pop(member) for member in moved})
         if self._owned is not None:
             self._owned.add(added)
         self._reshaped()
@@ -332,46 +346,6 @@ class Table:
         if self._owned is not None:
             self._owned.discard(last)
         self._reshaped()
-
-
-class Picker:
-    """Picks one member after the other, as `Table.pick` does, and is faster where it picks often.
-
-    The table must not change meanwhile.
-    """
-
-    __slots__ = ("_below", "_buckets", "_members", "_picked", "_table")
-
-    def __init__(self, table: Table, below: Callable[[int], int]) -> None:
-        self._table = table
-        self._below = below
-        self._buckets = table.pieces()
-        self._picked: set[int] = set()
-        # Those of the buckets that were picked from twice: a dict has no places.
-        self._members: dict[int, list[bytes]] = {}
-
-    def pick(self) -> bytes:
-        """Return a member by chance."""
-        number, place = self._table.choose(self._below)
-        members = self._members.get(number)
-        if members is None:
-            bucket = self._buckets[number]
-            assert isinstance(bucket, dict), "a bucket has values by members"
-            if number not in self._picked:
-                self._picked.add(number)
-                return _member_at(bucket, place)
-            self._members[number] = members = [*bucket]
-        return members[place]
-
-    @property
-    def has_listed_all(self) -> bool:
-        """Whether each further pick is a fast one."""
-        return len(self._members) == len(self._buckets)
-
-    def release(self) -> list[Sized]:
-        """Hand over the lists that it has made, so that they can be freed one by one."""
-        lists, self._members = self._members, {}
-        return [*lists.values()]
 
 
 def _member_at(bucket: dict[bytes, Any], place: int) -> bytes:

@@ -6,8 +6,8 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.costs import pages_of
 from rafter_kv.data_commands.evicting import ANY, EVICT, EVICTION_LEVEL, VOLATILE
-from rafter_kv.data_commands.long_commands import slices_of
 from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
@@ -158,7 +158,7 @@ class Evictor:
             return
         head, commands = [EVICT, VOLATILE if victims.is_volatile else ANY], [[TOGETHER]]
         for database, keys in victims.keys.items():
-            commands += [with_mark(database, head + part) for part in slices_of(keys)]
+            commands += [with_mark(database, head + part) for part in pages_of(keys)]
         group, end = pressed.replica.group, partial(self._ended, pressed, lane, victims.size_bytes)
         results = StepResults(NO_CLIENT, group, len(commands), end)
         self._host.lanes.submit(lane, group, commands, results)

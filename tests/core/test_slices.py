@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from rafter_core.slices import (
-    FREED_AT_ONCE,
     STEPS_PER_SLICE,
     STEPS_PER_TURN,
     TURN_SECONDS,
@@ -196,7 +195,7 @@ def test_few_objects_are_freed_between_two_looks_at_the_clock(kind: Any) -> None
     del held
     counts = [1000, *(len(alive) for _ in freeing(parts))]
     assert counts[-1] == 0
-    assert max(before - after for before, after in itertools.pairwise(counts)) == FREED_AT_ONCE
+    assert max(before - after for before, after in itertools.pairwise(counts)) == STEPS_PER_SLICE
 
 
 def test_a_part_that_others_hold_stays_whole() -> None:

@@ -8,11 +8,12 @@ limit is reached is decided there, and alike at all replicas.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.slices import STEPS_PER_TURN
+from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.scripts import LOW_MEMORY, SOURCE
 from rafter_kv.results import (
@@ -270,9 +271,10 @@ def _run_long(
     program: Program,
     keys: list[bytes],
     arguments: list[bytes],
-) -> Generator[int, None, Result]:
+) -> Incremental[Result]:
     """Run a script again that was ended, as it takes longer than a short one."""
     yield STEPS_PER_TURN  # for its first run, as a short script
+    yield from ended.finish_command()
     prepare_interpreter()  # instead of the one that this has used up
     yield STEPS_PER_TURN
     interpreter = Interpreter(steps_max, BYTES_MAX)

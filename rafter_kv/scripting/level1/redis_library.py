@@ -13,17 +13,16 @@ from typing import TYPE_CHECKING, Final
 from lupa import lua51
 
 from rafter_kv.command_spec import CommandSpec, Operation
+from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.hashes import hscan, paired_options
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
-from rafter_kv.data_commands.shared_members import make_copies
+from rafter_kv.data_commands.long_commands import call_metered
 from rafter_kv.data_commands.stream_reading import find_keys, xread
-from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS
+from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.results import (
     OK,
     OUT_OF_MEMORY,
     Arguments,
-    CommandError,
     LongCommand,
     LongResult,
     Result,
@@ -47,8 +46,6 @@ VALUE_STEPS: Final = 50
 """What an argument counts, and a value in a list that a command returns."""
 STEP_OF_SLICE: Final = 125
 """What a step of a long command counts (`rafter_core.slices`), as far as pauses are concerned."""
-_STEP_OF_COPY: Final = 2 * STEP_OF_SLICE
-"""The members of a bucket that is copied have to be fetched from memory."""
 WRITTEN_BYTES_MAX: Final = 512 << 20
 """What a script may add to the data, as estimated from the arguments of its commands."""
 COLLECTED_BYTES_MAX: Final = 32 << 30
@@ -231,6 +228,17 @@ class RedisLibrary:
     def end(self) -> None:
         """Let go of what the script has worked on, which may be gone before the next one comes."""
         self._context = self._keyspace = None
+
+    def finish_command(self) -> Incremental[None]:
+        """Finish the command within which a short script was ended, if there is one."""
+        context, last = self._context, self.results[-1] if self.results else None
+        if context is not None and isinstance(last, LongCommand):
+            databases = context.keyspace.databases
+            before = databases.repeat_reads(True) if context.is_logged else False
+            result = yield from last.executed()
+            self.results[-1] = result
+            if context.is_logged:
+                databases.repeat_reads(before)
 
     def replay(self, other: RedisLibrary) -> None:
         """Begin with the script that `other` has run, up to where it was ended."""
@@ -420,9 +428,7 @@ class RedisLibrary:
             refusal = _refuse_keys(found.spec, command, context.owns_slot)
             if refusal is not None:
                 return refusal
-        if found.spec.members is not None and self._keeps_results:
-            self._copy_first(keyspace, command, found.spec.members, context.now_ms)
-        result = self._executed(operation, keyspace, command, context.now_ms)
+        result = call_metered(operation, keyspace, command, context.now_ms)
         self._count_written(found, command)
         return self._whole(result)
 
@@ -441,26 +447,6 @@ class RedisLibrary:
             size = max(0, size - before)
         self._written_bytes += size
 
-    def _copy_first(
-        self, keyspace: KeySpace, command: Arguments, members: slice, now_ms: int
-    ) -> None:
-        """Make the copies that a write of a short script needs; too many end the script."""
-        if keyspace.has_more_members(command[1], MEMBERS_AT_ONCE_MAX):
-            for steps in make_copies(keyspace, command, members, now_ms):
-                self.steps += _STEP_OF_COPY * steps
-                if self.steps > self.steps_max:
-                    raise ScriptEnded(self.too_long())
-
-    def _executed(
-        self, operation: Operation, keyspace: KeySpace, command: Arguments, now_ms: int
-    ) -> Result:
-        """Execute a command to its end. A long array that it returns may still have to be made."""
-        try:
-            result = operation(keyspace, command, now_ms)
-        except CommandError as error:
-            return error.line
-        return self._whole(result) if isinstance(result, LongCommand) else result
-
     def _whole(self, result: Result) -> Result:
         """Return the whole of a long result, with pauses if the script may have any.
 
@@ -469,8 +455,7 @@ class RedisLibrary:
         if not isinstance(result, LongResult):
             return result
         if self.pause is None:
-            if not isinstance(result, LongCommand):
-                self.results.append(result)  # not to be asked for again: it may have drawn chance
+            self.results.append(result)  # the command has begun, so it must not run again
             raise ScriptEnded(self.too_long())
         work = result.in_slices()
         while True:
@@ -492,8 +477,7 @@ class RedisLibrary:
         if "noscript" in spec.flags or name == b"MEMORY|USAGE":  # that differs between replicas
             return NOT_ALLOWED
         assert spec.operation is not None
-        # A script with pauses has them also for the copies that a command makes first.
-        operation = spec.operation if self._keeps_results else OPERATIONS[name]
+        operation = spec.operation
         if name == b"HSCAN":
             operation = _hscan
         elif name == b"XREAD":

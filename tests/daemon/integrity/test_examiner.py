@@ -9,10 +9,10 @@ def test_only_marks_of_checks_freeze_keys_and_not_for_long() -> None:
         databases = trio.machine(1).databases
         for name in (b"archive", b"check-keys 0 9999 1", b"check-keys 5 2 1", b"check-keys x"):
             databases.mark(name)
-            assert databases.first.checked is None
+            assert not databases.first.is_frozen
         databases.mark(b"check-keys 0 8 1")
-        assert trio.machine(1).databases.first.checked is not None
+        assert trio.machine(1).databases.first.is_frozen
         trio.pass_time(IDLE_SECONDS + 1)
-        assert databases.first.checked is None
+        assert not databases.first.is_frozen
         assert trio.check() == ("ok", 0)
-        assert databases.first.checked is None
+        assert not databases.first.is_frozen

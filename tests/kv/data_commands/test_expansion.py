@@ -8,11 +8,11 @@ import pytest
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.sessions.session import NOT_KEPT, BatchStatus
 from rafter_core.state_machine import Update
-from rafter_kv.data_commands.plain_streams import kept_stream
+from rafter_kv.data_commands.plain_streams import keep_stream
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.rdb.values import StreamData, StreamEntry
-from rafter_kv.results import OK, CommandError
+from rafter_kv.results import OK, CommandError, finish
 
 MEBIBYTE = b"x" * (1 << 20)
 
@@ -75,7 +75,7 @@ def test_sort_yields_between_the_lookups_of_few_elements() -> None:
 def test_a_stream_whose_shared_field_names_exceed_the_limit_is_not_restored() -> None:
     entries = [StreamEntry((1, number), [MEBIBYTE, b""]) for number in range(4100)]
     with pytest.raises(CommandError, match="exceed 4 GiB"):
-        kept_stream(StreamData(entries))
+        finish(keep_stream(iter([StreamData(entries)])))
 
 
 def test_a_huge_reply_is_returned_once_and_stays_out_of_snapshots() -> None:
@@ -96,13 +96,13 @@ LONG = b"a" * 60_000 + b"b"
 @pytest.mark.parametrize(
     ("write", "read", "expected"),
     [
-        (b"MSET" + b"".join(b" %d v" % n for n in range(999)), b"KEYS *199", [b"199"]),
+        (b"MSET" + b"".join(b" %d v" % n for n in range(1999)), b"KEYS *1199", [b"1199"]),
         (b"SET %b v" % LONG, b"KEYS *a?b*", [LONG]),
         (b"SET %b v" % LONG, b"SCAN 0 MATCH *a?b*", [b"0", [LONG]]),
         (b"SADD k %b" % LONG, b"SSCAN k 0 MATCH *a?b*", [b"0", [LONG]]),
         (b"HSET k %b v" % LONG, b"HSCAN k 0 MATCH *a?b*", [b"0", [LONG, b"v"]]),
         (b"ZADD k 1 %b" % LONG, b"ZSCAN k 0 MATCH *a?b*", [b"0", [LONG, b"1"]]),
-        (b"SADD k a", b"SSCAN k 0 MATCH [" + b"a-z" * 1000, [b"0", [b"a"]]),
+        (b"SADD k a", b"SSCAN k 0 MATCH [" + b"a-z" * 5000, [b"0", [b"a"]]),
         (b"SADD k a", b"SSCAN k 0 MATCH " + LONG, [b"0", []]),
     ],
     ids=["many keys", "KEYS", "SCAN", "SSCAN", "HSCAN", "ZSCAN", "long set", "long pattern"],

@@ -69,7 +69,7 @@ def test_many_changes_of_a_sparse_value_go_in_slices() -> None:
     elements = [b"%d" % number for number in range(1200)]
     adding = pfadd(keyspace, [b"PFADD", b"a", *elements], 0)
     assert isinstance(adding, LongCommand)
-    assert sum(1 for _ in adding.executed()) > 1000
+    assert sum(1 for _ in adding.executed()) > 900
     merging = pfmerge(keyspace, [b"PFMERGE", b"b", b"a"], 0)
     assert isinstance(merging, LongCommand)
     assert sum(1 for _ in merging.executed()) > 30

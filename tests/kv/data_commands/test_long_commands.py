@@ -1,10 +1,13 @@
-"""Commands on large values: in slices they do what they do at once with small ones."""
+"""Commands on large values: they yield often, and give the results of the released version."""
 
 from __future__ import annotations
 
+import json
 import sys
-from collections.abc import Callable, Sequence, Sized
+import zlib
+from collections.abc import Sequence, Sized
 from itertools import pairwise
+from pathlib import Path
 from typing import cast
 
 import pytest
@@ -13,33 +16,22 @@ from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.sessions.session import BatchStatus, kept_bytes
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_core.state_machine import Update
-from rafter_kv.data_commands import (
-    bitmaps,
-    dumping,
-    lists,
-    long_commands,
-    shared_members,
-    stream_groups,
-    streams,
-)
-from rafter_kv.data_commands.long_commands import MEMBERS_AT_ONCE_MAX
+from rafter_kv.costs import INLINE_BUDGET
 from rafter_kv.data_commands.plain_values import keep_parts
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.rdb.payload import load_in_slices
 from rafter_kv.results import (
+    PAGE_VALUES,
     LongCommand,
     LongResult,
     PagedArray,
     Result,
     finish,
 )
-from rafter_kv.state.chance import Chance
-from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.values.table import Table
 from tests.garbage import uncollected
 
-MEMBERS = 12 * MEMBERS_AT_ONCE_MAX
+MEMBERS = 12 * 1024
 NUMBERS = [b"%d" % number for number in range(MEMBERS)]
 SHUFFLED = [b"%d" % (number * 7919 % MEMBERS) for number in range(MEMBERS)]
 LATER = [b"%d" % (number + MEMBERS // 2) for number in range(MEMBERS)]
@@ -59,7 +51,7 @@ VALUES = {
     b"few": (b"SADD", b"1", b"nothing", b"7000"),
     b"z1": (b"ZADD", *pairs(SHUFFLED, NUMBERS)),
     b"z2": (b"ZADD", *pairs(NUMBERS, LATER)),
-    b"large": (b"SADD", *(b"%d" % number for number in range(16 * MEMBERS_AT_ONCE_MAX))),
+    b"large": (b"SADD", *(b"%d" % number for number in range(20_000))),
     b"h1": (b"HSET", *pairs(NUMBERS, SHUFFLED)),
     b"g1": (b"GEOADD", *(word for at in range(MEMBERS) for word in _place(at))),
     b"t1": (b"SET", b"\xff\0\0" * 500_000),
@@ -73,7 +65,7 @@ VALUES = {
 
 WRITES = """
 SINTERSTORE to s1 s2|SUNIONSTORE to s1 few s2|SDIFFSTORE to s1 s2|SDIFFSTORE to s1 few
-SINTERSTORE s1 s1 s2
+SINTERSTORE s1 s1 s2|ZREM z1 ...|ZADD z1 LT CH ...|SADD s2 ...|SREM s1 ...|HMSET h1 ...|HDEL h1 ...
 ZINTERSTORE to 2 z1 z2|ZUNIONSTORE to 3 z1 s1 z2 WEIGHTS 2 -0 3 AGGREGATE MAX|ZDIFFSTORE to 2 z1 z2
 ZRANGESTORE to z1 5 -5|ZRANGESTORE z1 z1 9000 100 BYSCORE REV
 ZREMRANGEBYRANK z1 10 9000|ZREMRANGEBYSCORE z1 10 inf|ZREMRANGEBYRANK z1 0 -1
@@ -90,18 +82,22 @@ XREADGROUP GROUP g c STREAMS x1 >|XREADGROUP GROUP g c COUNT 5000 NOACK STREAMS 
 XREADGROUP GROUP g c STREAMS x1 x2 > 0|XREADGROUP GROUP g c COUNT 5000 STREAMS x2 7000
 XAUTOCLAIM x2 g d 0 5000 COUNT 6000|XAUTOCLAIM x2 g d 0 0 COUNT 6000 JUSTID
 """
-WITHOUT_RESULT = "SINTERSTORE to s1 none|SDIFFSTORE to none s1 s2|ZINTERSTORE to 2 z1 none"
+SHORT = """
+SINTERSTORE to s1 none|SDIFFSTORE to none s1 s2|ZINTERSTORE to 2 z1 none|ZINTER 2 z1 none
+XTRIM x1 MAXLEN 0|XTRIM x1 MAXLEN ~ 0 LIMIT 7050|XTRIM x1 MINID 9050|XADD x1 MINID ~ 9050 * f v
+BITCOUNT zeros|BITPOS t1 0 4|BITPOS zeros 1|BITPOS zeros 1 5 -5 BIT|SINTER s1 none
+"""
 READS = """
-SINTER s1 s2|SUNION s1 few s2|SDIFF s1 s2|SDIFF s1 few|SINTER s1 none|SINTERCARD 2 s1 s2
+SINTER s1 s2|SUNION s1 few s2|SDIFF s1 s2|SDIFF s1 few|SINTERCARD 2 s1 s2
 SINTERCARD 2 s1 s2 LIMIT 3000|ZINTER 2 z1 z2|ZUNION 2 z1 z2 WITHSCORES|ZDIFF 2 z1 z2 WITHSCORES
-ZINTERCARD 2 z1 z2|ZINTERCARD 2 z1 z2 LIMIT 3000|ZINTER 2 z1 none
+ZINTERCARD 2 z1 z2|ZINTERCARD 2 z1 z2 LIMIT 3000
 SRANDMEMBER s1 -5000|SRANDMEMBER s1 5000|SRANDMEMBER large 5000|SRANDMEMBER s1 1000000
 ZRANDMEMBER z1 -5000 WITHSCORES|ZRANDMEMBER z1 1000000 WITHSCORES|ZRANDMEMBER z1 5000
 SORT_RO l1|SORT_RO l1 DESC LIMIT 5000 10|SORT_RO z1 BY none DESC|SORT_RO s1 BY none LIMIT 5000 10
 SORT_RO l1 BY weight:* ALPHA|SORT_RO l1 BY weight:* ALPHA DESC GET # GET weight:*
 DUMP s1|DUMP z1|DUMP l1|DUMP h1
 LPOS l2 last|LPOS l2 none|LPOS l2 3 RANK -2 COUNT 9000|LPOS l2 3 RANK 7000 COUNT 0 MAXLEN 90000
-BITCOUNT t1|BITPOS t1 0 4|BITPOS zeros 1|BITPOS zeros 1 5 -5 BIT
+BITCOUNT t1
 HRANDFIELD h1 -5000|HRANDFIELD h1 5000 WITHVALUES|HRANDFIELD h1 1000000 WITHVALUES
 XREAD STREAMS x1 0|XREAD COUNT 5000 STREAMS x1 none x2 5000 0 9000|XRANGE x1 5000 + COUNT 6000
 XINFO STREAM x2 FULL COUNT 0|XINFO STREAM x2 FULL COUNT 5000|XINFO STREAM x1 FULL COUNT 900
@@ -163,150 +159,39 @@ class Replica:
         return [each.whole() if isinstance(each, LongResult) else each for each in outcome.results]
 
 
-def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Have nothing executed in slices."""
-    monkeypatch.setattr(long_commands, "STEPS_PER_TURN", 1 << 60)
-    monkeypatch.setattr(long_commands, "_WARM_MEMBERS_MAX", 1 << 60)
-    monkeypatch.setattr(bitmaps, "_AT_ONCE_BYTES", 1 << 60)
-    monkeypatch.setattr(dumping, "_PAYLOAD_AT_ONCE_BYTES", 1 << 60)
-    monkeypatch.setattr(lists, "_SEARCHED_AT_ONCE_MAX", 1 << 60)
-    monkeypatch.setattr(dumping, "is_long", lambda *_: False)
-    monkeypatch.setattr(stream_groups, "_CLAIMED_DEFAULT", 1 << 60)
-    for module in list(sys.modules.values()):
-        for name in ("MEMBERS_AT_ONCE_MAX", "ENTRIES_AT_ONCE_MAX"):
-            if name in vars(module):
-                monkeypatch.setattr(module, name, 1 << 30)
-
-
-@pytest.mark.parametrize("line", split(WRITES))
-def test_a_write_takes_many_slices_none_of_which_is_long(line: str) -> None:
-    leader, follower = Replica(line), Replica(line)
-    command = tuple(line.encode().split())
-    result = leader.run(command)
-    assert len(leader.slices) > 4 * MEMBERS_AT_ONCE_MAX // STEPS_PER_TURN
-    assert max(leader.slices) <= STEPS_PER_TURN
-    assert follower.run(command, is_leader=False) == result
-    assert follower.machine.hash() == leader.machine.hash()
-
-
-@pytest.mark.interpreted
-@pytest.mark.parametrize("line", split(WRITES + WITHOUT_RESULT))
-def test_a_write_does_the_same_as_at_once(line: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """So nodes of versions that know no slices have the same state, up to the order of members."""
-    sliced, whole = Replica(line), Replica(line)
-    command = tuple(line.encode().split())
-    result = sliced.run(command)
-    at_once(monkeypatch)
-    assert whole.run(command) == result
-    assert not whole.slices
-    assert whole.machine.hash() == sliced.machine.hash()
-
-
-@pytest.mark.interpreted
-@pytest.mark.parametrize(
-    "line",
-    split("""
-ZREM z1 #|ZADD z1 #|ZADD z1 LT CH #|ZPOPMIN z1 500|ZREMRANGEBYRANK z1 9 500|ZRANGESTORE to z1 9 500
-"""),
-)
-def test_some_hundred_changes_of_a_large_sorted_set_go_in_slices_and_do_the_same(
-    line: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    sliced, whole = Replica(line), Replica(line)
-    command = tuple(line.encode().replace(b"#", b" ".join(NUMBERS[:250])).split())
-    result = sliced.run(command)
-    assert len(sliced.slices) > 3
-    at_once(monkeypatch)
-    assert whole.run(command) == result
-    assert not whole.slices
-    assert whole.machine.hash() == sliced.machine.hash()
-
-
-@pytest.mark.interpreted
-@pytest.mark.parametrize("command", ["XTRIM x2 {}", "XADD x2 {} * f v"])
-@pytest.mark.parametrize(
-    "options",
-    split(
-        "MAXLEN 0|MAXLEN 10|MAXLEN ~ 10|MAXLEN ~ 10 LIMIT 0|MAXLEN ~ 0 LIMIT 7050|MINID 9050|"
-        "MINID ~ 9050|MINID 9999999|MINID ~ 9999999 LIMIT 0"
-    ),
-)
-def test_a_stream_is_trimmed_in_slices_as_at_once(
-    command: str, options: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    line = command.format(options)
-    sliced, whole = Replica(line), Replica(line)
-    result = whole.run(tuple(line.encode().split()))
-    assert not whole.slices
-    monkeypatch.setattr(streams, "_TRIMMED_PER_SLICE", 1000)
-    assert sliced.run(tuple(line.encode().split())) == result
-    assert len(sliced.slices) > 4
-    assert sliced.machine.hash() == whole.machine.hash()
-
-
-@pytest.mark.interpreted
-@pytest.mark.parametrize("line", split(READS))
-def test_a_read_returns_the_same_as_at_once(line: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def checksum_and_costs(line: str) -> tuple[int, list[int]]:
+    """Return a checksum of a command's reply and of the value it leaves, and what it yielded."""
     replica = Replica(line)
-    command = tuple(line.encode().replace(b"XINFO", b"XINFO|STREAM").split())
-    monkeypatch.setattr(KeySpace, "chance_of_read", lambda _: Chance(7))
-    (result,) = replica.machine.lookup(([command], 0))
-    assert isinstance(result, LongResult)
-    found = result.whole()
-    at_once(monkeypatch)
-    (expected,) = replica.machine.lookup(([command], 0))
-    assert (expected.whole() if isinstance(expected, LongResult) else expected) == found
+    text = line.encode().replace(b"XINFO", b"XINFO|STREAM")
+    command = tuple(text.replace(b"...", b" ".join(NUMBERS[:4000])).split())
+    results = replica.run((TOGETHER,), command)  # a transaction also builds lazy replies
+    costs = replica.slices
+    if line not in split(READS):
+        results += replica.run(
+            (b"DUMP", next(w for w in command if w in (b"to", b"x1", b"x2", *VALUES)))
+        )
+    return zlib.crc32(repr(results).encode()), costs
 
 
-@pytest.mark.interpreted
-@pytest.mark.parametrize(
-    "line", ["SPOP s1 50", "ZPOPMIN z1 99", "ZMPOP 1 z1 MAX COUNT 99", "ZREMRANGEBYRANK z1 9 99"]
-)
-def test_what_a_copy_shares_is_copied_in_slices_before_members_are_taken_out(
-    line: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    command = tuple(line.encode().split())
-    monkeypatch.setattr(shared_members, "MEMBERS_AT_ONCE_MAX", 1 << 30)  # only their own slices
-    results = []
-    for copies_max in (4, 1 << 30):
-        monkeypatch.setattr(long_commands, "COPIES_AT_ONCE_MAX", copies_max)
-        replica = Replica(line)
-        replica.run((b"COPY", b"s1" if b"s1" in command else b"z1", b"to"))
-        results.append((replica.run(command), replica.machine.hash()))
-        assert bool(replica.slices) is (copies_max == 4)
-    assert results[0] == results[1]
+@pytest.mark.parametrize("line", split(WRITES + READS + SHORT))
+def test_a_command_yields_often_and_does_what_the_released_version_does(line: str) -> None:
+    """The checksums, which include the order of members, were recorded with version 0.1.0."""
+    released = json.loads(Path(__file__).with_name("released_checksums.json").read_text())
+    checksum, costs = checksum_and_costs(line)
+    assert checksum == released[line]
+    assert len(costs) > 3 or line in split(SHORT)
+    assert max(costs, default=0) <= STEPS_PER_TURN
 
 
-@pytest.mark.interpreted
-@pytest.mark.parametrize(
-    "line",
-    split(
-        "SUNION s1 s2|SUNIONSTORE to s1 s2|SRANDMEMBER large 5000|ZUNION 2 z1 z2|"
-        "ZRANGESTORE to z1 0 -1|DUMP s1|DUMP z1|DUMP h1"
-    ),
-)
-def test_the_buckets_of_a_large_result_are_split_in_slices(
-    line: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    replica = Replica(line)
-    splits: list[int] = []
-
-    def watched(change: Callable[..., object]) -> Callable[..., object]:
-        def call(table: Table, member: bytes, value: object) -> object:
-            before = table.bucket_count
-            result = change(table, member, value)
-            splits.append(table.bucket_count - before)
-            return result
-
-        return call
-
-    monkeypatch.setattr(Table, "put", watched(Table.put))
-    monkeypatch.setattr(Table, "exchange", watched(Table.exchange))
-    (result,) = replica.run(tuple(line.encode().split()))
-    if isinstance(result, bytes):
-        assert replica.run((b"RESTORE", b"to", b"0", result)) == ["+OK"]
-    assert len(splits) >= 5000
-    assert not any(splits)
+def test_a_value_is_not_packed_while_a_command_empties_it() -> None:
+    replica = Replica()
+    replica.run((b"RPUSH", b"queue", *NUMBERS[:INLINE_BUDGET]))
+    update = replica.entry((b"LPOP", b"queue", b"9000"))
+    assert replica.machine.update([update]) == []
+    for _ in range(3):
+        replica.machine.rest(0)
+    (outcome,) = finish(replica.machine.update_in_slices(update))
+    assert outcome.results == [NUMBERS[:INLINE_BUDGET]]
 
 
 def test_the_pending_entries_of_a_dump_are_read_in_slices() -> None:
@@ -381,22 +266,17 @@ def test_what_a_long_pop_has_returned_is_kept_for_a_repetition() -> None:
     assert sum(map(len, kept.pieces())) == 9000
 
 
-@pytest.mark.interpreted
-@pytest.mark.parametrize("key", [b"s1", b"z1", b"l1", b"h1", b"t2"])
-def test_large_values_are_restored_in_slices(key: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    sliced, whole = Replica(key.decode()), Replica(key.decode())
-    payload = sliced.run((b"DUMP", key))[0]
+@pytest.mark.parametrize("key", [b"s1", b"z1", b"l1", b"h1"])
+def test_large_values_are_restored_in_slices(key: bytes) -> None:
+    replica = Replica(key.decode())
+    (payload,) = replica.run((b"DUMP", key))
     assert isinstance(payload, bytes)
     bad = payload[:-1] + bytes([payload[-1] ^ 1])
-    commands = (b"RESTORE", b"to", b"5000", payload), (b"RESTORE", b"other", b"0", bad)
-    results = [sliced.run(command)[0] for command in commands]
+    results = replica.run((b"RESTORE", b"to", b"5000", payload), (b"RESTORE", b"other", b"0", bad))
     assert results == ["+OK", "-ERR DUMP payload version or checksum are wrong"]
-    assert max(sliced.slices) <= STEPS_PER_TURN
-    at_once(monkeypatch)
-    whole.run((b"DUMP", key))
-    assert [whole.run(command)[0] for command in commands] == results
-    assert not whole.slices
-    assert whole.machine.hash() == sliced.machine.hash()
+    assert len(replica.slices) > 20
+    assert max(replica.slices) <= STEPS_PER_TURN
+    assert replica.run((b"DUMP", b"to")) == [payload]
 
 
 @pytest.mark.parametrize("line", ["SUNIONSTORE to s1 s2", "SPOP s1 9000", "ZUNION 2 z1 z2"])
@@ -448,7 +328,7 @@ def test_many_places_of_an_element_are_sent_in_short_pieces() -> None:
     assert isinstance(search, LongCommand)
     places = finish(search.executed())
     assert isinstance(places, PagedArray)
-    assert max(map(len, places.pages())) <= MEMBERS_AT_ONCE_MAX
+    assert max(map(len, places.pages())) <= PAGE_VALUES
     assert places.whole() == [*range(3000)]
 
 
@@ -462,7 +342,7 @@ def test_the_long_result_of_a_read_is_freed_in_parts() -> None:
     replica.machine.free_with(parts.extend)
     replica.machine.let_go_of_source(pending)
     assert sum(map(len, parts)) == MEMBERS - 1
-    assert max(map(len, parts)) <= MEMBERS_AT_ONCE_MAX
+    assert max(map(len, parts)) <= PAGE_VALUES
 
 
 def test_no_slice_of_a_search_for_the_nearest_makes_or_frees_much() -> None:

@@ -1,4 +1,4 @@
-"""Strings of megabytes are copied in slices, with the results that short ones have."""
+"""Strings of megabytes give the same results whole and in blocks."""
 
 import random
 import tracemalloc
@@ -6,11 +6,11 @@ import tracemalloc
 import pytest
 
 from rafter_core.long_bytes import PIECE_BYTES
-from rafter_kv.data_commands.long_strings import AT_ONCE_BYTES_MAX
+from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.results import LongCommand, Result
 from tests.kv.data_commands.test_long_commands import Replica, split
 
-LONG = b"\0" + random.Random(1).randbytes(2 * AT_ONCE_BYTES_MAX)
+LONG = b"\0" + random.Random(1).randbytes(2 << 20)
 SIZE = len(LONG)
 
 
@@ -27,7 +27,7 @@ SIZE = len(LONG)
     ],
     ids=range(7),
 )
-def test_a_change_takes_a_slice_for_each_piece_and_keeps_deadline_and_image(
+def test_a_change_keeps_the_deadline_and_does_not_reach_a_snapshot(
     before: bytes, command: tuple[bytes, ...], result: Result, after: bytes
 ) -> None:
     replica = Replica()
@@ -36,19 +36,17 @@ def test_a_change_takes_a_slice_for_each_piece_and_keeps_deadline_and_image(
     expected = b"".join(machine.save_snapshot(machine.prepare_snapshot()))
     prepared = machine.prepare_snapshot()
     assert replica.run(command) == [result]
-    assert len(replica.slices) >= SIZE // PIECE_BYTES
     assert b"".join(machine.save_snapshot(prepared)) == expected
     text, ttl = machine.lookup(([(b"GET", b"k"), (b"PTTL", b"k")], 0))
     assert isinstance(text, LongCommand)
     assert (text.whole(), ttl) == (after, 5000)
 
 
-def test_a_long_string_is_restored_in_slices() -> None:
+def test_a_long_string_is_restored() -> None:
     replica = Replica()
     _, payload = replica.run((b"SET", b"k", LONG), (b"DUMP", b"k"))
     assert isinstance(payload, bytes)
     assert replica.run((b"RESTORE", b"to", b"0", payload)) == ["+OK"]
-    assert len(replica.slices) >= 2 * (SIZE // PIECE_BYTES)
     assert replica.run((b"GET", b"to")) == [LONG]
 
 
@@ -97,11 +95,10 @@ def test_a_command_that_does_not_need_the_bytes_of_a_string_copies_none(line: st
 
 
 @pytest.mark.parametrize("line", split(ON_THE_WHOLE_VALUE))
-def test_a_string_in_blocks_is_joined_in_slices_and_does_as_one_in_one_piece(line: str) -> None:
+def test_a_string_in_blocks_does_as_one_in_one_piece(line: str) -> None:
     whole, divided = one_piece_and_blocks()
     command = tuple(line.encode().split())
     assert divided.run(command) == whole.run(command)
-    assert len(divided.slices) >= SIZE // PIECE_BYTES
     assert image(divided) == image(whole)
 
 
@@ -113,3 +110,19 @@ def test_a_change_of_a_string_in_blocks_reaches_neither_its_copy_nor_an_image(li
     assert b"".join(replica.machine.save_snapshot(prepared)) == expected
     source = LONG if line.startswith("COPY") else None
     assert replica.run((b"MGET", b"k", b"to")) == [[source, b"x" + LONG[1:]]]
+
+
+def test_mget_yields_after_each_string_that_it_joins_and_joins_none_twice() -> None:
+    replica, keys = Replica(), [b"a", b"b", b"c"]
+    replica.run(*((b"APPEND", key, LONG) for key in keys))
+    (values,) = replica.run((b"MGET", *keys * 5))
+    assert isinstance(values, list)
+    assert len({*map(id, values)}) == 3
+    assert replica.slices.count(SIZE // BYTES_PER_STEP) == 2  # the first ran inline
+
+
+def test_a_script_is_charged_for_the_long_strings_that_it_copies() -> None:
+    replica, _ = one_piece_and_blocks()
+    source = b"for i = 1, 9 do redis.call('APPEND', 'k', 'x') redis.pcall('INCR', 'k') end"
+    assert replica.run((b"EVAL", source, b"0"), (b"STRLEN", b"k")) == [None, SIZE + 9]
+    assert len(replica.slices) >= 18

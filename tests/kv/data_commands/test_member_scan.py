@@ -3,7 +3,7 @@ from typing import Any
 import pytest
 
 from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
-from rafter_kv.results import INVALID_CURSOR, NOT_AN_INTEGER, SYNTAX_ERROR, CommandError
+from rafter_kv.results import INVALID_CURSOR, NOT_AN_INTEGER, SYNTAX_ERROR, CommandError, finish
 from rafter_kv.values.table import Table
 
 
@@ -15,7 +15,7 @@ def table_of(count: int) -> Table:
 
 
 def scan(table: Table, position: int, words: list[bytes]) -> Any:
-    return scan_members(table, position, words, lambda _, members: [*members])
+    return finish(scan_members(table, position, words, lambda _, members: [*members]))
 
 
 def test_the_steps_of_a_scan_find_all_that_match() -> None:

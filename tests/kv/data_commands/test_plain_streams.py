@@ -2,9 +2,10 @@ from __future__ import annotations
 
 import pytest
 
-from rafter_kv.data_commands.plain_streams import kept_stream, plain_stream
+from rafter_kv.data_commands.plain_streams import keep_stream, plain_stream
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.values import Consumer, ConsumerGroup, PendingEntry, StreamData, StreamEntry
+from rafter_kv.results import finish
 
 
 def a_stream(groups: list[ConsumerGroup]) -> StreamData:
@@ -20,22 +21,24 @@ def a_group(name: bytes, *consumers: bytes) -> ConsumerGroup:
 
 def test_streams_come_back_with_their_groups() -> None:
     data = a_stream([a_group(b"g", b"a", b"b"), ConsumerGroup(b"h", (0, 0), None)])
-    kept = kept_stream(data)
+    kept = finish(keep_stream(iter([data])))
     assert plain_stream(kept) == data
-    assert list(kept_stream(plain_stream(kept)).image_parts()) == list(kept.image_parts())
+    assert list(finish(keep_stream(iter([plain_stream(kept)]))).image_parts()) == list(
+        kept.image_parts()
+    )
 
 
 @pytest.mark.parametrize("groups", [[a_group(b"g"), a_group(b"g")], [a_group(b"g", b"a", b"a")]])
 def test_a_name_that_is_there_twice_is_refused(groups: list[ConsumerGroup]) -> None:
     with pytest.raises(RdbError, match="of one name"):
-        kept_stream(a_stream(groups))
+        finish(keep_stream(iter([a_stream(groups)])))
 
 
 def test_counts_stay_where_they_can_be_counted_on() -> None:
     """A payload may have numbers of 64 bits, and one more would not fit into an image."""
     data = a_stream([ConsumerGroup(b"g", (0, 0), (1 << 64) - 2)])
     data.entries_added = (1 << 64) - 1
-    kept = kept_stream(data)
+    kept = finish(keep_stream(iter([data])))
     assert kept.added_count == (1 << 63) - 1
     group = kept.group(b"g")
     assert group is not None

@@ -2,8 +2,9 @@ from __future__ import annotations
 
 import pytest
 
-from rafter_kv.data_commands.plain_values import kept_value, plain_value
+from rafter_kv.data_commands.plain_values import keep_parts, plain_value
 from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, Value
+from rafter_kv.results import finish
 from rafter_kv.values.long_string import LongString
 from tests.kv.rdb.redis_values import comparable
 
@@ -19,10 +20,10 @@ VALUES: list[Value] = [
 
 @pytest.mark.parametrize("value", VALUES, ids=lambda value: type(value).__name__)
 def test_values_of_each_type_come_back_whole_and_stay_equal(value: Value) -> None:
-    kept = kept_value(value)
+    kept = finish(keep_parts(iter([value])))
     plain = plain_value(kept)
     assert comparable(plain) == comparable(value)
-    assert plain_value(kept_value(plain)) == plain
+    assert plain_value(finish(keep_parts(iter([plain])))) == plain
 
 
 def test_a_string_in_blocks_is_dumped_as_any_other() -> None:

@@ -1,21 +1,25 @@
 import pytest
 
 from rafter_kv.data_commands.sorted_set_keys import (
-    members_of,
-    pairs_of,
+    gather,
+    range_reply,
     read_sorted_set,
     store,
     take_sorted_set,
 )
-from rafter_kv.results import PAIRS, WRONG_TYPE, CommandError
+from rafter_kv.results import PAIRS, WRONG_TYPE, CommandError, finish
 from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.values.sorted_set import SortedSet
 
 
 def test_a_result_takes_the_place_of_a_value_and_its_deadline() -> None:
     keyspace = KeySpace()
     keyspace.put(b"key", b"text")
     keyspace.set_deadline(b"key", 50)
-    assert store(keyspace, b"key", [(2.0, b"b"), (1.0, b"a")], 1, b"zunionstore") == 2
+    assert (
+        finish(store(keyspace, b"key", gather([[(2.0, b"b"), (1.0, b"a")]]), 1, b"zunionstore"))
+        == 2
+    )
     members = read_sorted_set(keyspace, b"key", 100)
     assert members is not None
     assert list(members.order()) == [(1.0, b"a"), (2.0, b"b")]
@@ -24,7 +28,7 @@ def test_a_result_takes_the_place_of_a_value_and_its_deadline() -> None:
 def test_an_empty_result_removes_what_was_there() -> None:
     keyspace = KeySpace()
     keyspace.put(b"key", b"text")
-    assert store(keyspace, b"key", [], 1, b"zunionstore") == 0
+    assert finish(store(keyspace, b"key", gather([[]]), 1, b"zunionstore")) == 0
     assert keyspace.key_count == 0
     assert take_sorted_set(keyspace, b"key", 1) is None
 
@@ -38,6 +42,8 @@ def test_a_value_of_another_type_is_refused() -> None:
 
 
 def test_replies_have_members_with_and_without_scores() -> None:
-    entries = [(1.0, b"a"), (2.5, b"b")]
-    assert members_of(entries) == [b"a", b"b"]
-    assert pairs_of(entries) == [PAIRS, b"a", 1.0, b"b", 2.5]
+    members = SortedSet()
+    members.put(b"a", 1.0)
+    members.put(b"b", 2.5)
+    assert range_reply(members, 0, 2, True, False) == [b"b", b"a"]
+    assert range_reply(members, 0, 2, False, True) == [PAIRS, b"a", 1.0, b"b", 2.5]

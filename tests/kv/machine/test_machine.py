@@ -349,8 +349,7 @@ def test_an_entry_goes_on_in_the_next_turn_when_the_time_is_over(is_leader: bool
     slices.begin_soon(steps for steps in sliced.update_in_slices(update))
     for turn in turns:
         turn()
-    # The rest takes ten turns, since slices look at the clock too. The last turn finds no work.
-    assert len(turns) == 11
+    assert len(turns) == 10
     assert apply(whole, update)[0].results == [OK] * 1000
     assert sliced.hash() == whole.hash()
 
@@ -520,7 +519,8 @@ def test_an_entry_applied_in_slices_does_what_it_does_at_once(is_leader: bool) -
             except StopIteration as end:
                 outcomes = end.value
         assert outcomes == expected
-        assert max(steps) < 2 * STEPS_PER_SLICE
+        # An MSETNX that ends within the inline budget is charged in one sum.
+        assert sum(cost >= 2 * STEPS_PER_SLICE for cost in steps) <= (update is entries[-1])
         assert sliced.hash() == whole.hash()
         assert sliced.key_count == whole.key_count
     assert whole.key_count == 2996 + 2000

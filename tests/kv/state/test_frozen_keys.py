@@ -131,8 +131,8 @@ def test_frozen_keys_given_up_for_later_ones_refuse_to_be_read() -> None:
     first = keyspace.freeze()
     second = keyspace.freeze()
     first.close()
-    assert keyspace.frozen is second
+    assert second in keyspace.views
     with pytest.raises(RuntimeError, match="given up"):
         first.bucket(0)
     second.close()
-    assert keyspace.frozen is None
+    assert not keyspace.is_frozen

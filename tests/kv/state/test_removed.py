@@ -19,7 +19,7 @@ from rafter_kv.values.collection import Collection
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.set_value import SetValue
 
-MEMBERS = 30_000
+MEMBERS = 22_000
 STEPS_MAX = 2 * 1024
 FILLING = {
     "hash": [[b"HSET", b"k", b"m:%d" % member, b"v"] for member in range(MEMBERS)],
@@ -93,7 +93,7 @@ def test_no_part_holds_the_members_of_others_until_its_own_end(kind: str, remova
 def _assert_freed_gradually(blocks: list[int]) -> None:
     freed = [before - after for before, after in itertools.pairwise(blocks)]
     assert sum(count for count in freed if count > 0) >= MEMBERS // 2
-    assert max(freed) < 100
+    assert max(freed) < 8 * STEPS_PER_SLICE
 
 
 @pytest.mark.parametrize(
@@ -199,11 +199,3 @@ def test_the_collections_of_many_keys_are_freed_one_after_the_other() -> None:
     assert max(steps) <= STEPS_MAX
     free(parts)
     assert parts == []
-
-
-def test_a_large_bucket_is_looked_through_in_slices() -> None:
-    bucket = {b"%d" % number: HashValue() for number in range(3 * STEPS_PER_SLICE)}
-    work = freeing([RemovedBuckets([bucket])])
-    for slices in (1, 2, 3):
-        next(work)
-        assert len(dropped(bucket.values())) == slices * STEPS_PER_SLICE

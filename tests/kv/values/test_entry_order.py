@@ -1,8 +1,5 @@
-from unittest import mock
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from sortedcontainers import SortedList
 
 from rafter_kv.values.entry_order import EntryOrder
 
@@ -62,17 +59,17 @@ def test_entries_that_are_not_there_have_positions_too() -> None:
     assert order.position((1.0, b"")) == sum(score < 1 for score, _ in entries(3000))
 
 
-def test_small_removals_keep_the_index_of_an_order_that_was_made_of_short_lists() -> None:
-    model, order = sorted(entries(20_000)), EntryOrder()
+def test_positions_stay_right_and_chunks_are_merged_while_an_order_thins_out() -> None:
+    model, order = sorted(entries(30_000)), EntryOrder()
     for begin in range(0, len(model), 10):
         order.append_sorted(model[begin : begin + 10])
-    with mock.patch.object(
-        SortedList, "_build_index", autospec=True, side_effect=SortedList._build_index
-    ) as building:
-        for start in range(0, 15_000, 31):
-            assert order.cut(start, start + 7) == model[start : start + 7]
-            del model[start : start + 7]
-            order.remove(model.pop(start))
-            assert order.position(model[start + 1000]) == start + 1000
-    assert building.call_count == 1
-    assert list(order) == model
+    assert max(map(len, order.pieces())) <= 2048
+    for start in range(590):
+        assert order.cut(start, start + 48) == model[start : start + 48]
+        del model[start : start + 48]
+        order.remove(model.pop(start))
+        position = start * 7919 % len(model)
+        assert order.position(model[position]) == position
+        assert order.at(position) == model[position]
+    assert order.between(0, len(order)) == model
+    assert len(order.pieces()) < 10

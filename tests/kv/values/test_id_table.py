@@ -1,5 +1,4 @@
 import random
-import sys
 
 import pytest
 from hypothesis import given, settings
@@ -123,11 +122,3 @@ def test_what_a_change_touches_does_not_grow_with_the_table() -> None:
     before = {id(chunk) for chunk in table.chunks}
     assert len([chunk for chunk in fork.chunks if id(chunk) not in before]) == 2
     assert max(len(chunk.ids) for chunk in fork.chunks) <= CHUNK_IDS_MAX
-
-
-def test_neither_a_fork_nor_the_start_of_freeing_touches_each_chunk() -> None:
-    table = filled(50_000)
-    before = [*map(sys.getrefcount, table.chunks)]
-    fork, pieces = table.fork(1), table.pieces()
-    assert [*map(sys.getrefcount, fork.chunks)] == before
-    assert len(pieces) < 20

@@ -1,11 +1,13 @@
 import gc
 from collections.abc import Callable
+from itertools import chain
 
 import msgpack
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from rafter_kv.results import finish
 from rafter_kv.values.list_value import CHUNK_MEMBERS, ELEMENT_BYTES, EMPTY_BYTES, ListValue
 
 Step = Callable[[ListValue, list[bytes]], None]
@@ -55,7 +57,7 @@ def remove(value: bytes, count: int, from_left: bool) -> Step:
     def step(elements: ListValue, model: list[bytes]) -> None:
         places = [at for at, element in enumerate(model) if element == value]
         places = places[:count] if from_left else places[::-1][:count]
-        assert elements.remove(value, count, from_left) == len(places)
+        assert finish(elements.remove(value, count, from_left)) == len(places)
         for at in sorted(places, reverse=True):
             del model[at]
 
@@ -122,7 +124,7 @@ def test_ranges_and_positions_are_those_of_a_python_list(
     assert elements.range(first, last) == model[first:last]
     order = range(len(model)) if from_left else range(len(model))[::-1]
     expected = [at for at in order[:length_max] if model[at] == value]
-    assert list(elements.positions(value, from_left, length_max)) == expected
+    assert [*chain(*elements.positions(value, from_left, length_max))] == expected
 
 
 @pytest.mark.parametrize(("count", "size_bytes"), [(1, 1), (30_000, 6), (20, 100_000)])
@@ -168,7 +170,7 @@ def long_list() -> ListValue:
         lambda elements: elements.cut(100, False),
         lambda elements: elements.put(100_000, b"x"),
         lambda elements: elements.insert(100_000, b"x"),
-        lambda elements: elements.remove(b"00100", 1, True),
+        lambda elements: finish(elements.remove(b"00100", 1, True)),
         lambda elements: elements.fork(),
     ],
 )
@@ -201,7 +203,7 @@ def test_few_elements_left_lie_in_few_chunks() -> None:
     elements = filled(0)
     for number in range(100 * CHUNK_MEMBERS):
         elements.push(b"%d" % (number % 100 == 0), at_left=False)
-    elements.remove(b"0", len(elements), True)
+    finish(elements.remove(b"0", len(elements), True))
     assert len(elements) == CHUNK_MEMBERS
     assert len(elements.pieces()) <= 2
 

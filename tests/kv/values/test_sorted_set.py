@@ -1,6 +1,3 @@
-from collections.abc import Callable
-from time import thread_time
-
 import msgpack
 import pytest
 from hypothesis import given, settings
@@ -12,12 +9,11 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.values.packed_collection import pack
 from rafter_kv.values.sorted_set import UNSORTED_MAX, SortedSet
 
-LARGE = 100_000
-
 
 def filled(count: int) -> SortedSet:
     members = SortedSet()
-    members.fill((float(7 * number % 1000), b"m%d" % number) for number in range(count))
+    for number in range(count):
+        members.put(b"m%d" % number, float(7 * number % 1000))
     return members
 
 
@@ -107,37 +103,14 @@ def test_a_part_that_no_sorted_set_has_is_refused(part: list[object]) -> None:
         SortedSet().take_part(part)
 
 
-def test_no_step_takes_long_for_many_members() -> None:
-    begin = thread_time()
-    members = filled(LARGE)
-    whole = thread_time() - begin
-    forks = [members]
-
-    def fork_and_change(number: int) -> None:
-        forks.append(forks[-1].fork())
-        forks[-1].put(b"m%d" % number, 5.0)
-
-    def rank(number: int) -> None:
-        order = forks[-1].order()
-        assert order.position(order.at(number // 2)) == number // 2
-
-    steps: list[Callable[[int], object]] = [
-        lambda number: forks[-1].put(b"m%d" % number, number / 3),
-        lambda number: forks[-1].put(b"new%d" % number, number / 3),
-        lambda number: forks[-1].remove(b"m%d" % number),
-        lambda number: forks[-1].remove_between(number, number + 3),
-        rank,
-        fork_and_change,
-    ]
-    for step in steps:
-        longest = 0.0
-        for number in range(0, LARGE, LARGE // 200):
-            begin = thread_time()
-            step(number)
-            longest = max(longest, thread_time() - begin)
-        assert longest < whole / 20
-    assert max(map(len, forks[-1].pieces())) < 5000
-    assert sum(map(len, forks[-1].pieces())) == 2 * len(forks[-1])
+def test_a_change_of_a_clone_of_a_large_set_copies_only_a_few_short_chunks() -> None:
+    members = filled(20_000)
+    members.readers = 1
+    clone, shared = members.fork(), {*map(id, members.pieces())}
+    clone.put(b"m7", 5.5)
+    assert 2 <= sum(id(chunk) not in shared for chunk in clone.pieces()) <= 4
+    assert max(map(len, clone.pieces())) < 5000
+    assert sum(map(len, clone.pieces())) == 2 * len(clone)
 
 
 def test_an_image_made_while_the_set_changes_holds_what_was_there() -> None:

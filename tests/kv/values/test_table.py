@@ -1,10 +1,10 @@
 from collections import Counter
+from itertools import chain
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.state.chance import Chance
 from rafter_kv.values.table import BUCKET_MEMBERS_MAX, Table
 
@@ -50,23 +50,6 @@ def test_buckets_split_and_merge_so_that_none_grows_large() -> None:
     for number in range(50 * BUCKET_MEMBERS_MAX - 10):
         table.pop(b"m%d" % number)
     assert table.bucket_count == 1
-
-
-@pytest.mark.parametrize("part", [100, 3000])
-def test_postponed_splits_are_short_slices_and_leave_the_same_order(part: int) -> None:
-    table, slices = Table(), list[int]()
-    for begin in range(0, 9000, part):
-        buckets = table.bucket_count
-        table.postpone_splits()
-        for number in range(begin, begin + part):
-            table.put(b"m%d" % number, number)
-        assert table.bucket_count == buckets
-        slices += table.split_in_slices()
-    assert max(slices) == STEPS_PER_SLICE
-    assert [*table.items()] == [*filled(9000).items()]
-    for number in range(9000, 12_000):
-        table.put(b"m%d" % number, number)
-    assert [*table.items()] == [*filled(12_000).items()]
 
 
 def test_a_copy_by_way_of_an_image_goes_on_in_the_same_order() -> None:
@@ -129,10 +112,10 @@ def test_each_member_is_picked_as_often_as_others(count: int) -> None:
 
 @pytest.mark.parametrize("count", [0, 1, 7, 90, 100, 200])
 def test_a_sample_has_different_members(count: int) -> None:
-    sample = filled(100).sample(count, Chance(5).below)
+    sample = [*chain(*filled(100).sample(count, Chance(5).below))]
     assert len(sample) == len(set(sample)) == min(count, 100)
 
 
 def test_a_negative_sample_may_repeat_members() -> None:
-    assert len(filled(3).sample(-50, Chance(5).below)) == 50
-    assert Table().sample(-50, Chance(5).below) == []
+    assert len([*chain(*filled(3).sample(-50, Chance(5).below))]) == 50
+    assert [*chain(*Table().sample(-50, Chance(5).below))] == []

@@ -5,11 +5,11 @@ from collections.abc import Generator
 import pytest
 
 from rafter_core.sessions.batch import Batch, pack_payload
-from rafter_core.slices import STEPS_PER_SLICE
 from rafter_core.state_machine import Update
 from rafter_kv.machine.batch_rules import without_growth
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
+from rafter_kv.results import PAGE_VALUES
 from rafter_kv.scripting.level1 import engine
 from rafter_kv.scripting.level1.long_run import SLICE_STEPS
 from rafter_kv.scripting.level1.redis_library import COMMAND_STEPS, STEP_OF_SLICE
@@ -151,7 +151,7 @@ def test_a_script_pauses_while_it_gets_a_long_array_and_while_it_returns_it() ->
         counts.append(len(replica.slices))
     slices_of_a_pass = len(members) * STEP_OF_SLICE // SLICE_STEPS // 2
     assert counts[0] > 3 * slices_of_a_pass
-    assert counts[1] > counts[0] + slices_of_a_pass + len(members) // STEPS_PER_SLICE
+    assert counts[1] > counts[0] + slices_of_a_pass + len(members) // PAGE_VALUES
 
 
 def test_a_long_array_by_chance_is_the_same_whenever_the_script_became_a_long_one() -> None:
