@@ -32,6 +32,7 @@ _NO_FREQUENCY: Final = (
     "when switching between policies at runtime LRU and LFU data will take some time to adjust."
 )
 _NO_IDLE_TIME: Final = "-ERR idle time not tracked"
+_TOO_MANY_KEYS: Final = f"{_NO_IDLE_TIME}: raise node.idle_time_keys_max, or set a maxmemory-policy"
 _SUBCOMMAND: Final = (2, 2, 1)
 
 command: Final = data_commands(group="generic")
@@ -68,14 +69,15 @@ def frequency(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 @command(b"OBJECT|IDLETIME", 3, READ, "2.2.3", "Returns the time since the last access to a key.",
          positions=_SUBCOMMAND, tips=VARIES, access=Access.METADATA,
-         differs="Refused under `noeviction`, and in a transaction that writes.")  # fmt: skip
+         differs="Refused in a transaction that writes, and under `noeviction` in a group "
+                 "with more than `node.idle_time_keys_max` keys.")  # fmt: skip
 def idle_time(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """OBJECT IDLETIME key: seconds, under any eviction policy."""
+    """OBJECT IDLETIME key: seconds."""
     key, usage = arguments[2], _usage(keyspace)
     if keyspace.look_at(key, now_ms) is None:
         return None
     if usage is None:
-        return _NO_IDLE_TIME
+        return _NO_IDLE_TIME if keyspace.repeats_reads else _TOO_MANY_KEYS
     return (usage.rules.now_ms - (usage.record_of(bucket_of(key), key) >> 8)) // 1000
 
 
@@ -172,7 +174,7 @@ _HELP: Final = (
     "FREQ <key>",
     "    Return the logarithmic access frequency of the <key>. Needs an LFU policy.",
     "IDLETIME <key>",
-    "    Return the seconds since the last access to the <key>. Needs an eviction policy.",
+    "    Return the seconds since the last access to the <key>.",
     "REFCOUNT <key>",
     "    Return the number of references of the value associated with the specified",
     "    <key>.",

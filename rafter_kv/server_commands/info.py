@@ -32,7 +32,6 @@ _ON_REQUEST: Final = frozenset((b"commandstats", b"latencystats"))
 _PERSISTENCE: Final = {
     "loading": 0,
     "async_loading": 0,
-    "rdb_changes_since_last_save": 0,  # every acknowledged write is on disk
     "rdb_bgsave_in_progress": 0,
     "rdb_last_bgsave_status": "ok",
     "aof_enabled": 0,

@@ -79,7 +79,10 @@ class _Pressed:
 class Evictor:
     """One for each shard, on its loop."""
 
-    def __init__(self, host: KvHost, counters: memoryview, seed: int) -> None:
+    def __init__(
+        self, host: KvHost, counters: memoryview, seed: int, idle_time_keys_max: int
+    ) -> None:
+        self._idle_time_keys_max = idle_time_keys_max
         self._host = host
         self._counters = counters
         self._pressed: dict[int, _Pressed] = {}
@@ -91,13 +94,12 @@ class Evictor:
         rules, engine, was_on = self.rules, self._host.engine, self.is_on
         policy = settings["maxmemory-policy"]
         self.is_on = policy != NO_EVICTION and feature_level >= EVICTION_LEVEL
-        if not (self.is_on or was_on):
-            return
         rules.configure(policy, *[int(settings[name]) for name in _TUNING])
         rules.set_time(int(now_seconds * 1000))
         for replica in engine.active if was_on == self.is_on else engine.replicas.values():
             if isinstance(replica.machine, KeyValueMachine):
-                replica.machine.databases.track_usage(rules if self.is_on else None)
+                is_tracked = self.is_on or replica.machine.key_count <= self._idle_time_keys_max
+                replica.machine.databases.track_usage(rules if is_tracked else None)
         for group, pressed in [*self._pressed.items()]:
             if not self._leads(pressed) or pressed.asked_ms + FORGET_MILLISECONDS < rules.now_ms:
                 del self._pressed[group]

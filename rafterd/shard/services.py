@@ -113,7 +113,8 @@ class ShardServices:
         slices = Slices(loop.call_soon, on_fatal, environment.elapsed_seconds)
         self._status = self._make_status(slices)
         self._leader_exchange = self._make_leader_exchange() if boot.shard == 0 else None
-        self._evictor = Evictor(self.host, self._counters, seed=config.node.id << 16 | boot.shard)
+        seed = config.node.id << 16 | boot.shard
+        self._evictor = Evictor(self.host, self._counters, seed, config.node.idle_time_keys_max)
         self._memory = memory = self._make_memory()
         self._group_metrics = GroupMetrics(engine=self.engine, counters=counters, memory=memory)
         self._messages = self._make_messages(slices)

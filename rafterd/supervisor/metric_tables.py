@@ -219,6 +219,7 @@ SHARD_GAUGES = (
     ShardMetric(
         "rafter_clients_blocked", Counter.CLIENTS_BLOCKED, "Clients in a blocking command."
     ),
+    ShardMetric("rafter_unsaved_entries", Counter.UNSAVED_ENTRIES, "Log entries in no snapshot."),
     ShardMetric("rafter_blocking_keys", Counter.BLOCKING_KEYS, "Keys with blocked clients."),
     ShardMetric(
         "rafter_tracking_clients", Counter.TRACKING_CLIENTS, "Clients with CLIENT TRACKING on."

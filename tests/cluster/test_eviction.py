@@ -3,6 +3,7 @@
 import subprocess
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -81,6 +82,24 @@ def test_ten_times_maxmemory_is_written_without_an_error(cluster: Cluster, clien
     wait_for(lambda: evicted() + client.dbsize() == count + 1, "each key is accounted for")
     assert client.dbsize() * len(VALUE) > MAX_BYTES // 3
     assert cli_passes(cluster, "check")
+
+
+def test_idle_time_is_tracked_without_eviction_up_to_a_number_of_keys(tmp_path: Path) -> None:
+    limit = {1: {"node": "idle_time_keys_max = 2"}}
+    with (
+        running_cluster(tmp_path, 1, groups=1, extra_of_node=limit) as single,
+        connect(single[1].client_port) as client,
+    ):
+
+        def idle(key: str) -> Any:
+            return client.pipeline(False).object("idletime", key).execute(raise_on_error=False)[0]
+
+        client.mset({"cold": 1, "hot": 1})
+        wait_for(lambda: idle("cold") in range(2, 99), "the key is idle")
+        client.get("hot")
+        assert idle("hot") < idle("cold")
+        client.set("third", 1)
+        wait_for(lambda: "idle_time_keys_max" in str(idle("cold")), "tracking ends")
 
 
 def test_redis_cli_finds_the_hot_key(cluster: Cluster, client: Any) -> None:

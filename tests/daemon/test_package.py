@@ -10,7 +10,7 @@ from rafterd import public
 
 OF_THE_SERVER = (
     "anycrc", "click", "cryptography", "greenlet", "hiredis", "lupa", "lzf", "prometheus_client",
-    "rich", "uvloop",
+    "rafter_kv", "rich", "uvloop",
 )  # fmt: skip
 
 
@@ -23,7 +23,8 @@ def test_every_public_name_can_be_imported_and_has_a_contract() -> None:
 
 
 def test_the_library_loads_nothing_of_the_server() -> None:
-    code = f"import sys, rafterd; rafterd.Node; print({{*{OF_THE_SERVER}}} & {{*sys.modules}})"
+    code = "import sys, rafterd.testing; rafterd.Node; "
+    code += f"print({{*{OF_THE_SERVER}}} & {{*sys.modules}})"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout == "set()\n"
 

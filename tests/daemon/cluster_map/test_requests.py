@@ -63,7 +63,9 @@ class Bench:
             shard=shard,
             shared=self.shared,
             sender=self,
-            call_later=lambda seconds, *call: self.timers.append((seconds, partial(*call))),
+            call_later=lambda seconds, action, *rest: self.timers.append(
+                (seconds, partial(action, *rest))
+            ),
             schedule=self._schedule,
             publication=lambda: Publication(1, NODES, feature_level=self.level),
         )

@@ -87,7 +87,10 @@ def test_errors_and_the_answers_without_a_key_are_those_of_redis(pair: Pair) -> 
 def test_idle_times_are_refused_and_not_invented() -> None:
     keyspace = Databases().first
     run(keyspace, b"SET k v")
-    assert run(keyspace, b"OBJECT|IDLETIME IDLETIME k") == "-ERR idle time not tracked"
+    assert (
+        run(keyspace, b"OBJECT|IDLETIME IDLETIME k")
+        == "-ERR idle time not tracked: raise node.idle_time_keys_max, or set a maxmemory-policy"
+    )
 
 
 def test_the_memory_of_all_keys_is_what_the_key_space_counts() -> None:
