@@ -34,14 +34,14 @@ _CONFIG_OPTION = click.option(
     "config_path",
     type=_CONFIG_FILE,
     envvar="RAFTERD_CONFIG",
-    help="TOML file to read. Without it the default node runs: one node on loopback.",
+    help="TOML configuration file (or RAFTERD_CONFIG). Default: a single node on loopback.",
 )
 _SET_OPTION = click.option(
     "--set",
     "assignments",
     multiple=True,
     metavar="SECTION.KEY=VALUE",
-    help="Override any key, for example --set raft.tick_milliseconds=20. Repeatable.",
+    help="Override any setting, for example --set raft.tick_milliseconds=20. Repeatable.",
 )
 
 
@@ -89,7 +89,7 @@ class _NodeGroup(PrintingGroup):
 @click.option(
     "--banner/--no-banner",
     default=None,
-    help="Say where the node listens once it serves; by default if stdout is a terminal.",
+    help="Print the node's addresses once it is ready. Default: only on a terminal.",
 )
 @click.pass_context
 def main(
@@ -103,13 +103,18 @@ def main(
 ) -> None:
     """Run a node of rafter, a replicated key-value server that speaks the Redis protocol.
 
-    Every key can be set by a flag, by the environment (RAFTERD_SECTION__KEY), by the file, in that
-    order of precedence. Exit codes: 0 stopped in order, 1 failed, 2 wrong configuration.
+    Flags override environment variables (RAFTERD_SECTION__KEY), which override the file.
+
+    SIGTERM and SIGINT finish requests, transfer leadership and stop the node; a second SIGINT stops
+    it at once. SIGHUP reloads the configuration and the TLS, password and ACL files. SIGKILL loses
+    no acknowledged write.
+
+    Exit codes: 0 clean shutdown, 1 failure, 2 invalid configuration.
     """
     if context.invoked_subcommand is not None:
         if config_path is not None or assignments or join or any(flags.values()):
             raise click.UsageError(
-                f"options belong behind the command: rafterd {context.invoked_subcommand} …"
+                f"options must follow the command: rafterd {context.invoked_subcommand} …"
             )
         return
     overrides = _overrides(assignments, flags)
@@ -137,13 +142,15 @@ main.add_command(snapshot)
 @main.command("recover", params=[_FLAGS["--data-dir"]])
 @_CONFIG_OPTION
 @_SET_OPTION
-@click.option("--dry-run", "is_dry", is_flag=True, help="Tell what this node has, and stop.")
-@click.option("--yes", "is_agreed", is_flag=True, help="Do not ask; for scripts.")
+@click.option(
+    "--dry-run", "is_dry", is_flag=True, help="Report this node's data and change nothing."
+)
+@click.option("--yes", "is_agreed", is_flag=True, help="Do not ask for confirmation.")
 @click.option(
     "--force",
     "is_forced",
     is_flag=True,
-    help="Go on although groups are missing or damaged here, or another node answers.",
+    help="Proceed even if groups are missing or damaged here, or another node is reachable.",
 )
 def recover(
     config_path: Path | None,
@@ -153,10 +160,12 @@ def recover(
     is_agreed: bool,
     is_forced: bool,
 ) -> None:
-    """Go on with this node alone, when a majority of the nodes is lost for good.
+    """Force a single-node cluster after permanent quorum loss.
 
-    The node must be stopped. It tells what may be lost, and asks. The next start serves alone; the
-    other nodes can join again, empty. Exit codes: 0 done, 1 failed or not wanted, 2 wrong usage.
+    Stop the node first. The command reports what may be lost and asks for confirmation. The node
+    then starts as the only member; the others can rejoin with empty data directories.
+
+    Exit codes: 0 success, 1 failed or declined, 2 usage error.
     """
     loaded = _load(config_path, _overrides(assignments, {"data_dir": data_dir}))
     from rafterd.recovery.command import run_recovery
@@ -167,10 +176,10 @@ def recover(
 @wal.command("skip")
 @_CONFIG_OPTION
 @_SET_OPTION
-@click.option("--group", type=click.IntRange(0), required=True, help="The group of the entry.")
-@click.option("--index", type=click.IntRange(1), required=True, help="Its index in the log.")
-@click.option("--dry-run", "is_dry", is_flag=True, help="Print what would be dropped, and stop.")
-@click.option("--yes", "is_agreed", is_flag=True, help="Do not ask; for scripts.")
+@click.option("--group", type=click.IntRange(0), required=True, help="Group of the entry.")
+@click.option("--index", type=click.IntRange(1), required=True, help="Log index of the entry.")
+@click.option("--dry-run", "is_dry", is_flag=True, help="Only print what would be dropped.")
+@click.option("--yes", "is_agreed", is_flag=True, help="Do not ask for confirmation.")
 def wal_skip(
     config_path: Path | None,
     assignments: tuple[str, ...],
@@ -179,10 +188,12 @@ def wal_skip(
     is_dry: bool,
     is_agreed: bool,
 ) -> None:
-    """Drop the commands of a log entry that stops every replica.
+    """Skip a log entry that crashes every replica.
 
-    Stop all nodes with a replica of the group, and run this on each before starting any: otherwise
-    the replicas diverge. Exit codes: 0 done, 1 failed or declined, 2 wrong usage.
+    Its commands are dropped. Stop all nodes with a replica of the group, and run this on each
+    before starting any: otherwise the replicas diverge.
+
+    Exit codes: 0 success, 1 failed or declined, 2 usage error.
     """
     loaded = _load(config_path, _parse_assignments(assignments))
     from rafterd.recovery.command import run_skip
@@ -193,7 +204,7 @@ def wal_skip(
 @main.command("restore", context_settings={"ignore_unknown_options": True})
 @click.argument("_file", metavar="FILE", nargs=-1)
 def restore(_file: tuple[str, ...]) -> None:
-    """Say how a backup comes back: by `rafter-cli restore`, while the nodes run."""
+    """Use `rafter-cli restore` on a running cluster instead."""
     raise click.UsageError(
         "a restore needs a running cluster: start the nodes, then run `rafter-cli restore FILE`"
     )
@@ -201,15 +212,19 @@ def restore(_file: tuple[str, ...]) -> None:
 
 @main.group(cls=PrintingGroup)
 def config() -> None:
-    """Check a configuration file, or show what is in effect."""
+    """Validate or print the configuration."""
 
 
 @config.command("check")
 @click.argument("file", type=_CONFIG_FILE)
 def config_check(file: Path) -> None:
-    """Check FILE by itself, without flags and environment. Exit code 2 if it cannot be used.
+    """Validate FILE without starting a node.
 
-    That includes the files that it names, and whose data there are: all that a start looks at.
+    Also checks the files that it names, and the identity and permissions of the data directory.
+    Ports in use and low disk space are warnings. Flags and environment variables are ignored.
+
+    Run it as the service's user or as root, in the service's working directory. Exits with code 2
+    if the node could not start.
     """
     config, origins = _load(file, {}, environment={})
     # Not imported at the top, as other commands do not need the supervisor.
@@ -232,7 +247,10 @@ def config_check(file: Path) -> None:
 @_CONFIG_OPTION
 @_SET_OPTION
 def config_show(config_path: Path | None, assignments: tuple[str, ...]) -> None:
-    """Print the effective configuration as TOML; comments name what set a key."""
+    """Print the effective configuration as TOML.
+
+    Comments give the source of each value. Passwords are hidden.
+    """
     loaded = _load(config_path, _parse_assignments(assignments))
     for warning in ignored_variables(os.environ):
         complain(f"rafterd: warning: {printable(warning)}")

@@ -9,7 +9,7 @@ from rafter_kv.client.cluster_status import ClusterStatus, members_of, number_of
 from rafter_kv.command_line.output import cell_text
 
 RECOVERY_ADVICE: Final = (
-    "Start the nodes that are down. If they are lost for good, use `rafterd recover`: see "
+    "Start the nodes that are down. If they are permanently lost, use `rafterd recover`: see "
     "docs/guides/recovery.md#permanent-quorum-loss."
 )
 
