@@ -20,6 +20,7 @@ from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import Registry
 from rafterd.clients.status_report import (
     MapView,
+    failures_tolerated,
     is_valid_report,
     local_report,
     redundancy_of,
@@ -96,12 +97,8 @@ class StatusGatherer:
         reply = yield from status_reply(
             self._config, registry, cluster_map, places, reports, self._shared
         )
-        system, groups, _ = yield from redundancy_of(registry, cluster_map.layout, places, reports)
-        tolerance = min(
-            len(healthy) - len(members) // 2 - 1
-            for _, members, healthy in (system, *groups)
-            if members
-        )
+        found = yield from redundancy_of(registry, cluster_map.layout, places, reports)
+        tolerance = failures_tolerated(found, places.unsettled, cluster_map.replacements())
         if (migration := cluster_map.sharding.migration) is not None:
             reply[b"migration"] = {"source": migration.source, "target": migration.target}
         self._shared.status.write(msgspec.msgpack.encode([time.monotonic(), tolerance, reply]))

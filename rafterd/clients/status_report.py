@@ -17,13 +17,13 @@ from rafter_kv.slot_table import SlotTable
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.registry import NodeInfo, Registry
 from rafterd import __version__
-from rafterd.cluster_map.layout import AS_FOUNDED, LayoutRecord, Stage
+from rafterd.cluster_map.layout import AS_FOUNDED, LayoutRecord, Placement, Stage
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
 from rafterd.library.counters import Counter, GroupState, GroupWord, ShardState
-from rafterd.library.placement import SYSTEM_GROUP, shard_of_group
+from rafterd.library.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
 from rafterd.library.shared import TERM_BITS, TERM_MASK, SharedState
 
 _SHARD_FIELDS = ("shard", "state", "clients", "commands", "cpu_microseconds", "memory_bytes")
@@ -195,6 +195,28 @@ def redundancy_of(
         yield STEPS_OF_ROW
     leaving = {plan.node for plan in layout.plans if plan.stage is not Stage.SERVING}
     return Redundancy(groups[0], groups[1:], up - leaving)
+
+
+def failures_tolerated(
+    redundancy: Redundancy, unsettled: Sequence[Placement], replacements: Sequence[Replacement]
+) -> int:
+    """Return how many more nodes may fail; negative without a quorum.
+
+    A replica that is being added or rebuilt has no vote. One that moves keeps its old vote.
+    """
+    learners = {
+        item.group: {node_of(each) for each in item.replicas if generation_of(each) == item.version}
+        for item in unsettled
+        if not item.leaving
+    }
+    for replacement in replacements:
+        for group in replacement.pending:
+            learners.setdefault(group, set()).add(replacement.node)
+    return min(
+        len(healthy & voters) - len(voters) // 2 - 1
+        for group, members, healthy in (redundancy.system, *redundancy.groups)
+        if (voters := members.difference(learners.get(group, ())) or members)
+    )
 
 
 def _count_replicas(places: Places) -> Generator[int, None, Counts[int]]:

@@ -8,21 +8,23 @@ from typing import Any
 
 import pytest
 
+from rafter_kv.balancing.quorum_risks import Redundancy, Replicas
 from rafter_kv.results import finish
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport import NodeInfo, Registry
 from rafterd.clients.status_report import (
+    failures_tolerated,
     is_valid_report,
     local_report,
     status_reply,
 )
-from rafterd.cluster_map.layout import AS_FOUNDED, Layout
+from rafterd.cluster_map.layout import AS_FOUNDED, Layout, Placement
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
 from rafterd.library.counters import Counter, GroupState, GroupWord, ShardState
-from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.library.placement import SYSTEM_GROUP, replica_id
 from rafterd.library.shared import SharedState
 from tests.daemon.shard_kit import make_config
 
@@ -195,3 +197,17 @@ def test_the_reply_has_the_table_all_groups_and_the_cross_group_rate(
         (b"10-19", 10, 77),
     ]
     assert (reply[b"keyed_per_second"], reply[b"cross_group_per_second"]) == (80, 20)
+
+
+@pytest.mark.parametrize(
+    ("up", "settled", "rebuilding"), [({1, 2, 3}, 1, 0), ({1, 2}, 0, 0), ({1, 3}, 0, -1)]
+)
+def test_a_replica_that_is_being_rebuilt_adds_no_tolerance(
+    up: set[int], settled: int, rebuilding: int
+) -> None:
+    found = Redundancy(Replicas(0, {1, 2, 3}, up), [Replicas(1, {1, 2, 3}, up)], up)
+    replicas = [1, 2, replica_id(3, 9)]
+    assert failures_tolerated(found, [], []) == settled
+    assert failures_tolerated(found, [Placement(1, 9, replicas, [4], False)], []) == settled
+    assert failures_tolerated(found, [Placement(1, 9, replicas, [], False)], []) == rebuilding
+    assert failures_tolerated(found, [], [Replacement(3, 5, Phase.JOINING, [1])]) == rebuilding
