@@ -111,6 +111,8 @@ class Counter(IntEnum):
     GROUPS_UNDERREPLICATED = 117
     LAST_BACKUP_MS = 118
     BLOCKING_KEYS = 121
+    HAS_JOINED = 122
+    """Shard 0: 1 unless the node has a join token and is still being admitted or replaced."""
     UNSAVED_ENTRIES = 123
     SAVING = 124
     SAVE_FAILED = 125

@@ -30,7 +30,7 @@ from rafterd.cluster_map.resharder import Resharder
 from rafterd.cluster_map.sharding import Mode, Sharding
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.cluster_map.system_members import SystemMembers
-from rafterd.library.counters import ShardingWord
+from rafterd.library.counters import Counter, ShardingWord
 from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.replica import Replica
 from rafterd.library.host.replica_making import RecoveredReplica
@@ -208,6 +208,7 @@ class ShardMap:
         if self._boot.shard == 0:
             self._publish_feature_level()
             self._publish_sharding()
+            self._boot.shared.set_counter(0, Counter.HAS_JOINED, self.may_lead())
         rejecting = self._exchanger.nodes_rejecting_us()
         if not self._is_given_up:
             self._look_whether_given_up()

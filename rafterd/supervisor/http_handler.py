@@ -5,8 +5,10 @@ from __future__ import annotations
 from http import HTTPStatus
 
 from rafterd.config.schema import Config
+from rafterd.library.counters import Counter
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.health import (
+    HealthCheck,
     HealthSource,
     health_response,
     liveness_checks,
@@ -39,6 +41,9 @@ def make_http_handler(config: Config, shared: SharedState, source: HealthSource)
                 shared.local_groups(),
                 is_stopping=source.is_stopping,
             )
+            if config.cluster.pods and not shared.get(0, Counter.HAS_JOINED):
+                # Once this pod is ready, an update or a drain may stop the next one.
+                checks.append(HealthCheck("membership", "the node is still joining its groups"))
             return health_response("readyz", checks, request)
         raise HttpError(HTTPStatus.NOT_FOUND, "available paths: /, /livez, /readyz and /metrics")
 

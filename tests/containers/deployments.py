@@ -125,6 +125,8 @@ def test_a_release_grows_loses_volumes_and_shrinks(network: Network) -> None:
     for count, ordinal in enumerate((0, 3), start=3):
         release.delete(ordinal, with_volume=True, is_killed=True)
         release.start(ordinal)
+        release.wait("readinessProbe", ordinal)
+        assert "groups left" not in release.pods[ordinal].cli("status", "-o", "json")
         _expect_cluster(release, [1, 2, 3, 4, 5], count)
     _expect_backup(release)
 

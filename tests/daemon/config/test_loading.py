@@ -54,7 +54,7 @@ def problems_of(
 def test_without_any_source_the_embedded_default_runs_one_node() -> None:
     config = load_config().config
     assert (config.node.id, config.node.data_dir) == (1, "data/rafterd")
-    assert config.node.shards == len(os.sched_getaffinity(0))
+    assert config.node.shards == shard_count(0)
     assert config.client.listen == "127.0.0.1:7379"
     assert config.peer.listen == "127.0.0.1:17379"
     assert config.http.listen == "127.0.0.1:9379"
@@ -260,9 +260,28 @@ def test_long_values_are_cut_in_messages(write: Write) -> None:
     assert re.search(r"x…;", problem)
 
 
-def test_zero_shards_are_one_for_each_core() -> None:
-    assert shard_count(0) == len(os.sched_getaffinity(0))
-    assert shard_count(3) == 3
+@pytest.mark.parametrize(
+    ("files", "shards"),
+    [
+        ({}, 8),
+        ({"cpu.max": "max 100000"}, 8),
+        ({"cpu.max": "25000 100000"}, 1),
+        ({"cpu.max": "1600000 100000"}, 8),
+        ({"a/cpu.max": "250000 100000", "a/b/cpu.max": "400000 100000"}, 3),
+        ({"cpu/cpu.cfs_quota_us": "200000", "cpu/cpu.cfs_period_us": "100000"}, 2),
+        ({"cpu/cpu.cfs_quota_us": "-1", "cpu/cpu.cfs_period_us": "100000"}, 8),
+    ],
+)
+def test_zero_shards_are_one_for_each_core_within_the_cpu_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: dict[str, str], shards: int
+) -> None:
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(8))
+    paths = {tmp_path / "sys/fs/cgroup" / name: text for name, text in files.items()}
+    for path, text in (paths | {tmp_path / "proc/self/cgroup": "1:cpu:/a\n0::/a/b"}).items():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text + "\n")
+    assert shard_count(0, tmp_path) == shards
+    assert shard_count(5, tmp_path) == 5
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from http import HTTPStatus
 import pytest
 
 from rafterd.config.loading import load_config
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupState, GroupWord
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.http_handler import make_http_handler
@@ -48,6 +48,15 @@ def test_metrics_are_answered_in_the_format_asked_for(handle: Handle) -> None:
     assert b"rafter_build_info" in handle("/metrics").body
     openmetrics = handle("/metrics", "application/openmetrics-text")
     assert openmetrics.content_type.startswith("application/openmetrics-text")
+
+
+def test_a_pod_is_ready_only_when_it_has_joined_its_groups() -> None:
+    config, shared = load_config(overrides={"cluster.pods": "3"}).config, SharedState(1, 1)
+    handler = make_http_handler(config, shared, FakeSupervisor())
+    request = parse_request(b"GET /readyz HTTP/1.1")
+    assert handler(request).status == HTTPStatus.SERVICE_UNAVAILABLE
+    shared.set_counter(0, Counter.HAS_JOINED, 1)
+    assert handler(request).status == HTTPStatus.OK
 
 
 def test_other_paths_are_not_found(handle: Handle) -> None:
