@@ -164,6 +164,7 @@ class Trait(Flag):
     FLUSHES = auto()
     TAKES_VALUE = auto()  # may empty a key while the value lives on, in a reply or another key
     NO_OP_IF_ZERO = auto()  # a reply of 0 or nil means that nothing changed
+    DEFERRABLE = auto()  # adds members; scripts can defer it: see `new_member` in the overlay
     DROPPABLE_REPLY = auto()  # a write whose reply is not the only copy of the data
     MAY_REPLICATE = auto()  # not a write, but CLIENT PAUSE WRITE suspends it
     NEEDS_CLUSTER = auto()  # a server command that may wait for a Raft group

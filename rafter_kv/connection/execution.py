@@ -23,7 +23,7 @@ from rafter_kv.connection.sampled_commands import sample_transaction
 from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.connection.small_transactions import submit_small
 from rafter_kv.connection.tracked_commands import track
-from rafter_kv.data_commands.relocation import parse_database
+from rafter_kv.data_commands.rename import parse_database
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.dispatch.other_database import OtherDatabase

@@ -1,4 +1,4 @@
-"""The commands of places, which are members of sorted sets whose scores say where they are."""
+"""Geospatial commands. A geo point is a sorted set member whose score is its geohash."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands of hashes."""
+"""Hash commands."""
 
 from functools import partial
 from itertools import chain
@@ -56,7 +56,7 @@ command: Final = data_commands(group="hash")
 @command(b"HMSET", -4, GROW_FAST, "2.0.0", "Sets hash fields. Deprecated: use HSET.", _PER_FIELD,
          division=Division(joining=Joining.FIRST, step=2), access=Access.WRITE)  # fmt: skip
 @command(b"HSET", -4, GROW_FAST, "2.0.0", "Sets hash fields.", _PER_FIELD,
-         division=Division(step=2), access=Access.WRITE)  # fmt: skip
+         division=Division(step=2), access=Access.WRITE, traits=Trait.DEFERRABLE)  # fmt: skip
 def hset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSET key field value [field value ...], and HMSET."""
     if len(arguments) % 2:

@@ -1,4 +1,4 @@
-"""Operations on keys whatever their values are: DEL, EXISTS, KEYS, SCAN, FLUSHALL."""
+"""Commands on keys of any type: DEL, EXISTS, KEYS, SCAN, FLUSHALL."""
 
 from typing import Final, NamedTuple
 

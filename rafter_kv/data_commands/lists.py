@@ -1,4 +1,4 @@
-"""The commands of lists."""
+"""List commands."""
 
 from itertools import chain
 from typing import Final

@@ -1,4 +1,4 @@
-"""EVAL, FCALL and what keeps scripts and functions. `rafter_kv.scripting` executes them."""
+"""EVAL, FCALL, SCRIPT and FUNCTION. `rafter_kv.scripting` executes them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands of sets."""
+"""Set commands."""
 
 from collections.abc import Iterator, Sequence
 from itertools import chain
@@ -80,7 +80,7 @@ def _take(keyspace: KeySpace, key: bytes, now_ms: int) -> SetValue | None:
 
 
 @command(b"SADD", -3, GROW_FAST, "1.0.0", "Adds members to a set.", _PER_MEMBER, division=COUNTED,
-         access=Access.WRITE)  # fmt: skip
+         access=Access.WRITE, traits=Trait.DEFERRABLE)  # fmt: skip
 def sadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SADD key member [member ...]."""
     members = _take(keyspace, arguments[1], now_ms)

@@ -29,11 +29,7 @@ from rafter_kv.data_commands.long_commands import (
     run_inline,
 )
 from rafter_kv.data_commands.member_scan import parse_cursor, scan_members
-from rafter_kv.data_commands.sorted_set_keys import (
-    range_reply,
-    read_sorted_set,
-    take_sorted_set,
-)
+from rafter_kv.data_commands.sorted_set_keys import range_reply, read_sorted_set, take_sorted_set
 from rafter_kv.resp.double_text import double_text
 from rafter_kv.results import (
     NO_ARRAY,
@@ -90,7 +86,7 @@ def _parse_score(text: bytes) -> float:
          _LOG_EACH,
          division=Division(step=2, find_first=_first_divisible,
                            check=lambda words: _parse_score(words[0])),
-         access=Access.WRITE)  # fmt: skip
+         access=Access.WRITE, traits=Trait.DEFERRABLE)  # fmt: skip
 def zadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]."""
     score = parse_double(arguments[2]) if len(arguments) == 4 else None

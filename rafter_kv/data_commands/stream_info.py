@@ -1,4 +1,4 @@
-"""XINFO: what there is to know of a stream, its consumer groups and their consumers."""
+"""XINFO: introspection of streams, consumer groups and consumers."""
 
 from collections.abc import Iterator
 from itertools import chain

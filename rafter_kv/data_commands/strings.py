@@ -1,4 +1,4 @@
-"""Operations on values as strings of bytes: SET with all its options, GET and its kin, ranges."""
+"""String commands: GET, SET and their variants, APPEND and substrings."""
 
 from typing import Final
 
@@ -28,10 +28,7 @@ from rafter_kv.data_commands.declare import (
     data_commands,
 )
 from rafter_kv.data_commands.long_commands import incremental
-from rafter_kv.data_commands.long_strings import (
-    text_between,
-    whole_text,
-)
+from rafter_kv.data_commands.long_strings import text_between, whole_text
 from rafter_kv.results import (
     NOT_AN_INTEGER,
     OFFSET_OUT_OF_RANGE,

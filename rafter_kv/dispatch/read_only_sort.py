@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from rafter_kv.data_commands.sort import has_valid_options
 from rafter_kv.data_commands.sorted_set_encoding import IS_COMPACT, converting
-from rafter_kv.data_commands.sorting import has_valid_options
 from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.slots import slot_of
 

@@ -10,8 +10,8 @@ from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.newer_payloads import RESTORING, permitted
 from rafter_kv.data_commands.scripts import LOW_MEMORY, RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.slot_scan import scan_now
+from rafter_kv.data_commands.sort import has_valid_options
 from rafter_kv.data_commands.sorted_set_encoding import IS_COMPACT, converting
-from rafter_kv.data_commands.sorting import has_valid_options
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.evaluation.overlay import Overlay
 from rafter_kv.evaluation.script_run import (

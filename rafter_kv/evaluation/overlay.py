@@ -21,7 +21,7 @@ from rafter_kv.algorithms.doubles import parse_double
 from rafter_kv.algorithms.patterns import parse_pattern
 from rafter_kv.command_spec import CommandSpec, Trait
 from rafter_kv.data_commands.keys import SCAN_COUNT_MAX, scan_options
-from rafter_kv.data_commands.relocation import parse_database
+from rafter_kv.data_commands.rename import parse_database
 from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.machine.effects import (
@@ -53,7 +53,7 @@ _BYTES_PER_STEP: Final = 512
 _PICKS_MAX: Final = 16
 _DEFERRED_MAX: Final = 256
 """Deferred writes of an overlay; they are freed in one step."""
-_ADDITIONS: Final = frozenset((b"HSET", b"SADD", b"ZADD"))
+_ADDITIONS: Final = names_with(Trait.DEFERRABLE)
 _REMOVALS: Final = names_with(Trait.NO_OP_IF_ZERO)
 """Writes that have changed nothing if they return 0 or nil. They are then not recorded."""
 _OMITTED_BYTES_MAX: Final = 256 << 10

@@ -15,7 +15,7 @@ from mypy_extensions import mypyc_attr
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.command_spec import CommandSpec
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.data_commands.relocation import parse_database
+from rafter_kv.data_commands.rename import parse_database
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import COMMAND_COST, size_of
 from rafter_kv.front_end.key_sampler import Sample

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_SHARD, VARIES
-from rafter_kv.data_commands.relocation import parse_database
+from rafter_kv.data_commands.rename import parse_database
 from rafter_kv.front_end.user import EVERYTHING
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError

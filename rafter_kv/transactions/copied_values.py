@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from rafter_kv.data_commands.dumping import EXACT_DUMP
+from rafter_kv.data_commands.dump import EXACT_DUMP
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import Base, Overlay
 from rafter_kv.front_end.transaction_lanes import TransactionLanes

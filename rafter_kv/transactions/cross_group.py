@@ -9,8 +9,8 @@ from typing import Any, Final
 from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data_commands.event_scope import EVENTS_LEVEL, as_one_command
 from rafter_kv.data_commands.slot_scan import Round, scan_now
+from rafter_kv.data_commands.sort import has_valid_options
 from rafter_kv.data_commands.sorted_set_encoding import converting
-from rafter_kv.data_commands.sorting import has_valid_options
 from rafter_kv.data_commands.stream_reading import DOLLAR_IN_GROUP, ReadRequest
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.splitter import (

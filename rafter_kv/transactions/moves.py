@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from rafter_kv.command_spec import Trait
-from rafter_kv.data_commands.dumping import EXACT_DUMP
+from rafter_kv.data_commands.dump import EXACT_DUMP
 from rafter_kv.data_commands.newer_payloads import permitted
 from rafter_kv.data_commands.table import names_with
 from rafter_kv.results import NO_ARRAY, NO_SUCH_KEY, OK, WRONG_TYPE, Result

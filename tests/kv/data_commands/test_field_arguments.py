@@ -1,6 +1,6 @@
 import pytest
 
-from rafter_kv.data_commands.field_arguments import parse_fields
+from rafter_kv.data_commands.field_expiry import parse_fields
 from rafter_kv.results import CommandError
 from rafter_kv.values.expiring_hash import DEADLINE_MAX
 

@@ -1,5 +1,5 @@
 from rafter_kv.data_commands.hashes import hset
-from rafter_kv.data_commands.relocation import copy
+from rafter_kv.data_commands.rename import copy
 from rafter_kv.state import watched_keys
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.watched_keys import WatchedKeys

@@ -1,7 +1,6 @@
-"""BLPOP and its like: commands that wait for keys.
+"""The blocking list and sorted set commands, such as BLPOP.
 
-Here is what they do when it is their turn, which never waits: `rafter_kv.dispatch.blocking`
-lets them come again as long as the answer is `[NO_ARRAY]`.
+These handlers never block: `rafter_kv.dispatch.blocking` retries while they return `[NO_ARRAY]`.
 """
 
 from collections.abc import Sequence
@@ -24,8 +23,6 @@ from rafter_kv.resp.double_text import double_text
 from rafter_kv.results import NO_ARRAY, Arguments, CommandError, Result
 from rafter_kv.state.keyspace import KeySpace
 
-POPS: Final = frozenset(b"BLMPOP BLPOP BRPOP BZMPOP BZPOPMAX BZPOPMIN LMPOP ZMPOP".split())
-"""Commands that work on the first of their keys that exists."""
 _SECONDS_MAX: Final = (1 << 63) // 1000
 _LONGEST_SECONDS: Final = 10 * 365 * 86_400.0
 """An event loop counts no longer; nobody will see the difference."""

@@ -1,4 +1,4 @@
-"""Commands that take values to other keys and databases: RENAME, COPY, MOVE, SWAPDB."""
+"""RENAME, COPY, MOVE and SWAPDB."""
 
 from typing import Final
 

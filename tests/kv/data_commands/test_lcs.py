@@ -2,7 +2,7 @@
 
 from hypothesis import HealthCheck, given, settings
 
-from rafter_kv.data_commands.subsequences import lcs
+from rafter_kv.data_commands.lcs import lcs
 from rafter_kv.results import is_error
 from rafter_kv.state.keyspace import KeySpace
 from tests.differential.subsequences import OPTIONS, TEXT

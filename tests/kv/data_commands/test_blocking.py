@@ -6,7 +6,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from rafter_kv.data_commands.waiting import parse_timeout
+from rafter_kv.data_commands.blocking import parse_timeout
 from rafter_kv.results import NO_ARRAY, CommandError
 from tests.kv.differential import Pair, running_pair
 from tests.kv.redis_comparison import MISSING, MISSING_REASON

@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from rafter_kv.data_commands.arguments import INTEGER_MAX
-from rafter_kv.data_commands.dumping import dump_
+from rafter_kv.data_commands.dump import dump_
 from rafter_kv.rdb.payload import dump
 from rafter_kv.results import LongCommand
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace

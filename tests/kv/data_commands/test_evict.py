@@ -1,4 +1,4 @@
-from rafter_kv.data_commands.evicting import EVICT
+from rafter_kv.data_commands.evict import EVICT
 from rafter_kv.machine.steps import keys_of
 from rafter_kv.server_commands.table import COMMANDS
 from tests.kv.migration.kit import Group, Move

@@ -1,4 +1,4 @@
-"""RAFTER.EVICT: the deletions by which a leader makes room. Clients cannot send it."""
+"""RAFTER.EVICT, which a leader logs to free memory. Clients cannot send it."""
 
 from typing import Final
 
