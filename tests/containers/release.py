@@ -7,7 +7,7 @@ import signal
 from pathlib import Path
 from typing import Any
 
-import yaml  # type: ignore[import-untyped, unused-ignore]
+import yaml
 
 from tests.cluster.kit import wait_for
 from tests.containers.runtime import Container, Network, Spec, run
