@@ -53,7 +53,8 @@ def get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _set_access(arguments: Arguments) -> Access:
-    reads = any(word.upper() in (b"GET", *VALUE_CONDITIONS) for word in arguments[3:])
+    options = [word.upper() for word in arguments[3:]]
+    reads = b"GET" in options or any(word in VALUE_CONDITIONS for word in options)
     return Access.READ_WRITE if reads else Access.WRITE
 
 
