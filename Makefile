@@ -283,9 +283,10 @@ diff-redis: export PYTHONDONTWRITEBYTECODE :=
 diff-redis: $(STAMP) tools ## Compare replies and events with redis-server for COMMANDS=200000 random commands
 	$(BIN)/python -m tests.differential --commands $(COMMANDS) $(ARGS)
 
-docs: $(STAMP) ## Regenerate the command, configuration and CLI references
+docs: $(STAMP) ## Regenerate the command, configuration, CLI and metrics references
 	$(BIN)/python -m tests.kv.commands_page
 	$(BIN)/python -m tests.reference_pages
+	$(BIN)/python -m tests.daemon.supervisor.metrics_page
 
 commands: docs
 
