@@ -12,12 +12,6 @@ from rafter_kv.state.transactions import Hold
 class KeyedMachine(ServedMachine):
     """A state machine with keys, which clients may lock or wait for."""
 
-    has_long_results: bool = False
-    """Whether a `LongResult` is among the results since this was last set to False.
-
-    Until they are made, no further entry may be applied.
-    """
-
     @property
     def holds(self) -> Mapping[int, Hold]:
         """The parts of undecided transactions over several groups, whose keys are held.

@@ -66,6 +66,8 @@ class MachineState(KeyedMachine):
         """Those of the event loop, which tell when the time of a turn is over."""
         self.run_read_only: Callable[[int, Arguments, int], Result] | None = None
         """Evaluates a RUN that is a read, given its database and the time; set by the server."""
+        self.has_long_results = False
+        """Whether long results were made since this was reset. No entry is applied meanwhile."""
         self._sessions = Sessions()
         self._transactions = Transactions()
         self._stamp_ms = 0
