@@ -25,9 +25,6 @@ class Encoded(bytes):
     __slots__ = ()
 
 
-encoded = Encoded
-
-
 class RefusedCommand(list[bytes]):
     """A well-formed request that is not to be executed; its one element matches no command.
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.front_end.front_end import ALL_COMMANDS
 from rafter_kv.front_end.reply_slot import SilentSlot
-from rafter_kv.resp.marked_values import encoded
+from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands
 
@@ -30,7 +30,7 @@ def _reply(connection: ClientConnection, command: list[bytes]) -> Result:
     else:
         return SYNTAX_ERROR
     connection.pause_commands()
-    return encoded(b"")
+    return Encoded(b"")
 
 
 def hear_again(connection: ClientConnection) -> None:

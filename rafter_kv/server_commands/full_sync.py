@@ -16,7 +16,7 @@ from contextlib import asynccontextmanager, closing
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.resp.marked_values import encoded
+from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.results import OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server_commands.dialogues import (
     POLL_SECONDS,
@@ -81,7 +81,7 @@ async def _export(connection: ClientConnection) -> Result:
         mark = b""  # without it, the client knows that the file is incomplete
     if is_connected(connection):
         connection.close_after_replies()
-    return encoded(mark)
+    return Encoded(mark)
 
 
 async def _drain(connection: ClientConnection) -> None:

@@ -12,7 +12,7 @@ from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.declare import EACH, ONE
 from rafter_kv.front_end.message_hub import CHANNEL, CHANNEL_KINDS, PATTERN, SHARD_CHANNEL
 from rafter_kv.front_end.reply_slot import SilentSlot
-from rafter_kv.resp.marked_values import encoded
+from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.push_encoding import encode_push
 from rafter_kv.results import unfit_subcommand
 from rafter_kv.server_commands.local_command import server_commands
@@ -88,7 +88,7 @@ def _as_reply(connection: ClientConnection, confirmations: bytes) -> Result:
         connection.hold_pushes()
         connection.push(confirmations)
         connection.pause_commands()  # later replies must not overtake the push
-    return encoded(confirmations)
+    return Encoded(confirmations)
 
 
 def _confirm(
