@@ -103,7 +103,7 @@ def print_summary(
     settings: Settings, name: str, keys: int, moment_ms: int, size_bytes: int, seconds: float
 ) -> None:
     """Report a written file; on standard error if the file went to standard output."""
-    text = f"{keys:,} keys as of {moment_text(moment_ms)} in {size_bytes:,} bytes, {seconds:.1f} s"
+    text = f"{keys:,} keys of {moment_text(moment_ms)} in {size_bytes:,} bytes, {seconds:.1f} s"
     if name == "-":
         complain(text)
     else:
@@ -190,9 +190,9 @@ def verify(settings: Settings, name: str) -> None:
     types = ", ".join(f"{kind}: {keys:,}" for kind, keys in sorted(counts.by_type.items()))
     settings.output().fields(
         record,
-        plain=f"valid: {counts.keys:,} keys as of {moment_text(header.moment_ms)}"
+        plain=f"sound: {counts.keys:,} keys of {moment_text(header.moment_ms)}"
         + (f" ({databases}; {types})" if counts.keys else "")
-        + f", {len(counts.scripts):,} scripts, {len(counts.libraries):,} function libraries",
+        + f", {len(counts.scripts):,} scripts, {len(counts.libraries):,} libraries of functions",
     )
 
 

@@ -238,7 +238,7 @@ class _Restoring:
             "failed": outcome.failed,
             "seconds": round(seconds, 3),
         }
-        plain = f"{outcome.imported:,} keys as of {moment} restored in {seconds:.1f} s"
+        plain = f"{outcome.imported:,} keys of {moment} restored in {seconds:.1f} s"
         settings.output().fields(record, plain=plain)
         if outcome.existing:
             complain(f"{outcome.existing:,} existing keys were kept")

@@ -47,15 +47,15 @@ def test_backups_go_into_s3_and_come_back_by_hand_and_each_night(
         take, verify, restore = of_here(example("backup", "export")).splitlines()[-3:]
         exported = of_here(example("backup", "export")).partition("rafter-cli")[0]
         taken = run_shell(f"{exported}\n{take}\n{verify}", tmp_path)
-        assert "\nvalid: 1 keys as of " in taken
+        assert "\nsound: 1 keys of " in taken
         client.flushall()
-        assert run_shell(f"{exported}\n{restore}", tmp_path).startswith("1 keys as of ")
+        assert run_shell(f"{exported}\n{restore}", tmp_path).startswith("1 keys of ")
         assert client.get("key") == b"value"
 
         cli(cluster, "archive", "--once", "s3://backups/archive")
         client.flushall()
         restored = cli(cluster, "restore", "s3://backups/archive")
-        assert restored.stdout.startswith(b"1 keys as of "), restored.stderr
+        assert restored.stdout.startswith(b"1 keys of "), restored.stderr
         assert client.get("key") == b"value"
 
         unit = UNIT.read_text(encoding="utf-8")
@@ -63,5 +63,5 @@ def test_backups_go_into_s3_and_come_back_by_hand_and_each_night(
         nightly = settings_of(unit) + settings_of(of_here(example("backup", "[Service]")))
         monkeypatch.delenv("AWS_ENDPOINT_URL")
         here = f"export RAFTERCLI_ENDPOINTS={cluster.endpoints}"
-        assert run_shell(f"{nightly}{here}\n{command}", tmp_path).startswith("1 keys as of ")
+        assert run_shell(f"{nightly}{here}\n{command}", tmp_path).startswith("1 keys of ")
         client.close()

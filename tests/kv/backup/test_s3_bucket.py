@@ -183,7 +183,7 @@ def test_backups_are_taken_kept_verified_and_read_back(server: ClusterServer, po
         newest = "rafter-20231114T221320Z.backup"
         assert [found.name for found in store.names()] == ["mine", names[1], newest]
     verified = cli(server, "backup", "verify", f"{FOLDER}/{newest}", port=port)
-    assert verified.stdout.startswith(b"valid: 24 keys as of 2023-11-14 22:13:20 UTC (db0: 12, ")
+    assert verified.stdout.startswith(b"sound: 24 keys of 2023-11-14 22:13:20 UTC (db0: 12, ")
 
 
 @pytest.mark.parametrize(

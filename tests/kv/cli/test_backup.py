@@ -35,12 +35,12 @@ def test_a_backup_is_taken_verified_and_replaced(server: ClusterServer, tmp_path
     path.write_bytes(b"an older one")
     done = run(server, "backup", str(path))
     assert done.returncode == 0, done.stderr
-    assert done.stdout.startswith(b"24 keys as of 2023-11-14 22:13:20 UTC in ")
+    assert done.stdout.startswith(b"24 keys of 2023-11-14 22:13:20 UTC in ")
     assert os.listdir(tmp_path) == ["backup"]
     assert path.stat().st_mode & 0o777 == 0o600
     piped = run(server, "backup", "-")
     assert piped.stdout == path.read_bytes()
-    assert piped.stderr.startswith(b"24 keys as of ")
+    assert piped.stderr.startswith(b"24 keys of ")
     verified = run("127.0.0.1:1", "backup", "verify", str(path), "-o", "json")
     assert json.loads(verified.stdout) == {
         "moment_ms": 1_700_000_000_123,
@@ -53,7 +53,7 @@ def test_a_backup_is_taken_verified_and_replaced(server: ClusterServer, tmp_path
         "libraries": 1,
     }
     from_pipe = run("127.0.0.1:1", "backup", "verify", "-", stdin=piped.stdout)
-    assert from_pipe.stdout.startswith(b"valid: 24 keys as of 2023-11-14 22:13:20 UTC (db0: 12, ")
+    assert from_pipe.stdout.startswith(b"sound: 24 keys of 2023-11-14 22:13:20 UTC (db0: 12, ")
 
 
 def test_a_backup_that_fails_leaves_what_was_there(server: ClusterServer, tmp_path: Path) -> None:

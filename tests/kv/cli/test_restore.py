@@ -50,7 +50,7 @@ def file(tmp_path: Path) -> Path:
 def test_an_empty_cluster_gets_all_that_has_not_expired(server: RespServer, file: Path) -> None:
     done = run(server, "restore", str(file))
     assert done.returncode == 0, done.stderr
-    assert done.stdout.startswith(b"2 keys as of 2023-11-14 22:13:20 UTC restored in ")
+    assert done.stdout.startswith(b"2 keys of 2023-11-14 22:13:20 UTC restored in ")
     assert done.stderr == b"1 keys have expired since the backup\n"
     assert server.values == {b"a": b"1", b"b": b"3"}
     assert server.names().count(b"SCRIPT") == 1, "the groups keep the same"
