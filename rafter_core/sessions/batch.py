@@ -76,7 +76,7 @@ class Batch:
 
     `session` and `sequence` identify it (see `rafter_core.sessions.session`). `write_positions`
     says which of `commands` are writes, None that all are; `blob` is the msgpack of the writes
-    alone, in pieces if it was packed here and has long arguments. A batch is never changed.
+    alone, in chunks if it was packed here and has long arguments. A batch is never changed.
     """
 
     __slots__ = (
@@ -160,7 +160,7 @@ class Batch:
 
 
 def batch_in_slices(item: object, rules: CommandRules) -> Generator[int, None, Batch]:
-    """Do as `Batch.from_wire`, in slices."""
+    """Do as `Batch.from_wire`, incrementally."""
     group, session, sequence, acknowledged_below, blob, positions, reads_blob = _fields(item)
     commands = yield from _checked(blob, True, rules)
     if positions is not None:
@@ -228,7 +228,7 @@ def unpack_commands(blob: object) -> list[tuple[bytes, ...]]:
 
 
 def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
-    """Do as `unpack_commands` in slices, also for a blob in pieces."""
+    """Do as `unpack_commands` incrementally, also for a blob in chunks."""
     if not isinstance(blob, (bytes, LongBytes)):
         raise BatchError("a blob is bytes")
     try:
@@ -254,7 +254,7 @@ def pack_payload(stamp_ms: int, batches: Sequence[Batch]) -> bytes:
 
 
 def pack_piece(stamp_ms: int, offset: int, piece: bytes) -> bytes:
-    """Make the payload of an entry with a piece of a blob."""
+    """Make the payload of an entry with a chunk of a blob."""
     return _encode([stamp_ms, [None, None, offset, piece]])
 
 
@@ -269,14 +269,14 @@ def with_expiry(payload: bytes, expiry_ms: int) -> bytes:
 
 
 def is_in_pieces(items: list[Any]) -> bool:
-    """Tell whether the items of a payload are those of a piece, or of the batch behind pieces."""
+    """Return whether the items of a payload are those of a chunk, or of the batch behind chunks."""
     return len(items) == 4 and (items[0] is None or items[3] is None)
 
 
 def gather_pieces(pieces: list[bytes], items: list[Any]) -> list[Any]:
     """Take the items of an entry while there are `pieces`; return the fields of its batches.
 
-    A piece is added to the list; any other entry empties it. Raises PayloadError.
+    A chunk is added to the list; any other entry empties it. Raises PayloadError.
     """
     if not is_in_pieces(items):
         pieces.clear()

@@ -11,11 +11,11 @@ class ServedMachine:
 
     @property
     def stamp_ms(self) -> int:
-        """The log's time: the latest stamp of an applied entry. It never goes back."""
+        """The log's time: the latest timestamp of an applied entry. It never goes back."""
         raise NotImplementedError
 
     def forgets(self, session: int, now_ms: int) -> bool:
-        """Tell whether a session was forgotten lately, or is before a batch with this stamp runs.
+        """Return whether a session was forgotten lately, or will be by this timestamp.
 
         Its first batch must not be proposed again: it would run as that of a new session.
         """
@@ -26,7 +26,7 @@ class ServedMachine:
         raise NotImplementedError
 
     def takes_pieces(self) -> bool:
-        """Tell whether all replicas can apply a batch that comes in pieces."""
+        """Return whether all replicas can apply a batch that comes in chunks."""
         return False
 
 

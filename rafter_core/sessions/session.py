@@ -94,7 +94,7 @@ class Session:
 
     @property
     def is_full(self) -> bool:
-        """Tell whether no more results may be kept until some are acknowledged."""
+        """Return whether no more results may be kept until some are acknowledged."""
         return len(self.results) >= UNACKNOWLEDGED_MAX or self.result_bytes > RESULT_BYTES_MAX
 
     def record(self, sequence: int, results: list[Any]) -> None:
@@ -196,7 +196,7 @@ class Sessions:
         return 0 if session is None else session.last_sequence
 
     def has_room(self, identity: int, acknowledged_below: int, now_ms: int) -> bool:
-        """Tell whether the sequence alone decides if a session's next batches run at this time.
+        """Return whether the sequence alone decides if a session's next batches run at this time.
 
         That holds for up to 512 batches with some megabytes of results: no limit is near.
         """
@@ -231,7 +231,7 @@ class Sessions:
         return EVICTIONS_PER_UPDATE_MAX
 
     def forgets(self, identity: int, now_ms: int) -> bool:
-        """Tell whether a session was forgotten lately, or is by an entry of this time."""
+        """Return whether a session was forgotten lately, or is by an entry of this time."""
         session = self._sessions.get(identity)
         if session is None:
             return identity in self._forgotten

@@ -1,6 +1,6 @@
 """Circles and boxes on the Earth: what is in them, and which cells of the map to look through.
 
-The Earth is a sphere here, as in Redis, and the formulas are Redis's too: so the same places are
+The Earth is a sphere here, as in Redis, and the formulas are Redis's too: so the same points are
 found, in the same order.
 """
 
@@ -39,14 +39,14 @@ _AROUND: Final = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-
 
 
 def distance(one: Place, other: Place, functions: Trigonometry) -> float:
-    """Return the distance between two places in metres."""
+    """Return the distance between two points in metres."""
     across = _sin(functions, (other.longitude * _DEGREE - one.longitude * _DEGREE) / 2)
     if not across:
         return _distance_north(one, other)
     low, high = one.latitude * _DEGREE, other.latitude * _DEGREE
     along = _sin(functions, (high - low) / 2)
     chord = along * along + _cos(functions, low) * _cos(functions, high) * across * across
-    # Rounding can make it more than 1 for opposite places.
+    # Rounding can make it more than 1 for opposite points.
     return 2.0 * EARTH_RADIUS * functions.asin(math.sqrt(min(chord, 1.0)))
 
 
@@ -64,7 +64,7 @@ def _distance_north(one: Place, other: Place) -> float:
 
 
 class Shape:
-    """A part of the Earth around a place. Lengths are in metres.
+    """A part of the Earth around a point. Lengths are in metres.
 
     What is in it follows from the `functions` alone, and so does how far away that is, unless
     `is_rough` is set.
@@ -79,7 +79,7 @@ class Shape:
         """Whether it is enough to tell what is inside: quicker, if the functions are not."""
 
     def distance_up_to(self, one: Place, other: Place, limit: float) -> float:
-        """Return the distance between two places, or nearly that if it is over the limit.
+        """Return the distance between two points, or nearly that if it is over the limit.
 
         Nearly, too, if it is clearly below the limit and the shape is rough.
         """
@@ -102,11 +102,11 @@ class Shape:
 
     @property
     def reach(self) -> float:
-        """The distance to the farthest place that is in it."""
+        """The distance to the farthest point that is in it."""
         raise NotImplementedError
 
     def distance_inside(self, place: Place) -> float | None:
-        """Return how far a place is from the centre, None if it is not in the shape."""
+        """Return how far a point is from the centre, None if it is not in the shape."""
         raise NotImplementedError
 
     def cells(self) -> Iterator[Cell]:
@@ -174,7 +174,7 @@ def _degrees_beyond(length: float) -> float:
 
 
 def _is_covered(bounds: Box, own: Cell) -> bool:
-    """Tell whether a cell and its neighbours reach as far as the bounds do."""
+    """Return whether a cell and its neighbours reach as far as the bounds do."""
     return (
         own.neighbor(0, 1).box().high.latitude >= bounds.high.latitude
         and own.neighbor(0, -1).box().low.latitude <= bounds.low.latitude
@@ -184,7 +184,7 @@ def _is_covered(bounds: Box, own: Cell) -> bool:
 
 
 def _is_needless(bounds: Box, box: Box, east: int, north: int) -> bool:
-    """Tell whether the bounds end before the neighbour of a box in some direction."""
+    """Return whether the bounds end before the neighbour of a box in some direction."""
     return (
         (north < 0 and box.low.latitude < bounds.low.latitude)
         or (north > 0 and box.high.latitude > bounds.high.latitude)
@@ -194,7 +194,7 @@ def _is_needless(bounds: Box, box: Box, east: int, north: int) -> bool:
 
 
 class Circle(Shape):
-    """All places up to some distance away."""
+    """All points up to some distance away."""
 
     __slots__ = ("_radius",)
 

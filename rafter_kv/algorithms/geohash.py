@@ -1,6 +1,6 @@
-"""Places on the Earth as numbers of 52 bits: Redis's form of a geohash.
+"""Points on the Earth as numbers of 52 bits: Redis's form of a geohash.
 
-Latitude and longitude are divided into 2**26 steps each, and their bits interleaved. So places that
+Latitude and longitude are divided into 2**26 steps each, and their bits interleaved. So points that
 are near each other often have scores that are, and a square of the map is a range of scores.
 """
 
@@ -90,7 +90,7 @@ def scores_within(cell: Cell, low: Cell, high: Cell) -> tuple[int, int]:
 
 
 def cell_at(place: Place, steps: int, latitude_max: float = LATITUDE_MAX) -> Cell:
-    """Return the cell with a place, which must be on the map."""
+    """Return the cell with a point, which must be on the map."""
     size = float(1 << steps)
     return Cell(
         int((place.longitude + LONGITUDE_MAX) / (2 * LONGITUDE_MAX) * size),
@@ -100,12 +100,12 @@ def cell_at(place: Place, steps: int, latitude_max: float = LATITUDE_MAX) -> Cel
 
 
 def score_of(place: Place) -> float:
-    """Return the score of a place in a sorted set."""
+    """Return the score of a point in a sorted set."""
     return float(cell_at(place, STEPS_MAX).scores()[0])
 
 
 def place_of(score: float) -> Place:
-    """Return the middle of what a score stands for. Any score is some place."""
+    """Return the middle of what a score stands for. Any score is some point."""
     bits = _bits(score)
     if bits >> 63:
         bits -= 1 << 64  # the same bits in a signed integer
@@ -125,7 +125,7 @@ def _even_bits(bits: i64) -> i64:
 
 
 def geohash_text(place: Place) -> bytes:
-    """Return a place as other programs write it: 11 digits, of a map with all latitudes."""
+    """Return a point as other programs write it: 11 digits, of a map with all latitudes."""
     bits = cell_at(place, STEPS_MAX, 90.0).scores()[0]
     digits = bytes(_ALPHABET[bits >> 47 - 5 * at & 31] for at in range(_TEXT_DIGITS))
     return digits + _ALPHABET[:1]  # 52 bits fill ten digits and a part of the last

@@ -61,7 +61,7 @@ def _divide(numbers: list[float], part: list[int]) -> Generator[int, None, tuple
 
 
 def _pivot(values: list[float]) -> int:
-    """Return the place of the pivot: the middle, the median of three, or of three medians."""
+    """Return the position of the pivot: the middle, the median of three, or of three medians."""
     first, middle, last = 0, len(values) // 2, len(values) - 1
     if len(values) == 7:
         return middle

@@ -36,14 +36,14 @@ _BYTES_PER_SLICE: Final = 1024
 
 
 def compile_pattern(pattern: bytes) -> Matcher:
-    """Return the function that tells whether a whole key matches `pattern`. Never fails."""
+    """Return the function that returns whether a whole key matches `pattern`. Never fails."""
     if pattern == b"*":
         return lambda _: True
     return finish(parse_pattern(pattern)).matches
 
 
 def parse_pattern(pattern: bytes) -> Generator[int, None, Pattern]:
-    """Compile a pattern in slices: one token per byte of the key, and one per run of stars."""
+    """Compile a pattern incrementally: one token per byte of the key, and one per run of stars."""
     tokens: list[bytes] = []
     kinds, text = bytearray(), bytearray()
     sets: dict[bytes, bytes] = {}
@@ -89,7 +89,7 @@ class Pattern:
         self._prefix = text[:-1] if is_prefix else None
 
     def matches(self, key: bytes) -> bool:
-        """Tell whether a whole key matches, however long that takes."""
+        """Return whether a whole key matches, however long that takes."""
         if self._prefix is not None:
             return key.startswith(self._prefix)
         if self._whole is not None:
@@ -99,7 +99,7 @@ class Pattern:
         return finish(self._search(key))
 
     def select(self, keys: list[bytes]) -> Generator[int, None, list[bytes]]:
-        """Return the keys that match, in slices whatever their number and length."""
+        """Return the keys that match, incrementally whatever their number and length."""
         if self._prefix == b"":
             return keys
         found: list[bytes] = []
@@ -121,7 +121,7 @@ class Pattern:
         return found
 
     def _search(self, key: bytes) -> Generator[int, None, bool]:
-        """Match a key that is not empty: each run keeps the first place where it fits."""
+        """Match a key that is not empty: each run keeps the first position where it fits."""
         count, star = len(self._tokens), self._kinds.find(_IS_STAR)
         yield 1 + (count + len(key)) // _COMPARISONS_PER_STEP
         if star < 0:
@@ -144,7 +144,7 @@ class Pattern:
             yield 1
 
     def _fits(self, first: int, end: int, key: bytes, start: int) -> Generator[int, None, bool]:
-        """Tell whether the tokens from `first` to before `end` match at `start`."""
+        """Return whether the tokens from `first` to before `end` match at `start`."""
         if start + end - first > len(key):
             return False
         for at in range(first, end):
@@ -184,7 +184,7 @@ class Pattern:
 
 
 def _backtrack(tokens: list[bytes], key: bytes) -> bool:
-    """Match by the last star: each earlier one keeps the first place that worked."""
+    """Match by the last star: each earlier one keeps the first position that worked."""
     at, position, star, retry = 0, 0, -1, 0
     while position < len(key):
         if at < len(tokens) and tokens[at] is _STAR:

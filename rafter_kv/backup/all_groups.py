@@ -1,4 +1,4 @@
-"""Have all groups of a cluster do something at one moment, for backups and archives."""
+"""Have all groups of a cluster do something at one point in time, for backups and archives."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from rafter_kv.command_line.output import cell_text
 def execute_together(client: Client, commands: Sequence[Sequence[bytes | str]]) -> object:
     """Execute commands in a transaction, and return the reply of EXEC.
 
-    Raises RafterError: Unavailable also if too many other transactions are under way.
+    Raises RafterError: Unavailable also if too many other transactions are in flight.
     """
     *queued, reply = client.call_many([[b"MULTI"], *commands, [b"EXEC"]])
     for refusal in (*queued, reply):

@@ -1,4 +1,4 @@
-"""Which moments of an archive can be restored, and what is damaged."""
+"""Which restore points of an archive can be restored, and what is damaged."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from rafter_kv.backup.timestamps import exact_text
 
 
 class Stretch(NamedTuple):
-    """Moments one behind the other that can all be restored, or all not."""
+    """Restore points one behind the other that can all be restored, or all not."""
 
     first_ms: int
     last_ms: int
@@ -61,7 +61,7 @@ def spans_text(spans: list[tuple[int, int]]) -> str:
 
 
 def open_moment(folder: ArchiveFolder, to_ms: int | None) -> ArchivedMoment:
-    """Return the newest moment, or the last one that is not after `to_ms`.
+    """Return the newest restore point, or the last one that is not after `to_ms`.
 
     Damage in the newest copies before it makes older ones serve. Raises BackupError and OSError.
     """
@@ -96,7 +96,7 @@ class ArchiveCheck:
         self._intact: dict[str, int] = {}
 
     def stretches(self) -> Iterator[Stretch]:
-        """Yield the moments in their order. `damages` has what was found so far. Raises OSError."""
+        """Yield the restore points in order, and collect `damages`. Raises OSError."""
         stretch: Stretch | None = None
         for moment_ms, is_lost in self._moments():
             if stretch is None or stretch.is_lost != is_lost:
@@ -112,7 +112,7 @@ class ArchiveCheck:
             yield stretch
 
     def _moments(self) -> Iterator[tuple[int, bool]]:
-        """Yield each moment, and whether it is lost."""
+        """Yield each restore point, and whether it is lost."""
         folder = self._folder
         # Where the logs are that can be followed on, from older copies and from the newest.
         ends: list[_Ends] = []
@@ -139,7 +139,7 @@ class ArchiveCheck:
             yield moment_ms, not is_intact
 
     def _read_piece(self, name: str) -> tuple[ArchiveReader[PieceHeader], dict[int, Position]]:
-        """Read a piece to its end and note its flushes; return where each log begins in it."""
+        """Read a log chunk to its end and note its flushes; return where each log begins in it."""
         since, stamps = {}, {}
         with self._folder.store.read(name) as file:
             reader = ArchiveReader(file, PieceHeader)
@@ -176,7 +176,7 @@ class ArchiveCheck:
 
 
 def _followed(end: _Ends, piece: ArchiveReader[PieceHeader], since: dict[int, Position]) -> _Ends:
-    """Return where the logs are after a piece, without those in which it leaves a gap."""
+    """Return where the logs are after a log chunk, without those in which it leaves a gap."""
     positions = {}
     for group, found in end.positions.items():
         if group not in since:

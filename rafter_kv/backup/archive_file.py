@@ -1,10 +1,11 @@
-"""The files of an archive: full copies of groups, and pieces of their logs.
+"""The files of an archive: full copies of groups, and chunks of their logs.
 
 See docs/internals/backup-formats.md.
 
 Both are blocks as in a backup (`rafter_kv.backup.blocks`). A copy is the snapshot of one group. A
-piece has, for each group that owns slots at its restore point, the entries after those of the
-previous piece, up to a mark. One transaction writes the marks, so they are a consistent cut.
+log chunk has, for each group that owns slots at its restore point, the entries after those of the
+previous log chunk, up to a barrier. One transaction writes the barriers, so they are a consistent
+cut.
 """
 
 from __future__ import annotations
@@ -48,31 +49,31 @@ class CopyHeader(msgspec.Struct, frozen=True, tag="copy"):
 
 
 class PieceHeader(msgspec.Struct, frozen=True, tag="piece"):
-    """What a piece is."""
+    """What a log chunk is."""
 
     moment_ms: int
-    """Unix time of the moment that it leads to."""
+    """Unix time of the restore point that it leads to."""
     history: str
     nodes: list[str]
     mark: bytes
-    """The name of the mark in the logs."""
+    """The name of the barrier in the logs."""
     groups: int
     version: str
     format: int = FORMAT
     users_digest: bytes = b""
-    """Identifies the users of the moment; empty if they are not archived."""
+    """Identifies the users of the restore point; empty if they are not archived."""
     users: list[bytes] | None = None
-    """See `backup_users`. Only in the first piece after full copies, and after a change."""
+    """See `backup_users`. Only in the first log chunk after full copies, and after a change."""
 
 
 class GroupEnd(msgspec.Struct, frozen=True):
-    """Where the entries of a group end, with the mark."""
+    """Where the entries of a group end, with the barrier."""
 
     position: Position
     ahead_ms: int
-    """By how much the group's time is ahead of the time of day there."""
+    """By how much the group's time is ahead of the wall-clock time there."""
     has_more: bool = False
-    """Whether something may follow the mark in its entry."""
+    """Whether something may follow the barrier in its entry."""
 
 
 Header = TypeVar("Header", CopyHeader, PieceHeader)
@@ -126,7 +127,7 @@ class Section(NamedTuple):
 
 
 class ArchiveReader(Generic[Header]):
-    """Reads one file of an archive, once. Raises BackupError wherever it is not sound."""
+    """Reads one file of an archive, once. Raises BackupError wherever it is not valid."""
 
     def __init__(self, file: BinaryIO, kind: type[Header]) -> None:
         self._blocks = BlockReader(file, MAGIC)

@@ -1,10 +1,11 @@
 """What an archive has, by the names of its files.
 
-`rafter-20261220T143000.123Z.log` is the piece that leads to that moment. The full copy of group 12
-that began then is `rafter-20261220T143000.123Z-12.copy`. Each moment is later than all before, also
-when clocks are set, and a piece is written only when the copies before it are there of all its
-groups. So a moment is restored from the newest copies before it, and from the pieces between. The
-copy of a group that receives its first slots is added to the newest copies, under their time.
+`rafter-20261220T143000.123Z.log` is the log chunk that leads to that restore point. The full copy
+of group 12 that began then is `rafter-20261220T143000.123Z-12.copy`. Each restore point is later
+than all before, also when clocks are set, and a log chunk is written only when the copies before it
+are there of all its groups. So a restore point is restored from the newest copies before it, and
+from the log chunks between. The copy of a group that receives its first slots is added to the
+newest copies, under their time.
 """
 
 from __future__ import annotations
@@ -32,9 +33,9 @@ class ArchiveFolder:
     def __init__(self, store: FileStore) -> None:
         self.store = store
         self.copies: dict[int, dict[int, str]] = {}
-        """By the moment at which they began, in order: by group the name of its copy."""
+        """By the time at which they began, in order: by group the name of its copy."""
         self.pieces: dict[int, str] = {}
-        """By moment, in order."""
+        """By restore point, in order."""
         self._identities: dict[int, set[str]] = {}
         for file in store.names(PREFIX):
             match = _NAME.fullmatch(file.name)
@@ -48,7 +49,7 @@ class ArchiveFolder:
 
     @property
     def last_ms(self) -> int:
-        """The latest moment that a file has in its name, 0 without any."""
+        """The latest restore point that a file has in its name, 0 without any."""
         return max(next(reversed(self.copies), 0), next(reversed(self.pieces), 0))
 
     @property
@@ -58,15 +59,15 @@ class ArchiveFolder:
 
     @property
     def newest_piece_ms(self) -> int:
-        """The newest moment that can be restored, 0 without any."""
+        """The newest restore point that can be restored, 0 without any."""
         return next(reversed(self.pieces), 0)
 
     def copies_before(self, moment_ms: int) -> list[int]:
-        """Return the moments of the copies from which one can be restored, newest first."""
+        """Return the restore points of the copies from which one can be restored, newest first."""
         return [each for each in reversed(self.copies) if each < moment_ms]
 
     def pieces_between(self, copies_ms: int, moment_ms: int) -> list[str]:
-        """Return the pieces that lead from copies to a moment, in order."""
+        """Return the log chunks that lead from copies to a restore point, in order."""
         return [name for each, name in self.pieces.items() if copies_ms < each <= moment_ms]
 
     def points(self) -> dict[int, list[int]]:
@@ -105,7 +106,7 @@ class ArchiveFolder:
         return self._identities.get(copies_ms, set())
 
     def remove(self, copies_ms: int) -> None:
-        """Remove a full copy and its pieces, newest first, so that the rest stays restorable."""
+        """Remove a full copy and its log chunks, newest first, so the rest stays restorable."""
         for point_ms in reversed(self.points()[copies_ms]):
             with suppress(FileNotFoundError):  # somebody else has removed it
                 self.store.remove(self.pieces[point_ms])
@@ -123,7 +124,7 @@ def is_archive_name(name: str) -> bool:
 
 
 def piece_name(moment_ms: int) -> str:
-    """Return the name of the piece that leads to a moment."""
+    """Return the name of the log chunk that leads to a restore point."""
     return f"{PREFIX}{_text_of(moment_ms)}.log"
 
 
@@ -138,7 +139,7 @@ def _text_of(moment_ms: int) -> str:
 
 
 def _moment_of(text: str) -> int | None:
-    """Return the moment in a name, None if there is no such day."""
+    """Return the restore point in a name, None if there is no such day."""
     try:
         return (datetime.fromisoformat(text) - _EPOCH) // timedelta(milliseconds=1)
     except ValueError:

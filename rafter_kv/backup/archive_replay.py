@@ -1,8 +1,8 @@
-"""An archive brought to one of its moments: images of all groups, as a backup of it would have.
+"""Replays an archive to a restore point, which gives the same snapshots as a backup.
 
 What is archived of the logs is applied to the copies by the state machine itself, one group after
-the other. All files are read and checked before the first image is made. The logs are kept in a
-temporary file meanwhile, compressed as they are, since a piece has some of each group.
+the other. All files are read and checked before the first snapshot is made. The logs are kept in a
+temporary file meanwhile, compressed as they are, since a log chunk has some of each group.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _ENTRIES_TOGETHER: Final = 64
 
 
 class _Stretch(NamedTuple):
-    """The entries of a group in a piece: where they begin in the log, and in the temporary file."""
+    """Where a group's entries of a log chunk begin, in the log and in the temporary file."""
 
     name: str
     header: PieceHeader
@@ -57,10 +57,10 @@ def _naming(name: str) -> Iterator[None]:
 
 
 class ArchivedMoment:
-    """A moment of an archive; to be used in a `with` block. Raises BackupError and OSError."""
+    """A restore point of an archive, as a context manager. Raises BackupError and OSError."""
 
     def __init__(self, folder: ArchiveFolder, copies_ms: int, moment_ms: int) -> None:
-        """Read and check all that leads from full copies to the moment of a piece."""
+        """Read and check all that leads from full copies to the restore point of a log chunk."""
         self.moment_ms = moment_ms
         self.offset = 0
         """Nothing: there is no file to compare it with."""
@@ -87,14 +87,14 @@ class ArchivedMoment:
         self._logs.close()
 
     def groups(self) -> Iterator[GroupImage]:
-        """Yield the image of each group at the moment; takes the memory of one group."""
+        """Yield the snapshot of each group at the restore point; takes the memory of one group."""
         for group in sorted(self._ends):
             yield GroupImage(group, self._ends[group].ahead_ms, self._image(group))
 
     # Checks -----------------------------------------------------------------------------------
 
     def _check_copies(self) -> None:
-        """Check that each group with slots at the moment has a copy, and its whole log since."""
+        """Check that each group with slots at the restore point has a copy and its log since."""
         groups = sorted(self._ends.keys() & self._copies.keys())
         for group in groups:
             name = self._copies[group]
@@ -123,7 +123,7 @@ class ArchivedMoment:
             reached = end
 
     def _take_piece(self, name: str) -> None:
-        """Keep the entries of a piece."""
+        """Keep the entries of a log chunk."""
         sections = []
         with self._folder.store.read(name) as file, _naming(name):
             reader = ArchiveReader(file, PieceHeader)

@@ -1,4 +1,4 @@
-"""An archive's view of a cluster: its logs, its snapshots, and marks of one moment in all logs."""
+"""An archive's view of a cluster: its logs, its snapshots, and barriers across all logs."""
 
 from __future__ import annotations
 
@@ -65,13 +65,13 @@ class ClusterView(NamedTuple):
 
 
 class Mark(NamedTuple):
-    """Marks in the logs of all groups that own slots."""
+    """Barriers in the logs of all groups that own slots."""
 
     name: bytes
     moment_ms: int
-    """Unix time right behind the marks: what is later is not in front of them."""
+    """Unix time right after the barriers: what is later is not in front of them."""
     indexes: dict[int, int]
-    """By group, the entry with the mark."""
+    """By group, the entry with the barrier."""
 
 
 class Snapshot(NamedTuple):
@@ -110,7 +110,7 @@ class ArchiveSource:
         return _patiently(partial(users_for_backup, self._client, warn))
 
     def mark(self, groups: int) -> Mark:
-        """Put a mark into the log of each group with slots: so many, unless slots have moved."""
+        """Put a barrier into the log of each group with slots: so many, unless slots have moved."""
 
         def mark() -> tuple[bytes, object]:
             name = secrets.token_hex(8).encode()  # one may still be made that is in doubt
@@ -123,7 +123,7 @@ class ArchiveSource:
                 raise _unexpected(reply)
 
     def entries(self, group: int, since: Position, last: int) -> Generator[bytes, None, GroupEnd]:
-        """Yield the entries of a group behind a position up to the index `last`, in pieces.
+        """Yield the entries of a group behind a position up to the index `last`, in chunks.
 
         Returns where they end. Raises LogGone.
         """
@@ -250,7 +250,7 @@ class ArchiveSource:
 
 
 def _mark_indexes(marks: list[object], founding: int) -> dict[int, int]:
-    """Return the index of each group's mark from the reply to RAFTER.MARK."""
+    """Return the index of each group's barrier from the reply to RAFTER.MARK."""
     indexes = []
     newest, groups = 0, [*range(1, founding + 1)]
     for mark in marks:

@@ -1,6 +1,6 @@
-"""Keeps an archive of a cluster up to date, one piece after the other.
+"""Keeps an archive of a cluster up to date, one log chunk after the other.
 
-It remembers nothing that the archive does not have, so it may be killed at any moment.
+It remembers nothing that the archive does not have, so it may be killed at any time.
 """
 
 from __future__ import annotations
@@ -41,11 +41,11 @@ _MARK: Final = b"RAFTER.MARK"
 _TRIES: Final = 3
 """How often a snapshot or a log may go before it was read."""
 _MARKS_MAX: Final = 16
-"""How often, for one piece, a mark may reach groups that have no copy yet."""
+"""How often, for one log chunk, a barrier may reach groups that have no copy yet."""
 
 
 class Written(NamedTuple):
-    """A piece that was written."""
+    """A log chunk that was written."""
 
     moment_ms: int
     size_bytes: int
@@ -74,7 +74,7 @@ class Archiver:
         self._nodes: list[str] = []
         # By group, where the archived log ends.
         self._positions: dict[int, Position] = {}
-        # By group, where its copy was made that no piece follows.
+        # By group, where its copy was made that no log chunk follows.
         self._copied: dict[int, Position] = {}
         # By group, up to where the log has nothing that changes keys.
         self._quiet: dict[int, int] = {}
@@ -85,7 +85,7 @@ class Archiver:
         self._take_up()
 
     def step(self, *, is_last: bool = False) -> Written | None:
-        """Write the next piece; return None if nothing has changed since the last.
+        """Write the next log chunk; return None if nothing has changed since the last.
 
         Changes of the last tenths of a second may be left to the next step, if there is one.
         """
@@ -106,7 +106,7 @@ class Archiver:
     # Where the archive ends -------------------------------------------------------------------
 
     def _take_up(self) -> None:
-        """Read where the newest files end. What is damaged makes full copies begin anew."""
+        """Read where the newest files end. What is damaged makes full copies begin again."""
         folder = self._folder
         newest = [(name, self._take_piece) for name in [*folder.pieces.values()][-1:]]
         if self._is_copying:
@@ -137,14 +137,14 @@ class Archiver:
         self._copied[header.group] = header.position
 
     def _take_ends(self, ends: dict[int, GroupEnd]) -> None:
-        """Go on behind a piece."""
+        """Go on behind a log chunk."""
         self._positions = {group: end.position for group, end in ends.items()}
         self._copied, self._quiet = {}, {}
         self._has_more = any(end.has_more for end in ends.values())
 
     @property
     def _is_copying(self) -> bool:
-        """Whether no piece follows the newest copies, of which some may be missing."""
+        """Whether no log chunk follows the newest copies, of which some may be missing."""
         return self._folder.newest_copies_ms > self._folder.newest_piece_ms
 
     def _follow(self, view: ClusterView) -> None:
@@ -164,9 +164,9 @@ class Archiver:
         return bool(self._nodes and view.nodes) and {*self._nodes}.isdisjoint(view.nodes)
 
     def _jump(self, gone: LogGone) -> None:
-        """Go on behind the newest copies, if no piece follows them; otherwise have others made.
+        """Go on behind the newest copies, if no log chunk follows them; otherwise have others made.
 
-        All groups do, since no moment can be restored from copies before the gap.
+        All groups do, since no restore point can be restored from copies before the gap.
         """
         if self._is_copying and self._positions != self._copied:
             self._positions = self._copied.copy()
@@ -232,10 +232,10 @@ class Archiver:
                 self._folder.copies.setdefault(moment_ms, {})[group] = name
                 return snapshot.position
 
-    # Pieces -----------------------------------------------------------------------------------
+    # Log chunks -------------------------------------------------------------------------------
 
     def _mark(self, view: ClusterView) -> Mark:
-        """Return a mark in groups that all have a copy from before it."""
+        """Return a barrier in groups that all have a copy from before it."""
         folder = self._folder
         for _ in range(_MARKS_MAX):
             mark = self._source.mark(len(view.owners))
@@ -256,7 +256,7 @@ class Archiver:
         return view
 
     def _is_quiet(self, view: ClusterView, is_last: bool) -> bool:
-        """Tell whether no key has changed since the last piece. Wakes no group."""
+        """Return whether no key has changed since the last log chunk. Wakes no group."""
         if self._copied or self._has_more or self._positions.keys() != {*view.owners}:
             return False
         for group, since in self._positions.items():
@@ -312,7 +312,7 @@ class Archiver:
 
 
 def _changes_keys(payload: bytes) -> bool:
-    """Tell whether an entry does more than to end transactions, or to let time pass."""
+    """Return whether an entry does more than to end transactions, or to let time pass."""
     if not payload:
         return False
     items = unpack_payload(payload).items
@@ -323,7 +323,7 @@ def _changes_keys(payload: bytes) -> bool:
 
 
 def _write_all(chunks: Generator[bytes, None, GroupEnd], writer: ArchiveWriter) -> GroupEnd:
-    """Write the entries up to a mark, and return where they end."""
+    """Write the entries up to a barrier, and return where they end."""
     last = b""
     while True:
         try:
@@ -335,7 +335,7 @@ def _write_all(chunks: Generator[bytes, None, GroupEnd], writer: ArchiveWriter) 
 
 
 def _has_others(chunk: bytes) -> bool:
-    """Tell whether the last entry, that of a mark, may have commands behind the mark."""
+    """Return whether the last entry, that of a barrier, may have commands after the barrier."""
     *_, (_, payload) = read_entries(Position(0, 0), [chunk])
     items = unpack_payload(payload).items
     if is_in_pieces(items):

@@ -1,4 +1,4 @@
-"""What is in the image of a group: keys for an import, scripts and libraries of functions."""
+"""What is in the snapshot of a group: keys for an import, scripts and libraries of functions."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _STRING: Final = "string"
 
 
 class ImageCounts:
-    """Counts what images have, and checks them meanwhile."""
+    """Counts what snapshots have, and checks them meanwhile."""
 
     def __init__(self) -> None:
         self.by_database: Counter[int] = Counter()
@@ -36,7 +36,7 @@ class ImageCounts:
         return self.by_database.total()
 
     def take(self, chunks: Iterable[bytes]) -> None:
-        """Read an image. Raises BackupError."""
+        """Read a snapshot. Raises BackupError."""
         database = 0
         for kind, *fields in _sound_frames(chunks):
             if kind == FrameKind.KEYS:
@@ -55,7 +55,7 @@ class ImageCounts:
 
 
 def image_content(chunks: Iterable[bytes], ahead_ms: int) -> Iterator[Entry | Commands]:
-    """Yield the keys of an image, and the commands that load its scripts and functions.
+    """Yield the keys of a snapshot, and the commands that load its scripts and functions.
 
     `ahead_ms` is taken from each time to live. Raises BackupError.
     """

@@ -25,7 +25,7 @@ class Header(msgspec.Struct, frozen=True):
     """What is known before the keys."""
 
     moment_ms: int
-    """Unix time of the moment that the backup is of."""
+    """Unix time of the restore point that the backup is of."""
     groups: int
     version: str
     """That of rafter."""
@@ -37,10 +37,10 @@ class Header(msgspec.Struct, frozen=True):
 
 
 class GroupStart(msgspec.Struct, frozen=True):
-    """What is known of a group before its image."""
+    """What is known of a group before its snapshot."""
 
     ahead_ms: int
-    """By how much the times in the image are ahead of the time of day."""
+    """By how much the times in the snapshot are ahead of the wall-clock time."""
 
 
 class Totals(msgspec.Struct, frozen=True):
@@ -64,7 +64,7 @@ class BackupWriter(BlockWriter):
         super().__init__(file, MAGIC, header)
 
     def begin_group(self, group: int, ahead_ms: int) -> None:
-        """Begin with the image of a group."""
+        """Begin with the snapshot of a group."""
         self.start_group(group, GroupStart(ahead_ms))
 
     def finish(self, totals: Totals) -> None:
@@ -73,7 +73,7 @@ class BackupWriter(BlockWriter):
 
 
 class BackupReader:
-    """Reads a backup from the beginning, once. Raises BackupError wherever it is not sound."""
+    """Reads a backup from the beginning, once. Raises BackupError wherever it is not valid."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._blocks = BlockReader(file, MAGIC)
@@ -87,7 +87,7 @@ class BackupReader:
 
     @property
     def moment_ms(self) -> int:
-        """The moment that the backup is of."""
+        """The restore point that the backup is of."""
         return self.header.moment_ms
 
     @property

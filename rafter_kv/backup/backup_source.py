@@ -1,11 +1,11 @@
-"""A backup as a cluster gives it: images of all groups, of one moment.
+"""A backup as a cluster gives it: snapshots of all groups, of one point in time.
 
-RAFTER.IMAGE in a transaction has each group keep an image, at the node that leads it. The images
-are then read in parts, through any node. One that nobody reads is dropped after a minute, so those
-whose turn has not come are asked for now and then.
+RAFTER.IMAGE in a transaction has each group keep a snapshot, at the node that leads it. The
+snapshots are then read in parts, through any node. One that nobody reads is dropped after a minute,
+so those whose turn has not come are asked for now and then.
 
-Slots may move between the status and the transaction. The images cover every slot exactly once if
-each expected group has one, and the transaction counted no others. Otherwise it is repeated.
+Slots may move between the status and the transaction. The snapshots cover every slot exactly once
+if each expected group has one, and the transaction counted no others. Otherwise it is repeated.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ from rafter_kv.client.connection import (
 )
 
 PATIENCE_SECONDS: Final = 30.0
-"""How long a cluster, or a node with an image, may not answer before the backup ends."""
+"""How long a cluster, or a node with a snapshot, may not answer before the backup ends."""
 RETRY_SECONDS: Final = 1.0
-"""Between two tries to have images kept, each of which holds all groups."""
+"""Between two tries to have snapshots kept, each of which holds all groups."""
 KEEP_SECONDS: Final = 10.0
 _SEARCH_SECONDS: Final = 3.0
 _PAUSE_SECONDS: Final = 0.1
@@ -45,7 +45,7 @@ _MISCOUNTS_MAX: Final = 5
 """After so many, with the same groups and no resharding, a shard's port is the explanation."""
 _LET_GO: Final = -1
 _BEHIND_THE_END: Final = (1 << 63) - 1
-"""At this offset an image has no bytes, but it counts as read."""
+"""At this offset a snapshot has no bytes, but it counts as read."""
 
 
 class ImagePart(NamedTuple):
@@ -53,13 +53,13 @@ class ImagePart(NamedTuple):
 
     data: bytes
     size_bytes: int
-    """Of the image, as far as it is made."""
+    """Of the snapshot, as far as it is made."""
     is_complete: int
     ahead_ms: int
 
 
 class BackupSource:
-    """The images of one backup; to be used in a `with` block, which lets go of them."""
+    """The snapshots of one backup; to be used in a `with` block, which frees them."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -67,7 +67,7 @@ class BackupSource:
         """The incarnations of the cluster's nodes, after `prepare`."""
         self._name = ""
         self._miscounts = Counter[tuple[int, ...]]()
-        # By group, the node that keeps its image.
+        # By group, the node that keeps its snapshot.
         self._nodes: dict[int, int] = {}
         self._kept_seconds = time.monotonic()
 
@@ -80,11 +80,11 @@ class BackupSource:
 
     @property
     def groups(self) -> list[int]:
-        """The groups whose image was not read to its end."""
+        """The groups whose snapshot was not read to its end."""
         return [*self._nodes]
 
     def prepare(self) -> int:
-        """Have all groups keep an image, and return the Unix time of that moment in milliseconds.
+        """Have all groups keep a snapshot, and return the Unix time of the backup in milliseconds.
 
         Raises RafterError.
         """
@@ -99,11 +99,11 @@ class BackupSource:
                 time.sleep(RETRY_SECONDS)
 
     def ahead_ms(self, group: int) -> int:
-        """Return by how much the times in an image are ahead of the time of day."""
+        """Return by how much the times in a snapshot are ahead of the wall-clock time."""
         return self._part(group, _BEHIND_THE_END).ahead_ms
 
     def chunks(self, group: int) -> Iterator[bytes]:
-        """Yield the image of a group as it is being made, and let it go."""
+        """Yield the snapshot of a group as it is being made, and let it go."""
         offset = 0
         while True:
             part = self._part(group, offset)
@@ -118,7 +118,7 @@ class BackupSource:
         self._let_go(group)
 
     def _let_go(self, group: int) -> None:
-        """Tell the node that keeps an image that nobody needs it; it notices that anyway."""
+        """Tell the node that keeps a snapshot that nobody needs it; it notices that anyway."""
         with contextlib.suppress(RafterError):
             self._ask(group, self._nodes.pop(group), _LET_GO)
 
@@ -144,7 +144,7 @@ class BackupSource:
             raise Unavailable("slots have moved to other groups")
 
     def _abandon(self, members: dict[int, list[int]]) -> None:
-        """Drop the images of a failed attempt wherever they are: they would block the next."""
+        """Drop the snapshots of a failed attempt wherever they are: they would block the next."""
         with contextlib.suppress(RafterError):
             members = members | _members(fetch_status(self._client))
         unreachable: set[int] = set()
@@ -158,7 +158,7 @@ class BackupSource:
                     unreachable.add(node)
 
     def _keep_images(self) -> tuple[int, int]:
-        """Return the time of the images, and their number."""
+        """Return the time of the snapshots, and their number."""
         self._name = secrets.token_hex(8)
         reply = execute_together(self._client, [[b"TIME"], [b"RAFTER.IMAGE", self._name]])
         match reply:
@@ -167,7 +167,7 @@ class BackupSource:
         raise _unexpected(reply)
 
     def _find(self, group: int, nodes: Sequence[int]) -> int:
-        """Return the node that keeps the image of a group."""
+        """Return the node that keeps the snapshot of a group."""
         for node in nodes:
             try:
                 self._ask_patiently(group, node, _BEHIND_THE_END, _SEARCH_SECONDS)
@@ -195,7 +195,7 @@ class BackupSource:
             ) from error
 
     def _keep_others(self) -> None:
-        """Read nothing of each image, often enough that none is dropped."""
+        """Read nothing of each snapshot, often enough that none is dropped."""
         if time.monotonic() - self._kept_seconds > KEEP_SECONDS:
             for group in self._nodes:
                 self._part(group, _BEHIND_THE_END)

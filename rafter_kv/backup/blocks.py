@@ -39,7 +39,7 @@ class Kind(IntEnum):
 
 
 class BackupError(Exception):
-    """A file is no backup or archive, or not a whole and sound one."""
+    """A file is no backup or archive, or not a whole and valid one."""
 
 
 class Damage(NamedTuple):
@@ -54,7 +54,7 @@ class Damage(NamedTuple):
 
 
 class Block(NamedTuple):
-    """A block, sound or not."""
+    """A block, valid or not."""
 
     kind: int
     group: int
@@ -62,7 +62,7 @@ class Block(NamedTuple):
     begin: int
     end: int
     fault: str
-    """Why it cannot be used; empty for a sound one."""
+    """Why it cannot be used; empty for a valid one."""
 
     def decoded(self, kind: type[Record]) -> Record:
         """Return the record in it. Raises BackupError."""
@@ -109,7 +109,7 @@ class BlockWriter:
 
 
 class BlockReader:
-    """Reads a file of blocks from the beginning, once. Raises BackupError where it is not sound."""
+    """Reads a file of blocks from the beginning, once. Raises BackupError where it is not valid."""
 
     def __init__(self, file: BinaryIO, magic: bytes) -> None:
         self._blocks = read_blocks(file, magic)
@@ -193,7 +193,7 @@ def damage_of(block: Block) -> Damage:
 
 
 def read_blocks(file: BinaryIO, magic: bytes) -> Iterator[Block]:
-    """Yield the blocks of a file, sound or not; one that is cut short is the last."""
+    """Yield the blocks of a file, valid or not; one that is cut short is the last."""
     offset = len(magic)
     if _read(file, offset) != magic:
         name = magic.decode().strip()

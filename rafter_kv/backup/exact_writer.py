@@ -1,7 +1,7 @@
 """Execute commands in a cluster in order and exactly once, while its nodes may fail.
 
 Each batch is a transaction that also stores its number in a watched key. After a failure, that key
-tells whether the batch took effect, and the watch aborts a copy that arrives late.
+returns whether the batch took effect, and the watch aborts a copy that arrives late.
 """
 
 from __future__ import annotations

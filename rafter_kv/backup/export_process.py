@@ -1,7 +1,7 @@
-"""The child process that converts images for SYNC; see `rafter_kv.server_commands.full_sync`.
+"""The child process that converts snapshots for SYNC; see `rafter_kv.server_commands.full_sync`.
 
 Standard input is an authenticated connection to the shard. Standard output gets bulk strings with
-the pieces of the file, and then +OK or an error.
+the chunks of the file, and then +OK or an error.
 """
 
 from __future__ import annotations

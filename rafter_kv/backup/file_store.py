@@ -135,7 +135,7 @@ class LocalFolder(FileStore):
 class S3Folder(FileStore):
     """The objects of a bucket whose keys begin with a prefix and a slash.
 
-    An unfinished upload is invisible, but takes room until it is removed.
+    An unfinished upload is invisible, but takes space until it is removed.
     """
 
     def __init__(self, bucket: Bucket, prefix: str) -> None:

@@ -56,7 +56,7 @@ def check_entries(entries: Iterable[tuple[Entry, int]]) -> None:
 
 
 def _longest_member(value: Value) -> int:
-    members: Iterable[bytes] = ()  # a string is sent in pieces
+    members: Iterable[bytes] = ()  # a string is sent in chunks
     match value:
         case ListData(members) | SetData(members) | SortedSetData(members):
             pass

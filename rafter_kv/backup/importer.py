@@ -135,7 +135,7 @@ class _Sender:
 
 
 def is_to_be_repeated(error: RafterError) -> bool:
-    """Tell whether a command was not executed, or may not have been, for a reason that passes."""
+    """Return whether a command was not executed, or may not have been, for a reason that passes."""
     if isinstance(error, ServerError):
         return error.code == "BUSY"
     return isinstance(error, Unavailable | UnknownOutcome)

@@ -68,7 +68,7 @@ def _copies(replies: list[Any], base_ms: int) -> list[Copy]:
 
 
 def are_equal(one: Copy, other: Copy, now_ms: int) -> bool:
-    """Tell whether two copies are the same to an application. Raises RdbError.
+    """Return whether two copies are the same to an application. Raises RdbError.
 
     Of consumer groups, only the position and the pending entries count: Redis does not propagate
     all else, and large streams would be copied again at the cutover.

@@ -91,7 +91,7 @@ def _nodes_of(store: FileStore, name: str) -> list[str]:
 def prune_archive(folder: ArchiveFolder, keep: int, age_ms: int) -> None:
     """Remove old restore points of the cluster that was archived last. Raises OSError.
 
-    The newest `keep` full copies that a piece follows stay, and so does all that is needed to
+    The newest `keep` full copies that a log chunk follows stay, and so does all that is needed to
     restore any time within `age_ms` before the newest restore point.
     """
     if len(folder.copies) <= keep:

@@ -235,7 +235,7 @@ def _with_checksum(data: bytearray) -> dict[str, Any]:
 
 
 class _Download(io.RawIOBase):
-    """An object that is read from any place, and goes on where a connection broke."""
+    """An object that is read from any position, and goes on where a connection broke."""
 
     def __init__(self, bucket: Bucket, key: str) -> None:
         super().__init__()
@@ -258,7 +258,7 @@ class _Download(io.RawIOBase):
         return True
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        """Go to another place; the next read asks for what is there."""
+        """Go to another position; the next read asks for what is there."""
         start = {os.SEEK_SET: 0, os.SEEK_CUR: self._offset, os.SEEK_END: self._size_bytes}[whence]
         self._offset = max(0, start + offset)
         return self._offset

@@ -1,4 +1,4 @@
-"""Moments as people write and read them."""
+"""Timestamps as people write and read them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ else:  # older versions of click have no type for what it converts to
 
 
 class Moment(_MomentType):
-    """A moment in Unix milliseconds, from ISO 8601, a Unix time, or as this module prints it.
+    """A timestamp in Unix milliseconds, from ISO 8601, a Unix time, or as this module prints it.
 
     Without an offset it is local.
     """
@@ -54,7 +54,7 @@ class Moment(_MomentType):
 
 
 def moment_text(moment_ms: int) -> str:
-    """Return a moment for people."""
+    """Return a timestamp for people."""
     return datetime.fromtimestamp(moment_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
 
 

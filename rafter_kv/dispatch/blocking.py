@@ -2,7 +2,7 @@
 
 Such a command first tells the leaders of its keys that it waits. The leader calls it when a key is
 ready, at once or later, and it then tries: it sends the command itself to the group, where it does
-what it can at that moment and never waits. An empty answer lets it wait on. So a command that waits
+what it can at that time and never waits. An empty answer lets it wait on. So a command that waits
 costs no entry in the log, and one that was called and goes away leaves the keys as they are.
 
 A try does not time out while it may have taken something (`Replies.needs_outcome`). If the client
@@ -13,7 +13,7 @@ other groups have earlier keys, they are asked again, and the try is a transacti
 answer. For other commands each try is a transaction. At feature level 1, where that would copy
 whole values, pops and stream reads go group by group.
 
-When slots move, the command is divided anew and registers with the new owners; it keeps its
+When slots move, the command is divided again and registers with the new owners; it keeps its
 timeout, its age and the stream IDs that `$` stood for.
 """
 
@@ -144,7 +144,7 @@ class BlockedCommand(KeyWaiter):
             )
 
     def _is_outdated(self) -> bool:
-        """Tell whether the table was replaced. A transaction is replanned as a whole instead."""
+        """Return whether the table was replaced. A transaction is replanned as a whole instead."""
         return self._table is not self._groups.table and not self._slot.connection.is_transaction
 
     def _follow_keys(self) -> bool:
@@ -249,7 +249,7 @@ class BlockedCommand(KeyWaiter):
         return True
 
     def abandon(self) -> None:
-        """See `KeyWaiter`. What a try under way brings is put back."""
+        """See `KeyWaiter`. What a try in flight brings is put back."""
         if not self._is_ended:
             self._is_ended = True
             self._groups.key_waits.end(self)
@@ -264,7 +264,7 @@ class BlockedCommand(KeyWaiter):
                 self._groups.key_waits.begin(self, group)
 
     def _try_unless_queued(self) -> bool:
-        """Try, without a call, the groups that may have a ready key; tell if there are any."""
+        """Try, without a call, the groups that may have a ready key; False if there is none."""
         groups = [group for group in self._parts if self._states.get(group) != _QUEUED]
         for group in groups:
             self._states[group] = _CALLED
@@ -273,7 +273,7 @@ class BlockedCommand(KeyWaiter):
         return bool(groups)
 
     def _is_first(self, group: int, position: int) -> bool:
-        """Tell whether other groups had no earlier key after this one was ready; ask if unknown."""
+        """Return whether other groups had no earlier key once this was ready; ask if unknown."""
         states = self._states
         earlier = [
             other
@@ -317,7 +317,7 @@ class BlockedCommand(KeyWaiter):
             self._groups.submit(group, command, self._spec.is_write, attempt, 0)
 
     def take_result(self, result: Result) -> None:
-        """Take what a try has brought."""
+        """Take what a try has fetched."""
         self._is_trying = False
         group = self._tried
         values: list[Result] = result if type(result) is list and result else [None]
@@ -347,7 +347,7 @@ class BlockedCommand(KeyWaiter):
             self._end(result)
 
     def _may_wait_on(self) -> bool:
-        """Tell whether the leader of the group that was tried will know when to call."""
+        """Return whether the leader of the group that was tried will know when to call."""
         has_ids = self._blocking.resume is None or bool(self.places[self._tried].seen)
         return has_ids and not (self._is_expired or self._is_across)
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class OtherDatabase(RelayedGroups):
-    """Implements `rafter_kv.front_end.front_end.Groups`: it marks each command."""
+    """Implements `rafter_kv.front_end.front_end.Groups`: it prefixes each command."""
 
     def __init__(self, groups: Groups, number: int) -> None:
         super().__init__(groups, number)

@@ -275,7 +275,7 @@ class _LargeGather(Gather):
 
 
 def is_across(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> bool:
-    """Tell whether a command may become a transaction: it then has to wait for those before it."""
+    """Return whether a command may become a transaction, which waits for earlier commands."""
     if spec.routing not in BY_KEYS:
         return spec.name == b"FUNCTION" or (spec.is_write and spec.is_keyless)
     if len(command) > ARGUMENTS_PER_PART_MAX:

@@ -187,6 +187,6 @@ def _is_pipeline(job: Job) -> bool:
 
 
 def _may_join(transaction: InteractiveTransaction, job: Job) -> bool:
-    """Tell whether a job may commit with others. One that watches keys commits alone."""
+    """Return whether a job may commit with others. One that watches keys commits alone."""
     jobs = transaction.jobs
     return transaction.is_open and len(jobs) < JOBS_MAX and not (job.watched or jobs[0].watched)

@@ -69,7 +69,7 @@ class CopiedValues(Base):
             raise ScriptStopped(TOO_MANY)
 
     def close(self) -> None:
-        """Let other commands have the room."""
+        """Let other commands have the space."""
         self._lanes.executing_bytes -= self._size_bytes
 
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:

@@ -92,7 +92,7 @@ class _Commit:
         self.is_open = True
 
     def accepts(self, member: _Member) -> bool:
-        """Tell whether a member may follow the others. Watched keys are checked before them all."""
+        """Return whether a member may follow the others. Watched keys are checked first."""
         return (
             self.is_open
             and self.size_bytes < COMMIT_BYTES
@@ -152,7 +152,7 @@ class GroupCommit:
             self._enqueue(member)
 
     def _is_current(self, member: _Member) -> bool:
-        """Tell whether its slot table still holds; otherwise end it."""
+        """Return whether its slot table still holds; otherwise end it."""
         if member.epoch == self._front_end.table.epoch:
             return True
         member.end(MOVED)

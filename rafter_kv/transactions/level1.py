@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 def runs_in_log(command: Arguments) -> bool:
-    """Tell whether a script whose keys are in one group is logged there as it is."""
+    """Return whether a script whose keys are in one group is logged there as it is."""
     if command[0] not in SCRIPTS:
         return True
     program = known_script(command[1].lower()) if command[0].startswith(b"EVALSHA") else None

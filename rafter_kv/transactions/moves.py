@@ -108,7 +108,7 @@ class _ValueMove(Move):
 
 
 def move_of(command: Arguments) -> Move | None:
-    """Return the move that a command without a mark is; None for all others."""
+    """Return the move that a command without a database prefix is; None for all others."""
     if len(command) < 3 or command[1] == command[2]:
         return None
     name = command[0]

@@ -197,7 +197,7 @@ class Participants:
             raise Failure(CHANGED)
 
     def is_full(self, group: int) -> bool:
-        """Tell whether a node of a group has reached maxmemory."""
+        """Return whether a node of a group has reached maxmemory."""
         if group not in self._open:
             self._lock([group], may_wait=False)
         return self._open[group].is_full
@@ -228,7 +228,7 @@ class Participants:
         return results
 
     def is_local(self, group: int) -> bool:
-        """Tell whether a group has an open workspace in this shard, so that calls are cheap."""
+        """Return whether a group has an open workspace in this shard, so that calls are cheap."""
         return group in self._open and group in self.local
 
     def run_one(self, group: int, key: bytes, marked: list[bytes]) -> Result:

@@ -35,6 +35,6 @@ class RecordedGroups(RelayedGroups):
     def submit_together(
         self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
     ) -> None:
-        """Keep commands for their group: all that it gets is executed at one moment."""
+        """Keep commands for their group: all that it gets is executed atomically."""
         for position, command in enumerate(commands, first):
             self.submit(group, command, is_write, slot, position)

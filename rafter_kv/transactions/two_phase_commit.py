@@ -1,4 +1,4 @@
-"""Have the groups execute the commands of a transaction: all of them at one moment, or none.
+"""Have the groups execute the commands of a transaction: all of them atomically, or none.
 
 A transaction is known here by its parts, one for each group that has something to do for it or a
 key that the client watches.
@@ -52,7 +52,7 @@ NO_ANSWER: Final = "-CLUSTERDOWN No answer from the leader of a key's group; not
 class GroupPart:
     """What one group does for a transaction.
 
-    `commands` are in their order, with the marks of their databases, and `writes` tells which of
+    `commands` are in their order, with the prefixes of their databases, and `writes` tells which of
     them are writes. `watched` holds database, key and token of each key that the client watches in
     this group, one behind the other; there may be no commands then.
     """
@@ -127,7 +127,7 @@ def execute_across(
     end: End,
     is_shared: bool = False,
 ) -> None:
-    """Execute a transaction of several groups; `parts` are by group.
+    """Execute a cross-group transaction; `parts` are by group.
 
     No part may depend on the values of another: see `rafter_kv.transactions` for those.
 
@@ -144,12 +144,12 @@ def execute_across(
 
 
 class _Across:
-    """One transaction of several groups under way: see docs/internals/transactions.md.
+    """One cross-group transaction in flight: see docs/internals/transactions.md.
 
-    The group with the highest number is its home. The others hold their keys, all at once if that
-    is possible without waiting. Otherwise it waits for the first of those that have refused, while
-    no group with a higher number holds keys for it: so no two transactions wait for each other.
-    Then the rest is asked again.
+    The group with the highest number is its coordinator group. The participants lock their keys,
+    all at once if that is possible without waiting. Otherwise it waits for the first of those that
+    have refused, while no group with a higher number locks keys for it: so no two transactions wait
+    for each other. Then the rest is asked again.
     """
 
     __slots__ = (
@@ -194,7 +194,7 @@ class _Across:
         self._others = sorted(parts)[:-1]
         self._number = 0
         self._holding: list[int] = []
-        """Groups that hold keys, or may."""
+        """Groups that lock keys, or may."""
         self._refused: list[int] = []
         self._failure: Result = None
         self._tries = 0
@@ -203,7 +203,7 @@ class _Across:
         self._freeing = 0
 
     def begin(self) -> None:
-        """Have the groups hold their keys."""
+        """Have the groups lock their keys."""
         self._number = self._lanes.new_number()
         self._holding = []
         self._failure = None
@@ -215,7 +215,7 @@ class _Across:
             self._hold_rest()
 
     def _hold_rest(self) -> None:
-        """Have all groups that do not hold their keys yet do so, without waiting for others.
+        """Have all groups that do not lock their keys yet do so, without waiting for others.
 
         A single one may wait, since it is the last in order.
         """
@@ -256,7 +256,7 @@ class _Across:
             self._decide(self._parts[self._home].commands)
 
     def _wait_for(self, group: int) -> None:
-        """Wait until a group can hold its keys, while none behind it in order does."""
+        """Wait until a group can lock its keys, while none behind it in order does."""
         self._lanes.sought_ms[group] = self._lanes.now_ms()
         for later in [later for later in self._holding if later > group]:
             self._holding.remove(later)
@@ -274,7 +274,7 @@ class _Across:
     def _decided(self, home: int, results: list[Result]) -> None:
         outcome = results[0]
         if is_unknown(outcome):
-            # The leaders of the other groups will ask home what has become of it.
+            # The leaders of the other groups will ask the coordinator group what has become of it.
             self._leave(outcome)
         elif outcome != OK:
             self._give_up(outcome)
@@ -318,7 +318,7 @@ class _Across:
             self._tries = _TRIES_MAX if self._is_shared else 0
         if outcome in (ABORTED, BEHIND_SCRIPT) and self._tries < _TRIES_MAX:
             self.begin()
-        elif is_unknown(outcome):  # of a HOLD: it may hold keys for a while, and no more
+        elif is_unknown(outcome):  # of a HOLD: it may lock keys for a while, and no more
             self._leave(NO_ANSWER)
         else:
             self._leave(_TOO_SLOW if outcome == ABORTED else outcome)
@@ -338,7 +338,7 @@ class _Across:
         end(outcome)
 
     def _give_back_lane(self) -> None:
-        """Let others have the lane, if the transaction is answered and no step under way."""
+        """Let others have the lane, if the transaction is answered and no step in flight."""
         if self._end is None and not (self._waiting or self._freeing):
             self._lanes.give_back(self._lane)
 
@@ -364,7 +364,7 @@ class _Across:
 
 
 def _returns_ok(marked: list[bytes]) -> bool:
-    """Tell whether a command that is executed returns OK, whatever its keys hold.
+    """Return whether a command that is executed returns OK, whatever its keys hold.
 
     So does SET without a condition; of the options only a time to live is looked at.
     """
@@ -378,7 +378,7 @@ def _returns_ok(marked: list[bytes]) -> bool:
 
 
 def is_unknown(outcome: Result) -> bool:
-    """Tell whether a step may have been executed, or may be later."""
+    """Return whether a step may have been executed, or may be later."""
     return type(outcome) is str and outcome.startswith("-TIMEOUT")
 
 

@@ -78,7 +78,7 @@ class Detours:
         self._new_session = new_session
 
     def take_report(self, outbound: OutboundBatch, locks: list[int], now_seconds: float) -> bool:
-        """Note that a batch waits for `locks`; tell whether its route is to be recalled."""
+        """Note that a batch waits for `locks`; return whether its route is to be recalled."""
         route = outbound.route
         outbound.sent_seconds = route.locked_seconds = now_seconds
         if route.main is None or not route.detour:
@@ -201,7 +201,7 @@ def connections_on(route: Route) -> set[object]:
 
 
 def _is_divisible(route: Route, waiting_attempts: int) -> bool:
-    """Tell whether no attempt of any batch can be executed, except those known to wait."""
+    """Return whether no attempt of any batch can be executed, except those known to wait."""
     for each in route.outstanding:
         is_overtaken = bool(each.poisoned) and not each.poisoned_after
         if is_overtaken or (each.unresolved > waiting_attempts and not each.is_read):

@@ -7,7 +7,7 @@ from rafterd.library.routing.requests import Request
 
 
 class EntryKeys:
-    """Tells whether a transaction can follow others in their entry, though its client watches keys.
+    """Decides whether a transaction with watched keys can follow others in their entry.
 
     Keys are looked for when the first such transaction asks, and once for each batch.
     """
@@ -20,7 +20,7 @@ class EntryKeys:
         self._has_all = False
 
     def touch(self, writes: list[Request], watched: Sequence[bytes]) -> bool:
-        """Tell whether `writes`, all batches of the entry so far, may change one of some keys."""
+        """Return whether `writes`, all batches of the entry so far, may change one of some keys."""
         while self._counted < len(writes) and not self._has_all:
             keys = keys_of(writes[self._counted].batch.commands)
             self._counted += 1

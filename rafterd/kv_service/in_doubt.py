@@ -1,10 +1,11 @@
-"""Ends the transactions over several groups that nobody else ends: their process may have gone.
+"""Ends the cross-group transactions that nobody else ends: their process may have gone.
 
-When the lease of a hold expires, the leader of its group asks the transaction's home, which decides
-against the transaction unless it has executed it. At feature level 1 nobody renews leases, so the
-coordinator of an executed transaction gets another second to finish it and collect the results.
-An outcome that grows old makes the leader of home tell the other groups to finish, and forget it
-then. Somebody may have done a step before; each counts once.
+When the lease of a prepared part expires, the leader of its group asks the transaction's
+coordinator group, which decides against the transaction unless it has executed it. At feature level
+1 nobody renews leases, so the coordinator of an executed transaction gets another second to finish
+it and collect the results. An outcome that grows old makes the leader of the coordinator group tell
+the other groups to finish, and forget it then. Somebody may have done a step before; each counts
+once.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -28,12 +29,12 @@ class UnfinishedTransactions:
         self._lanes = lanes
         self._services = services
         self._under_way: set[tuple[int, int]] = set()
-        # Group and number of holds whose transactions were found executed at the last look.
+        # Group and number of prepared parts whose transactions had committed at the last check.
         self._executed: set[tuple[int, int]] = set()
         # The groups that had leases at the last look. No other lease expires before the next.
         self._leasing: list[int] = []
         self.holding_count = 0
-        """Transactions that held keys at the last look."""
+        """Transactions that locked keys at the last look."""
         self.waiting_count = 0
         """Batches that waited for such keys then."""
 
@@ -55,7 +56,7 @@ class UnfinishedTransactions:
                         ending.finish(outcome, outcome.stamp_ms - service.time.ahead_ms)
 
     def tick(self) -> None:
-        """Begin to end the holds whose leases have expired since the last look."""
+        """Begin to end the prepared parts whose leases have expired since the last look."""
         for group in self._leasing:
             service = self._services.get(group)
             if service is not None and service.has_transactions:
@@ -84,7 +85,7 @@ class UnfinishedTransactions:
 
 
 class _Ending:
-    """The end of one transaction, as a group sees to it that has a hold or the outcome."""
+    """The end of one transaction, as a group sees to it that has a prepared part or the outcome."""
 
     __slots__ = (
         "_commands",
@@ -116,7 +117,7 @@ class _Ending:
         self._commands: Mapping[int, Sequence[Arguments]] = {}
 
     def resolve(self, home: int, found_executed: Callable[[int, int], None] | None) -> None:
-        """Ask home about a hold, and finish as it says.
+        """Ask the coordinator group about a prepared part, and finish as it says.
 
         If the transaction was executed, only call `found_executed`, unless that is None.
         """
@@ -134,7 +135,7 @@ class _Ending:
             words = [FINISH, b"%d" % self._number, b"1" if answer[0] else b"0"]
             commands = cast("list[list[bytes]]", answer[1] if answer[0] else [])
             self._submit(self._group, words, self._freed, commands)
-        else:  # home has no leader, or no room: the next look begins again
+        else:  # the coordinator group has no leader, or no space: the next look begins again
             self._leave()
 
     def _freed(self, _group: int, _results: list[Result]) -> None:

@@ -48,7 +48,7 @@ class Claim:
         """The waiting requests of its route, if it has to keep its place among them."""
 
     def has_priority(self) -> bool:
-        """Tell whether later transactions have to leave its keys to it."""
+        """Return whether later transactions have to leave its keys to it."""
         return self.yields_to is None or not self.yields_to.is_locked
 
     def awaited_lock(self) -> Claim:
@@ -161,7 +161,7 @@ class KeyLocks:
         return [] if request is None else [request]
 
     def extend(self, number: int, keys: Iterable[bytes] | None) -> bool:
-        """Have a transaction that holds keys hold these too; return False if it would wait."""
+        """Have a transaction that locks keys lock these too; return False if it would wait."""
         claim = self.held[number]
         own = claim.keys
         if own is None:

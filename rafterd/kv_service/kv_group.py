@@ -194,7 +194,7 @@ class KvService(GroupService):
             refuse(request, MOVED)
 
     def _join_earlier_attempt(self, request: Request) -> bool:
-        """Let one reply answer an attempt that waits here and this one; tell if the first stays.
+        """Let one reply answer a waiting attempt and this one; return whether the first stays.
 
         It does if it is a step of a transaction. Otherwise this one takes its own place: its router
         has sent again what comes before it, which may have been refused in between. An evaluated
@@ -244,21 +244,21 @@ class KvService(GroupService):
 
     @property
     def has_transactions(self) -> bool:
-        """Whether this node leads, and knows of transactions over several groups."""
+        """Whether this node leads, and knows of cross-group transactions."""
         return self._is_settled and bool(self.machine.holds or self.machine.outcomes)
 
     @property
     def holding_count(self) -> int:
-        """The number of transactions that hold keys."""
+        """The number of transactions that lock keys."""
         return len(self.machine.holds)
 
     @property
     def waiting_count(self) -> int:
-        """The number of batches that wait for held keys."""
+        """The number of batches that wait for locked keys."""
         return self.held_keys.waiting_count
 
     def old_holds(self) -> list[tuple[int, int]]:
-        """Return number and home of the transactions whose leases have expired."""
+        """Return number and coordinator group of the transactions whose leases have expired."""
         return self.held_keys.expired(self.now_ms())
 
     def old_outcomes(self, age_ms: int) -> list[tuple[int, Outcome]]:
@@ -273,7 +273,7 @@ class KvService(GroupService):
         return None if deadline_ms is None else self.time.elapsed_ms_at(deadline_ms)
 
     def term_applied(self) -> None:
-        """Begin to serve: the entries of the leaders before are applied, which may hold keys."""
+        """Begin to serve: the entries of the leaders before are applied, which may lock keys."""
         self._is_settled = True
         self.held_keys.begin(self.now_ms())
         waiting = [*self._queue]
@@ -339,7 +339,7 @@ class KvService(GroupService):
         return not first.has_scripts or self._evaluate(first)
 
     def _evaluate(self, first: Request) -> bool:
-        """Have the scripts at the head of the queue evaluated; tell whether that is done."""
+        """Have the scripts at the head of the queue evaluated; return whether that is done."""
         scripts, now_ms = self.scripts, self.now_ms()
         assert scripts is not None, "otherwise no request has scripts"
         if self.in_flight or not self._may_enter(first, [], now_ms):
@@ -355,12 +355,12 @@ class KvService(GroupService):
                 self.scripts.writes_ended()
 
     def _may_enter(self, request: Request, writes: list[Request], now_ms: int, /) -> bool:
-        """Tell whether a batch may follow `writes` in the entry that is forming.
+        """Return whether a batch may follow `writes` in the entry that is forming.
 
         If the client of a transaction watches keys, all earlier entries have to be applied, and the
         writes must not touch these keys: only then can be told whether they have changed. If they
         have, it is refused in the log, since an earlier attempt may have been executed. `now_ms`
-        will be the stamp of the entry.
+        will be the timestamp of the entry.
         """
         header = request.batch.commands[0]
         if header[0] != TOGETHER or len(header) == 1 or request.stamp_ms:

@@ -70,7 +70,7 @@ class KvRouter(Router):
             self.scheduler.schedule()
 
     def end_drain(self, groups: set[int]) -> bool:
-        """Move the routes of groups to the current epoch, if all of them are idle; tell if so."""
+        """Move the routes of groups to the current epoch and return True, if all are idle."""
         routes = [route for group in groups for route in self._routes[group].with_detours()]
         self.is_draining = any(route.outstanding or route.commands for route in routes)
         if not self.is_draining:
@@ -83,7 +83,7 @@ class KvRouter(Router):
         return {each for route in self._busy if route.main for each in connections_on(route)}
 
     def begin_lane(self, lane: int) -> None:
-        """Take note that the next transaction on a lane goes by the current slot table."""
+        """Record that the next transaction on a lane goes by the current slot table."""
         self._lane_epochs[lane] = self.epoch
 
     def submit_on_lane(
@@ -123,13 +123,13 @@ class KvRouter(Router):
         return route
 
     def is_unreachable(self, lane: int, group: int) -> bool:
-        """Tell whether a lane finds no leader of a group, or has to repeat its step."""
+        """Return whether a lane finds no leader of a group, or has to repeat its step."""
         route = self._lanes[group, lane]
         is_repeated = any(each.attempt > 1 or each.target is None for each in route.outstanding)
         return is_repeated or not self._leaders.find(route)
 
     def close_lanes(self, lanes: set[int]) -> None:
-        """Forget the sessions of lanes on which nothing is under way."""
+        """Forget the sessions of lanes on which nothing is in flight."""
         for place in [place for place in self._lanes if place[1] in lanes]:
             route = self._lanes[place]
             if not (route.outstanding or route.commands):
@@ -236,7 +236,7 @@ class KvRouter(Router):
 
 
 def _may_crash_leaders(route: Route, target: tuple[int, int]) -> bool:
-    """Note that a shard was lost; tell whether it is the second to be lost with the same script.
+    """Note that a shard was lost; return whether it is the second to be lost with the same script.
 
     The first may have been killed, which clients should not notice.
     """

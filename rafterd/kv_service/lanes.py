@@ -1,4 +1,4 @@
-"""The lanes on which transactions over several groups reach the leaders.
+"""The lanes on which cross-group transactions reach the leaders.
 
 A lane has a session of its own with each group that it has led to. Lanes that were given back last
 are taken first, so there are no more sessions than there have been transactions at a time.
@@ -20,7 +20,7 @@ from rafterd.library.routing.clock import Clock
 UNUSED_SECONDS: Final = 60
 """A lane that was free for this long, or up to twice as long, keeps no sessions."""
 LANES_MAX: Final = 1024
-"""Transactions over several groups that one shard has under way."""
+"""Cross-group transactions that one shard has in flight."""
 FORGOTTEN_MAX: Final = 1024
 """Transactions in one FORGET."""
 NO_CLIENT: Final = CommandSource(False)
@@ -146,19 +146,19 @@ class RouterLanes(TransactionLanes):
             self.call(_LEASE_LANE, group, [request], slot)
 
     def _is_in_progress(self, lane: int, lease: _Lease) -> bool:
-        """Tell whether a transaction may keep its locks: not while it waits for a failed group."""
+        """Return whether a transaction may keep its locks: not while a group has failed."""
         unanswered = [group for group, slot in lease.steps.items() if slot.waiting]
         if lease.name != HOLD:
             return bool(unanswered)
         return not any(self._router.is_unreachable(lane, group) for group in unanswered)
 
     def housekeep(self) -> None:
-        """Let go of what unused lanes keep. Called once a second."""
+        """Free what unused lanes keep. Called once a second."""
         self._seconds += 1
         if self._seconds % UNUSED_SECONDS == 0:
             self._router.close_lanes({lane for lane in self._free if lane not in self._used})
             self._used.clear()
 
     def _told(self, lane: int) -> TakeResults:
-        # If the answer was lost, the leader of home asks again.
+        # If the answer was lost, the leader of the coordinator group asks again.
         return lambda _group, _results: self.give_back(lane)

@@ -31,7 +31,7 @@ class LockReports:
         self._is_soon = False
 
     def wait_began(self, request: Request) -> None:
-        """Take note of a request that waits for a lock. A step holds up no connection."""
+        """Record a request that waits for a lock. A step holds up no connection."""
         self._schedule(is_soon=not request.waits_until_ms)
 
     def recall(self, recall: Request) -> None:

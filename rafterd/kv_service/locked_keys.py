@@ -38,7 +38,7 @@ _INHERITED_AGE_MS: Final = 400
 
 
 class HeldKeys:
-    """The keys that are held in one group, and who waits for them. On the shard's loop."""
+    """The keys that are locked in one group, and who waits for them. On the shard's loop."""
 
     __slots__ = (
         "_admitted",
@@ -56,7 +56,7 @@ class HeldKeys:
         self._locks = KeyLocks()
         # By transaction, how many attempts of its HOLD are admitted or wait, and not applied yet.
         self._admitted: dict[int, int] = {}
-        # Transactions that are executed, and free their keys in an entry that is under way.
+        # Transactions that are executed, and free their keys in an entry that is in flight.
         self._ending: set[int] = set()
         # By prepared transaction, when its lease last began.
         self._renewed_ms: dict[int, int] = {}
@@ -65,7 +65,7 @@ class HeldKeys:
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing is held, and no HOLD is under way, so that nobody waits."""
+        """Whether nothing is locked, and no HOLD is in flight, so that nobody waits."""
         return self._locks.is_idle and not self._admitted
 
     @property
@@ -91,7 +91,7 @@ class HeldKeys:
             wait_ms = min(self._wait_ms, wait_limit_ms(commands) or self._wait_ms)
             request.waits_until_ms = now_ms + wait_ms
         if name == HOLD:
-            # It may hold some of the keys, or all if an earlier attempt is in the log already.
+            # It may lock some of the keys, or all if an earlier attempt is in the log already.
             is_known = locks.is_held(number)
             keys = keys_of(commands) if is_known else keys_of(commands, KEYS_MAX)
             may_wait = commands[1][3] != b"1"
@@ -135,11 +135,11 @@ class HeldKeys:
         return self._without_late(self._locks.release(number, now_ms), now_ms)
 
     def is_held(self, number: int) -> bool:
-        """Tell whether a transaction has locks."""
+        """Return whether a transaction has locks."""
         return self._locks.is_held(number)
 
     def are_free(self, keys: Iterable[bytes] | None) -> bool:
-        """Tell whether no transaction has locked one of some keys."""
+        """Return whether no transaction has locked one of some keys."""
         return self._locks.is_idle or self._locks.lock_on(keys) is None
 
     def waiting(self) -> list[Request]:
@@ -181,7 +181,7 @@ class HeldKeys:
     def due_reports(self, now_ms: int) -> tuple[list[tuple[Request, list[int]]], bool]:
         """Return the requests to report as BLOCKED, with their locks if the wait is long.
 
-        Also tell whether a first report is put off, because the lock is about to end.
+        Also return whether a first report is put off, because the lock is about to end.
         """
         reports: list[tuple[Request, list[int]]] = []
         is_put_off = False
@@ -217,7 +217,7 @@ class HeldKeys:
                 self._renewed_ms[number] = now_ms
 
     def expired(self, now_ms: int) -> list[tuple[int, int]]:
-        """Return number and home of the prepared transactions whose leases have expired."""
+        """Return number and coordinator group of prepared transactions with expired leases."""
         return [
             (number, hold.home)
             for number, hold in self._machine.holds.items()
@@ -263,7 +263,7 @@ class HeldKeys:
         return self._without_late(self._locks.end_waits(now_ms), now_ms)
 
     def begin(self, now_ms: int = 0) -> None:
-        """Learn from the state machine what is held, before the first request is admitted."""
+        """Learn from the state machine what is locked, before the first request is admitted."""
         for number, hold in self._machine.holds.items():
             keys = keys_of([(TOGETHER, *hold.watched), *hold.commands], KEYS_MAX)
             if hold.taken is None:

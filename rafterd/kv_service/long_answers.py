@@ -11,13 +11,13 @@ from rafterd.library.routing.outbound import OutboundBatch
 from rafterd.library.routing.requests import Reply, ReplyStatus, Request
 
 READ_ARGUMENTS_MAX = 8192
-"""Batches of reads with more arguments in sum are evaluated in slices."""
+"""Batches of reads with more arguments in sum are evaluated incrementally."""
 
 
 def read(service: GroupService, machine: KeyValueMachine, requests: list[Request]) -> None:
     """Evaluate reads in the present state; the caller has proved that it is new enough.
 
-    The first read that takes long and all behind it are evaluated in slices; until then no
+    The first read that takes long and all behind it are evaluated incrementally; until then no
     entry is applied.
     """
     replica = service.replica
@@ -55,7 +55,7 @@ def _read_in_slices(
 def _read_rest(
     service: GroupService, machine: KeyValueMachine, request: Request, begin: int, now_ms: int
 ) -> Work:
-    """Evaluate the reads of a batch from a position on, and send a piece for each slice."""
+    """Evaluate the reads of a batch from a position on, and send a page for each slice."""
     commands = request.batch.commands
     while begin < len(commands):
         end, steps = slice_end(commands, begin)
@@ -110,7 +110,7 @@ def take_long_results(machine: KeyValueMachine) -> bool:
 
 
 def take_page(outbound: OutboundBatch, reply: Reply) -> bool:
-    """Take a piece of a reply if it is a page of one result; return whether it is."""
+    """Take a partial reply if it is a page of one result; return whether it is."""
     page = reply.results[0] if len(reply.results) == 1 else None
     if type(page) is not list or not page or page[0] != PAGE:
         return False
@@ -130,14 +130,14 @@ def take_page(outbound: OutboundBatch, reply: Reply) -> bool:
 
 
 def whole_results(outbound: OutboundBatch) -> list[Any]:
-    """Return the results when all pieces have arrived."""
+    """Return the results when all pages have arrived."""
     for position in range(len(outbound.results)):
         _end_array(outbound, position)
     return outbound.results[: len(outbound.slots)]
 
 
 def _end_array(outbound: OutboundBatch, position: int) -> None:
-    """Make the result of an array whose pieces have all arrived, if there is such an array."""
+    """Make the result of an array whose pages have all arrived, if there is such an array."""
     if 0 <= position < len(outbound.slots):
         array, slot = outbound.results[position], outbound.slots[position]
         if isinstance(array, PagedArray) and isinstance(slot, Replies):

@@ -236,7 +236,7 @@ class Rerouter:
         return len(ready)
 
     def _alternates(self, ready: list[_Submission], waiting: deque[_Submission]) -> bool:
-        """Tell whether one job is likely to take fewer commits than one group after the other."""
+        """Return whether one job is likely to take fewer commits than one group after the other."""
         if len(waiting) < 3 or 4 * len(ready) > _JOB_COMMANDS_MAX:
             return False
         return all(self._joins_job(ready[0], each) for each in [*ready, *islice(waiting, 3)])
@@ -321,7 +321,7 @@ def _is_script(marked: list[bytes]) -> bool:
 
 
 def _may_share_job(first: _Submission, later: _Submission) -> bool:
-    """Tell whether both are single commands of one read, and so of one user and protocol."""
+    """Return whether both are single commands of one read, and so of one user and protocol."""
     is_single = len(first.commands) == len(later.commands) == 1
     return is_single and later.slot is first.slot and not (first.has_header or later.has_header)
 

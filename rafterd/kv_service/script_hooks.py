@@ -44,7 +44,7 @@ class ScriptHooks:
         raise NotImplementedError
 
     def writes_ended(self) -> None:
-        """Take note that writes were applied or dropped."""
+        """Record that writes were applied or dropped."""
         raise NotImplementedError
 
     def leadership_lost(self) -> None:

@@ -38,7 +38,7 @@ BATCHES_MAX: Final = 256
 class ScriptService(ScriptHooks):
     """The scripts and workspaces of one group.
 
-    `owns_slot` is for the slots that it was founded with, and None if these are all.
+    `owns_slot` is for the slots that it was bootstrapped with, and None if these are all.
     """
 
     def __init__(
@@ -142,7 +142,7 @@ class ScriptService(ScriptHooks):
         return LongCommand(finish()) if fiber.begin(run) else results[0]
 
     def _may_read(self, keys: Iterable[bytes] | None) -> bool:
-        """Tell whether keys are free. A long read may outlast the leadership, and so the locks."""
+        """Return whether keys are free. A long read may outlast the leadership and its locks."""
         return self._service.is_settled and self._service.held_keys.are_free(keys)
 
     # Cross-group transactions -----------------------------------------------------------------
@@ -207,7 +207,7 @@ class ScriptService(ScriptHooks):
 
 
 def _may_follow(request: Request) -> bool:
-    """Tell whether a batch can join an evaluation: the overlay knows neither WATCH nor steps."""
+    """Return whether a batch can join an evaluation: the overlay knows neither WATCH nor steps."""
     commands = request.batch.commands
     if commands[0][0] == TOGETHER and (len(commands[0]) > 1 or step_of(commands)[0]):
         return False

@@ -1,6 +1,6 @@
-"""The commands that wait for keys of one group, at its leader.
+"""The blocking commands on keys of one group, at its leader.
 
-BLPOP and its like wait in line, for each key by the moment at which they began. When a key gets
+BLPOP and its like wait in line, for each key by the time at which they began. When a key gets
 members, as many of them are called as there are members, and each then tries to take one: an
 ordinary command, which the log has once. Who is called and gets nothing waits on in its old place.
 So a lost call, a lost leader or a lost client loses no member of any key.
@@ -13,7 +13,7 @@ A call reserves members until the waiter ends or begins again, or until `expire_
 it. Calls to that node then reserve nothing until it is heard from, so a hung node delays others
 once, however many waiters it has.
 
-The state says nothing yet of a key that a transaction over several groups holds, which may be
+The state says nothing yet of a key that a cross-group transaction holds, which may be
 executed already. Who begins to wait for it hears only after that whether it is ready.
 
 A waiter for a key that has moved to another group is called: its try learns the new slot table.
@@ -116,7 +116,7 @@ class WaitingList:
         return sum([line.size for line in self._lines.get(place, {}).values()])
 
     def begin(self, waiter: WaiterId, awaited: AwaitedKeys, began_ms: int) -> None:
-        """Put a waiter in line, by the moment at which its command began, and call it if it may.
+        """Put a waiter in line, by the time at which its command began, and call it if it may.
 
         One that is known waits on: it was called and got nothing, or tells of itself again.
         """
@@ -174,7 +174,7 @@ class WaitingList:
         return 0
 
     def _is_misplaced(self, known: _Waiter) -> bool:
-        """Tell whether a waiter has yet to be called for a key that the group does not own."""
+        """Return whether a waiter has yet to be called for a key that the group does not own."""
         machine = self._machine
         if known.is_called or not machine.epoch:
             return False
@@ -213,7 +213,7 @@ class WaitingList:
         return line
 
     def expire_calls(self) -> bool:
-        """Pass on what was already reserved the last time; tell if reservations are left."""
+        """Pass on what was already reserved the last time; return whether reservations are left."""
         freed: list[_Line | None] = []
         for waiter, known in [*self._reserving.items()]:
             if known.is_old_call:

@@ -183,7 +183,7 @@ class Workspaces(LocalWorkspaces):
             workspace.blockers += [request for request in pending if may_touch(request, keys)]
 
     def _is_blocked(self, workspace: _Workspace) -> bool:
-        """Tell whether pending entries may still change the locked keys, or remove expired ones."""
+        """Return whether pending entries may still change locked keys or remove expired ones."""
         if workspace.blockers:
             pending = set(self._service.pending_writes())
             workspace.blockers = [each for each in workspace.blockers if each in pending]

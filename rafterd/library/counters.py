@@ -1,4 +1,4 @@
-"""The names of the shared words, which `rafterd.library.shared` stores.
+"""The names of the shared-memory counters, which `rafterd.library.shared` stores.
 
 The names are apart from the storage, as the engine and the snapshots also run in programs that have
 no shared memory, and then count in a plain array.
@@ -10,7 +10,7 @@ from enum import IntEnum
 
 
 class Counter(IntEnum):
-    """The words of one shard. Words with _TOTAL in the name only grow until the shard restarts."""
+    """The counters of one shard. Those named _TOTAL only grow until the shard restarts."""
 
     HEARTBEAT = 0
     PID = 1
@@ -121,7 +121,7 @@ class Counter(IntEnum):
 
 
 class GroupWord(IntEnum):
-    """The words of one group on this node."""
+    """The counters of one group on this node."""
 
     ROUTE = 0
     TERM = 1
@@ -132,7 +132,7 @@ class GroupWord(IntEnum):
     EXPIRES = 6
     STATE = 7
     KEYS_OF_DATABASE = 8
-    """The first of sixteen words, one for each database."""
+    """The first of sixteen counters, one for each database."""
     EXPIRES_OF_DATABASE = 24
     """The same for the keys with an expiry time."""
     DATA_BYTES = 40
@@ -147,7 +147,7 @@ class GroupWord(IntEnum):
 
 
 class ShardingWord(IntEnum):
-    """The words about the cluster's slots, from the committed map."""
+    """The counters about the cluster's slots, from the committed map."""
 
     EPOCH = 0
     ACTIVE_GROUPS = 1
@@ -159,7 +159,7 @@ class ShardingWord(IntEnum):
 
 
 class PeerWord(IntEnum):
-    """The words of one shard about its links to one node. The node may be its own."""
+    """The counters of one shard about its links to one node. The node may be its own."""
 
     FRAMES_SENT_TOTAL = 0
     BYTES_SENT_TOTAL = 1

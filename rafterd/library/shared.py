@@ -1,12 +1,12 @@
 """The memory that the supervisor and the shards of a node share: counters, heartbeats and routes.
 
-The supervisor maps the memory before the fork, so all processes of the node see the same words. A
-word is an aligned 64-bit unsigned integer, and exactly one process writes it. On 64-bit machines a
-store is one instruction, so a reader sees the old value or the new value, never a mixture. Two
-words are not ordered against each other: values that belong together are packed into one word
-(ROUTE).
+The supervisor maps the memory before the fork, so all processes of the node see the same counters.
+A counter is an aligned 64-bit unsigned integer, and exactly one process writes it. On 64-bit
+machines a store is one instruction, so a reader sees the old value or the new value, never a
+mixture. Two counters are not ordered against each other: values that belong together are packed
+into one counter (ROUTE).
 
-| words | writer |
+| counters | writer |
 |---|---|
 | of shard s, also about each node | shard s |
 | of group g | the shard that owns g on this node; 0 for groups without a replica here |
@@ -17,7 +17,7 @@ words are not ordered against each other: values that belong together are packed
 | what CONFIG SET has changed (`settings_words`) | the shard that executes the command |
 | the slot table and its migrations (`sharding_words`) | shard 0 |
 | which groups exist (`add_groups`) | any shard: each byte only ever changes from 0 to 1 |
-| all words of a dead shard (`clear_shard`) | the supervisor |
+| all counters of a dead shard (`clear_shard`) | the supervisor |
 """
 
 from __future__ import annotations
@@ -54,10 +54,10 @@ NODE_ID_MAX: Final = (1 << 16) - 1
 
 
 class SharedState:
-    """The shared words of one node. All words are 0 at first.
+    """The shared-memory counters of one node. All counters are 0 at first.
 
     Create it before the fork. Groups have the numbers 0 to `groups`; 0 is the system group. There
-    are words for groups up to `capacity`, which cost nothing until used. Do not use it after
+    are counters for groups up to `capacity`, which cost nothing until used. Do not use it after
     `close`.
 
     It also has the process id, the start time and the run id that the node reports in INFO.
@@ -118,7 +118,7 @@ class SharedState:
 
     @property
     def groups(self) -> int:
-        """The number of data groups that any shard knows of. It may grow at any moment."""
+        """The number of data groups that any shard knows of. It may grow at any time."""
         return self._map.find(b"\0", self._exists_at) - self._exists_at
 
     def add_groups(self, count: int) -> None:
@@ -129,12 +129,12 @@ class SharedState:
 
     @property
     def nodes(self) -> list[int]:
-        """The nodes that each shard has words about, in the order in which they came."""
+        """The nodes that each shard has counters about, in the order in which they came."""
         words = self._words[self._nodes_base : self._nodes_base + NODES_MAX].tolist()
         return words[: words.index(0)] if 0 in words else words
 
     def add_node(self, node: int) -> None:
-        """Give each shard words about a node, if there is room. Only shard 0 may call this."""
+        """Give each shard counters about a node, if there is space. Only shard 0 may call this."""
         known = self.nodes
         if node not in known and len(known) < NODES_MAX:
             self._words[self._nodes_base + len(known)] = node
@@ -161,7 +161,7 @@ class SharedState:
         self._words[self._removed_at] = int(is_removed)
 
     def sharding_words(self) -> memoryview:
-        """Return the words that `ShardingWord` names. Only shard 0 may write them."""
+        """Return the counters that `ShardingWord` names. Only shard 0 may write them."""
         return self._words[self._removed_at + 1 : self._nodes_base]
 
     def maxmemory_bytes(self, configured: int) -> int:
@@ -187,53 +187,53 @@ class SharedState:
         return self._words[self._level_at + 1 : self._level_at + 1 + SETTINGS_WORDS]
 
     def get(self, shard: int, counter: Counter) -> int:
-        """Return one word of a shard."""
+        """Return one counter of a shard."""
         return self._words[self._counter_at(shard, counter)]
 
     def set_counter(self, shard: int, counter: Counter, value: int) -> None:
-        """Store one word of a shard. Only that shard may call this."""
+        """Store one counter of a shard. Only that shard may call this."""
         self._words[self._counter_at(shard, counter)] = value
 
     def add(self, shard: int, counter: Counter, amount: int = 1) -> None:
-        """Add to one word of a shard. Only that shard may call this: the addition is not atomic."""
+        """Add to one counter of a shard. Only that shard may call this: it is not atomic."""
         at = self._counter_at(shard, counter)
         self._words[at] = (self._words[at] + amount) & WORD_MASK
 
     def total(self, counter: Counter) -> int:
-        """Return the sum of one word over all shards."""
+        """Return the sum of one counter over all shards."""
         return sum(self._words[counter : self._groups_base : COUNTER_WORDS])
 
     def counter_words(self, shard: int) -> memoryview:
-        """Return the words of one shard for hot paths: `words[Counter.COMMANDS_TOTAL] += n`."""
+        """Return the counters of one shard for hot paths: `words[Counter.COMMANDS_TOTAL] += n`."""
         at = self._counter_at(shard, Counter.HEARTBEAT)
         return self._words[at : at + COUNTER_WORDS]
 
     def statistics_words(self, shard: int) -> memoryview:
-        """Return the words for the statistics of the clients of a shard."""
+        """Return the counters for the statistics of the clients of a shard."""
         base = self._statistics_base + self._checked(shard) * STATISTICS_WORDS
         return self._words[base : base + STATISTICS_WORDS]
 
     def origin_words(self, shard: int) -> memoryview:
-        """Return the words with the counters and the statistics of a shard at their last reset."""
+        """Return the counters and the statistics of a shard at their last reset."""
         size = COUNTER_WORDS + STATISTICS_WORDS
         base = self._origins_base + self._checked(shard) * size
         return self._words[base : base + size]
 
     def get_group(self, group: int, word: GroupWord) -> int:
-        """Return one word of a group."""
+        """Return one counter of a group."""
         return self._words[self._group_at(group, word)]
 
     def set_group(self, group: int, word: GroupWord, value: int) -> None:
-        """Store one word of a group. Only the shard that owns the group may call this."""
+        """Store one counter of a group. Only the shard that owns the group may call this."""
         self._words[self._group_at(group, word)] = value
 
     def group_words(self, group: int) -> memoryview:
-        """Return the words of one group for hot paths: `words[GroupWord.COMMIT] = index`."""
+        """Return the counters of one group for hot paths: `words[GroupWord.COMMIT] = index`."""
         at = self._group_at(group, GroupWord.ROUTE)
         return self._words[at : at + GROUP_WORDS]
 
     def peer_words(self, shard: int, node: int) -> memoryview | None:
-        """Return the words of a shard about a node; None if `nodes` does not have the node."""
+        """Return the counters of a shard about a node; None if `nodes` does not have the node."""
         known = self.nodes
         if node not in known:
             return None
@@ -251,11 +251,11 @@ class SharedState:
         return [group for group, state in enumerate(states) if group and state]
 
     def set_route(self, group: int, leader: int, term: int) -> None:
-        """Store the leader and the term of a group, in one word."""
+        """Store the leader and the term of a group, in one counter."""
         self._words[self._group_at(group, GroupWord.ROUTE)] = _route_word(leader, term)
 
     def of_groups(self, word: int) -> list[int]:
-        """Return one word of all groups, from group 0 on."""
+        """Return one counter of all groups, from group 0 on."""
         end = self._groups_base + (self.groups + 1) * GROUP_WORDS
         return self._words[self._groups_base + word : end : GROUP_WORDS].tolist()
 
@@ -287,7 +287,7 @@ class SharedState:
             self._words[at] = value
 
     def clear_shard(self, shard: int) -> None:
-        """Set the words of a dead shard and of its groups to 0, so that its routes are not used.
+        """Set the counters of a dead shard and of its groups to 0, so that its routes are not used.
 
         Only the supervisor may call this, after the end of a shard process and before the restart.
         """

@@ -15,7 +15,7 @@ _HEAD: Final = struct.Struct("<QQ")
 """Where the text begins, 0 if there is none, and its length."""
 _FIRST: Final = 4096
 _SECOND: Final = 1 << 30
-"""A text is written beside the one before it: a process may die at any moment."""
+"""A text is written beside the one before it: a process may die at any time."""
 
 
 def _open_anonymous_file() -> int:

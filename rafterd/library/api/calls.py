@@ -46,9 +46,9 @@ def value_of(answer: object) -> Any:  # noqa: ANN401 - a value of any kind
 
 
 class Room:
-    """Bounds what waits to be executed, in bytes. Callers get room in the order in which they came.
+    """Bounds what waits to be executed, in bytes. Callers get space in order of arrival.
 
-    A call that is larger than all room is let in alone.
+    A call that is larger than all space is let in alone.
     """
 
     def __init__(self, bytes_max: int) -> None:
@@ -57,7 +57,7 @@ class Room:
         self._waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
 
     async def take(self, size_bytes: int) -> None:
-        """Wait until there is room."""
+        """Wait until there is space."""
         if not self._waiting and self._has_room(size_bytes):
             self._taken_bytes += size_bytes
             return

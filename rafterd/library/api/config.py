@@ -49,7 +49,7 @@ class NodeConfig:
 
     Nodes notice after 12 to 24 `tick_seconds` that a leader is gone. A group saves its state, and
     cuts its log, after `snapshot_after_bytes` of commands. Commands that wait take `pending_bytes`
-    at most; further calls wait for room.
+    at most; further calls wait for space.
     """
 
     node_id: int

@@ -107,7 +107,7 @@ class Group:
         return result
 
     async def read(self, question: object, *, stale: bool = False, timeout: float = 5.0) -> Result:
-        """Have the machine answer a question.
+        """Have the machine answer a query.
 
         The answer is of a state that has all commands whose `propose` had returned when this was
         called, on any node. With `stale`, it is that of this node as it is, at once.

@@ -47,7 +47,7 @@ class LibraryOwner:
         """Pass over what the nodes of a server would tell each other."""
 
     def link_changed(self, node: int, _shard: int, is_up: bool) -> None:
-        """Tell whether another node can be reached."""
+        """Return whether another node can be reached."""
         self._notices.tell(PeerUp(node) if is_up else PeerDown(node))
 
     def tell(self, event: GroupEvent) -> None:

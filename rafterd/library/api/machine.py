@@ -28,7 +28,7 @@ class Capture(Protocol):
         """Return the state in chunks. Called once, on another thread than `apply`."""
 
     def close(self) -> None:
-        """Let go of the state. Called once, on that thread, however far `chunks` was read."""
+        """Free the state. Called once, on that thread, however far `chunks` was read."""
 
 
 class Machine(Protocol):
@@ -46,7 +46,7 @@ class Machine(Protocol):
         """
 
     def query(self, question: object) -> Result:
-        """Answer a question about the state, and change nothing."""
+        """Answer a query about the state, and change nothing."""
 
     def snapshot(self) -> Iterable[bytes] | Capture:
         """Return the whole state, in chunks of up to some 100 KiB.
@@ -56,7 +56,7 @@ class Machine(Protocol):
         """
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the whole state by that of a snapshot, whose chunks may be cut anew.
+        """Replace the whole state by that of a snapshot, whose chunks may be cut differently.
 
         May be called on another thread; nothing else is called meanwhile.
         """
@@ -80,7 +80,7 @@ class DurableMachine(Protocol):
         """
 
     def query(self, question: object) -> Result:
-        """Answer a question about the state, and change nothing."""
+        """Answer a query about the state, and change nothing."""
 
     def snapshot(self) -> Iterable[bytes] | Capture:
         """Return the whole state with its index, as `Machine.snapshot` does."""

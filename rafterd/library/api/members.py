@@ -20,7 +20,7 @@ NOTHING = ""
 
 
 def is_as_wanted(members: Membership, node: int, role: str) -> bool:
-    """Tell whether a node is what it is to be."""
+    """Return whether a node is what it is to be."""
     if members.is_joint:
         return False
     if role == VOTER:

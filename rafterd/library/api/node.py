@@ -204,10 +204,10 @@ class Node:
     ) -> Group:
         """Take part in a group, and return it once the machine has what this node knows of it.
 
-        `make` returns a new machine. `members` are the nodes that the group was founded on, all of
-        `NodeConfig.peers` by default: the same on every node and at every start, whoever has come
-        or gone since. A node that is not among them may open the group too: it can send commands,
-        and is ready for `Group.add`.
+        `make` returns a new machine. `members` are the nodes that the group was bootstrapped on,
+        all of `NodeConfig.peers` by default: the same on every node and at every start, whoever has
+        come or gone since. A node that is not among them may open the group too: it can send
+        commands, and is ready for `Group.add`.
 
         Raises GroupFailed if the log or the snapshots of the group are damaged here.
         """

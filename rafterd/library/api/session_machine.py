@@ -6,7 +6,7 @@ group services bring commands to both. A command is `(kind, argument, …)`:
 
     (COMMAND, command)              for the machine of the user
     (WANT, node, address, role)     what a node is to be in this group
-    (FOUND, members)                who founded the group
+    (FOUND, members)                who bootstrapped the group
 
 The result of a command is a packed value, or None if the state has it and the result is lost, as
 after a restart of a machine on disk. Errors, also those of routers, are texts.
@@ -104,7 +104,7 @@ def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
 
 
 def pack_nodes(nodes: Iterable[int]) -> bytes:
-    """Return the founders of a group as the argument of FOUND."""
+    """Return the initial members of a group as the argument of FOUND."""
     return b",".join(b"%d" % node for node in sorted(nodes))
 
 
@@ -229,7 +229,7 @@ class SessionMachine(ServedMachine):
     def _with_reads(self, batch: Batch, outcome: BatchOutcome) -> BatchOutcome:
         """Return the outcome with a result for each command, those of reads among the others.
 
-        All commands of a batch are under way together, so reads may come behind the writes.
+        All commands of a batch are in flight together, so reads may come behind the writes.
         """
         positions = batch.write_positions
         if positions is None or outcome.status not in (BatchStatus.RUN, BatchStatus.DUPLICATE):
@@ -247,7 +247,7 @@ class SessionMachine(ServedMachine):
         return self._read(query[0])
 
     def _read(self, commands: Sequence[Sequence[bytes]]) -> list[Any]:
-        """Answer the reads among some commands; the places of others stay empty."""
+        """Answer the reads among some commands; the positions of others stay empty."""
         results: list[Any] = [None] * len(commands)
         for position, command in enumerate(commands):
             if command[0] == QUERY:
@@ -257,7 +257,7 @@ class SessionMachine(ServedMachine):
         return results
 
     def answer(self, question: bytes) -> bytes | str:
-        """Answer a packed question by a packed value, or by the text of an error."""
+        """Answer a packed query by a packed value, or by the text of an error."""
         try:
             return pack_value(self.machine.query(unpack_value(question)))
         except ValueRefused as error:
@@ -269,7 +269,7 @@ class SessionMachine(ServedMachine):
 
     @property
     def stamp_ms(self) -> int:
-        """The log's time: the latest stamp of an applied entry."""
+        """The log's time: the latest timestamp of an applied entry."""
         return self._stamp_ms
 
     @property
@@ -278,7 +278,7 @@ class SessionMachine(ServedMachine):
         return len(self._sessions)
 
     def forgets(self, session: int, now_ms: int) -> bool:
-        """Tell whether a session was forgotten lately; see `Sessions.forgets`."""
+        """Return whether a session was forgotten lately; see `Sessions.forgets`."""
         return self._sessions.forgets(session, now_ms)
 
     # Snapshots --------------------------------------------------------------------------------
@@ -365,7 +365,7 @@ class SessionMachine(ServedMachine):
 
 
 def _chunks(state: Capture | list[bytes]) -> Generator[bytes, None, None]:
-    """Yield what the machine has returned for a snapshot, and let go of it."""
+    """Yield what the machine has returned for a snapshot, and free it."""
     try:
         for chunk in state.chunks() if isinstance(state, Capture) else state:
             if not isinstance(chunk, bytes | bytearray | memoryview):

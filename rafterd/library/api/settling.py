@@ -1,4 +1,4 @@
-"""What the groups of a node lack to be as they were ordered: founders in the log, and members.
+"""Brings groups to their requested state: logs the initial members, and changes members.
 
 Both are changes that the leader of a group makes, and any member may become that.
 """
@@ -31,7 +31,7 @@ class Settler:
         self._keeper = keeper
         self._submit = submit
         self._unsettled: set[int] = set()
-        # By group: ends when the log has its founders, or nobody knows whether it does.
+        # By group: ends when the log has its initial members, or nobody knows whether it does.
         self._founding: dict[int, asyncio.Future[Any]] = {}
 
     def add(self, group: int) -> None:

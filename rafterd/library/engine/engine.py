@@ -1,7 +1,7 @@
 """The engine: runs all groups of one shard, their log and their messages, in one loop.
 
-Everything that happens in one turn of the event loop (commands from clients, messages from peers,
-the end of a sync, a tick) only marks groups as dirty. One `call_soon` later a *round* runs:
+Everything that happens in one iteration of the event loop (commands from clients, messages from
+peers, the end of a sync, a tick) only marks groups as dirty. One `call_soon` later a *round* runs:
 
 1. the router forms its batches and leaders propose them: one entry per dirty group;
 2. each dirty group hands out its Ready: messages for peers, records for the log, entries to apply;
@@ -10,7 +10,7 @@ the end of a sync, a tick) only marks groups as dirty. One `call_soon` later a *
 4. one frame leaves for each destination shard, then the replies, one write per connection.
 
 There are no timers for batching: under load rounds grow by themselves, idle they are immediate.
-The entries that a round has no time to apply go on in slices, and the next round waits a little
+The entries that a round has no time to apply go on incrementally, and the next round waits a little
 for them.
 
 A leader's appends leave in step 4, while its own sync runs; the leader counts itself as having
@@ -57,16 +57,16 @@ from rafterd.library.placement import node_of, shard_of_group
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
 APPLY_SECONDS: Final = 0.0015
-"""How long the state machines execute commands within a round. The rest is done in slices."""
+"""How long the state machines execute commands within a round. The rest is done incrementally."""
 REST_TURNS_MAX: Final = 7
-"""How many turns of the loop the next round waits for that rest: 5 ms of work in all.
+"""How many iterations of the loop the next round waits for that rest: 5 ms of work in all.
 
 A round after each slice would answer the groups one by one. Their next batches would be small and
 leave at different times, each with frames and syncs of its own: see
 `rafterd.library.routing.waves`.
 """
 REST_SECONDS_MAX: Final = 0.02
-"""It waits no longer, whatever the turns take: heartbeats leave with rounds, too."""
+"""It waits no longer, whatever the loop iterations take: heartbeats leave with rounds, too."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -117,7 +117,7 @@ class Engine(RoundScheduler):
         self._is_scheduled = False
         self._is_stopped = False
         self._dirty: list[Replica] = []
-        # Replicas whose work goes on in slices, each with the snapshot to be installed behind it.
+        # Replicas with incremental work, each with the snapshot to install after it.
         self._working: dict[Replica, Snapshot | None] = {}
         # Those for which the last round had no time, and how long the next still waits for them.
         self._rest: set[Replica] = set()
@@ -156,7 +156,7 @@ class Engine(RoundScheduler):
 
     @property
     def is_writing(self) -> bool:
-        """Whether a write of the log is under way."""
+        """Whether a write of the log is in flight."""
         return self._log.is_busy
 
     def mark(self, replica: Replica) -> None:
@@ -467,14 +467,14 @@ class Engine(RoundScheduler):
         self._rest.add(replica)
 
     def read_slowly(self, replica: Replica, reading: Work) -> None:
-        """Do work in slices, while a replica applies nothing. It may find an entry half applied."""
+        """Do incremental work while a replica applies nothing. An entry may be half applied."""
         replica.add_slow_read(reading)
         if replica not in self._working:
             self._working[replica] = None
             self.slices.begin_soon(self._continue_work(replica))
 
     def _continue_work(self, replica: Replica) -> Work:
-        """Let a replica do what takes long, in slices; see `Replica.is_busy`."""
+        """Let a replica do what takes long, incrementally; see `Replica.is_busy`."""
         try:
             yield from replica.continue_work()
         except CorruptionError as error:
@@ -508,7 +508,7 @@ class Engine(RoundScheduler):
 
     @property
     def is_disk_full(self) -> bool:
-        """Whether the log may soon have no room for another write: refuse what can be refused."""
+        """Whether the log may soon have no space for another write: refuse what can be refused."""
         return self._store.is_disk_full
 
     def _write_ended(self, job: Job, error: Exception | None) -> None:
@@ -520,7 +520,7 @@ class Engine(RoundScheduler):
             self._stop_for(failure)
             return
         if not self._rest:  # or else a round is scheduled
-            # In this very callback: what the sync released should not wait for another turn.
+            # In this very callback: what the sync released should not wait any longer.
             self._round()
 
     def _release(self, released: list[PendingReady]) -> None:

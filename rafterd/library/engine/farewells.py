@@ -28,7 +28,7 @@ class Farewells:
         self._messages[group] = messages
 
     def receive(self, group: int, kind: MessageKind) -> None:
-        """Take note of a message to a group without a replica here: it may show a new election."""
+        """Record a message to a group without a replica here: it may show a new election."""
         if self._messages and kind in _SIGNS_OF_ELECTIONS:
             self._messages.pop(group, None)
 

@@ -48,14 +48,15 @@ class OnDone(Protocol):
     """Called by a flusher on the loop when a job has ended; `Engine._write_ended` is one."""
 
     def __call__(self, job: Job, error: Exception | None, /) -> None:
-        """Take note of the end of `job`, and of the error that it ended with."""
+        """Record the end of `job`, and the error that it ended with."""
 
 
 class InlineFlusher:
-    """Runs each job on the loop, in the turn after `submit`, and announces it there.
+    """Runs each job on the loop, in the loop iteration after `submit`, and announces it there.
 
-    Not inside `submit`: what the same turn sends, a leader's appends above all, would leave only
-    after the sync. The loop hands buffered writes to the sockets between two turns.
+    Not inside `submit`: what the same loop iteration sends, a leader's appends above all, would
+    leave only after the sync. The loop hands buffered writes to the sockets between two loop
+    iterations.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_done: OnDone) -> None:
@@ -72,7 +73,7 @@ class InlineFlusher:
         return self._busy
 
     def submit(self, job: Job) -> None:
-        """Run `job` in the next turn of the loop."""
+        """Run `job` in the next iteration of the loop."""
         if self._busy:
             raise RuntimeError("the flusher runs one job at a time")
         self._busy = True
@@ -163,7 +164,7 @@ class AutoFlusher:
         return self._flusher.is_busy
 
     def submit(self, job: Job) -> None:
-        """Run `job` in the next turn of the loop, or hand it to the thread."""
+        """Run `job` in the next iteration of the loop, or hand it to the thread."""
         if self._flusher.is_busy:
             raise RuntimeError("the flusher runs one job at a time")
         is_quick = job.is_short and self._loop.time() >= self._slow_until_seconds

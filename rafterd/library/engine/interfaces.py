@@ -36,7 +36,7 @@ class RoundScheduler:
 
     @property
     def is_disk_full(self) -> bool:
-        """Whether the log may soon have no room for another write: refuse what can be refused."""
+        """Whether the log may soon have no space for another write: refuse what can be refused."""
         raise NotImplementedError
 
 
@@ -53,7 +53,7 @@ class EngineOwner:
         raise NotImplementedError
 
     def group_condemned(self, replica: Replica, error: CorruptionError) -> None:
-        """Take note that a replica is out of service for good, as its log is damaged."""
+        """Record that a replica is out of service for good, as its log is damaged."""
         raise NotImplementedError
 
 

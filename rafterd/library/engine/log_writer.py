@@ -76,7 +76,7 @@ class LogWriter:
         self._changes: list[_PendingChange] = []
         self._in_job: list[PendingReady] = []
         self._changes_in_job: list[_PendingChange] = []
-        # A write that found no room on the disk: it stays the next one until there is.
+        # A write that found no space on the disk: it stays the next one until there is.
         self._stalled: WriteJob | None = None
         self._bytes_since_chore = 0
         self._written_seconds = 0.0
@@ -165,7 +165,7 @@ class LogWriter:
         return []
 
     def complete(self, job: Job, error: Exception | None) -> list[PendingReady]:
-        """Take note that a job has ended; return the Readys that it has made durable.
+        """Record that a job has ended; return the Readys that it has made durable.
 
         Raises the error of a write that failed, unless the disk was full: then the write is tried
         again.

@@ -1,4 +1,4 @@
-"""One group's replica on this node: raft node, state machine, and the proposals under way."""
+"""One group's replica on this node: raft node, state machine, and the proposals in flight."""
 
 import logging
 from collections import deque
@@ -33,7 +33,7 @@ class LeaderListener(Protocol):
     """Told when the leader or the term of a group has changed; a method of `Groups`."""
 
     def __call__(self, group: int, leader: int, term: int, /) -> None:
-        """Take note of the leader, 0 while there is none, and of the term."""
+        """Record the leader, 0 while there is none, and the term."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -56,7 +56,7 @@ class Proposal:
         raise NotImplementedError
 
     def accompany(self, work: Generator[int, None, Any]) -> Generator[int, None, Any]:
-        """Do the work of applying the entry, if that goes in slices, and return its result."""
+        """Do the work of applying the entry, if that runs incrementally, and return its result."""
         return work
 
     def applied(self, result: Any) -> None:  # noqa: ANN401 - the state machine's own type
@@ -86,7 +86,7 @@ class ReplicaListener:
         raise NotImplementedError
 
     def term_applied(self) -> None:
-        """Take note that this leader has applied all entries of the leaders before it."""
+        """Record that this leader has applied all entries of the leaders before it."""
 
     def leadership_lost(self) -> None:
         """Forget reads and proposals that wait: they will not be confirmed here."""
@@ -104,7 +104,7 @@ class LogPosition(NamedTuple):
 LOG_START: Final = LogPosition()
 CHANGES_REMEMBERED: Final = 64
 APPLIED_BYTES_MAX: Final = 32 << 10
-"""Payload bytes that are applied at once; further entries are applied in slices."""
+"""Payload bytes that are applied at once; further entries are applied incrementally."""
 DEFERRED_BYTES_MIN: Final = 2 << 10
 """A follower applies so many payload bytes only after it has begun to store its new entries."""
 
@@ -116,8 +116,8 @@ class Replica:
     `node.storage_done`. While `is_installing`, another thread replaces the machine's state by a
     leader's snapshot: nothing is applied, and messages that rest on the new log are held.
 
-    While `is_busy`, a large entry or a read of many keys takes longer than a turn of the loop
-    should. The engine runs `continue_work` in slices; until it ends, entries and reads wait
+    While `is_busy`, a large entry or a read of many keys takes longer than an iteration of the loop
+    should. The engine runs `continue_work` incrementally; until it ends, entries and reads wait
     in their order, so nobody sees a state between two entries, and raft goes on.
     """
 
@@ -195,7 +195,7 @@ class Replica:
         self._route = (0, 0)
         self.words = words
         self.is_busy = False
-        # Reads under way that go before the next entry.
+        # Reads in flight that go before the next entry.
         self.slow_reads: deque[Work] = deque()
         # Committed entries that wait, and how many of the first list are applied.
         self._backlog: deque[list[Entry]] = deque()
@@ -296,7 +296,7 @@ class Replica:
             self.listener.leadership_lost()
 
     def release(self) -> None:
-        """Go out of service; the log is sound, and another replica may be made on it."""
+        """Go out of service; the log is valid, and another replica may be made on it."""
         self.condemn()
         self.words[GroupWord.STATE] = GroupState.ABSENT
         self.listener = None  # it knows this replica: both would wait for the garbage collector
@@ -339,7 +339,7 @@ class Replica:
         return ready
 
     def defers(self, ready: Ready) -> bool:
-        """Tell whether applying would delay an acknowledgement for which the leader waits.
+        """Return whether applying would delay an acknowledgement for which the leader waits.
 
         A follower learns of a commit with the next entries. If it stores these first, it applies
         while the leader answers its clients.
@@ -439,7 +439,7 @@ class Replica:
                 LogEvent("entry not applied", group=self.group, index=index, advice=advice)
             )
 
-    # Work in slices ---------------------------------------------------------------------------
+    # Incremental work -------------------------------------------------------------------------
 
     def add_slow_read(self, reading: Work) -> None:
         """Run a read that takes long before the next entry is applied."""
@@ -454,7 +454,7 @@ class Replica:
             action()
 
     def continue_work(self) -> Work:
-        """Do the work that is too long for one turn of the loop, and what has queued behind it."""
+        """Do the work that is too long for one loop iteration, and what has queued behind it."""
         while True:
             if self.slow_reads:
                 yield from self.slow_reads.popleft()

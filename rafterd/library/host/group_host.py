@@ -47,8 +47,8 @@ from rafterd.library.snapshot.service import SnapshotService, open_snapshots
 class GroupHost(EngineOwner):
     """Runs the groups of one shard. Made and used on its loop.
 
-    `members` has, for each group that commands may be sent to, the nodes that it was founded on,
-    preferred leader first. `neighbours` has the members of each group that has a replica here.
+    `members` has, for each group that commands may be sent to, the nodes that it was bootstrapped
+    on, preferred leader first. `neighbours` has the members of each group that has a replica here.
     `groups` opens them, and further ones that come later. `rules` says which commands the state
     machines accept from other nodes.
     """
@@ -250,7 +250,7 @@ class GroupHost(EngineOwner):
         )
 
     def group_condemned(self, replica: Replica, error: CorruptionError) -> None:
-        """Take note of a replica that is out of service."""
+        """Record a replica that is out of service."""
         self.groups.condemned(replica, error)
 
     # Time -------------------------------------------------------------------------------------
@@ -316,7 +316,7 @@ class GroupHost(EngineOwner):
         self.groups.look()
 
     def begin_round(self) -> None:
-        """Let the router form its batches, unless a wave of them is under way."""
+        """Let the router form its batches, unless a wave of them is in flight."""
         self._waves.begin_round()
         # Behind all commands that this round may answer: see rafterd/library/engine/leases.py.
         if self._has_leases and self._lease_guard.has_missed_ticks():

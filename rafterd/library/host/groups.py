@@ -1,7 +1,7 @@
 """The groups that have a replica in this process: how each is opened, watched and closed.
 
 A shard of the server opens its groups here, and `rafterd.Node` those of another program. They
-differ in the state machines, and in who founded a group.
+differ in the state machines, and in who bootstrapped a group.
 """
 
 import asyncio

@@ -51,13 +51,13 @@ class HostOwner(Protocol):
         """Take items of the channel CLUSTER_MAP. Raises DecodeError or PayloadError."""
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        """Take note of a link to another shard that has come up or gone down."""
+        """Record a link to another shard that has come up or gone down."""
 
     def tell(self, event: GroupEvent) -> None:
-        """Take note of what has happened to a group."""
+        """Record what has happened to a group."""
 
     def round_ended(self) -> None:
         """Send the replies to commands that the round has answered."""
 
     def show_life(self) -> None:
-        """Take note that a long start goes on. Perhaps called on another thread."""
+        """Record that a long start goes on. Perhaps called on another thread."""

@@ -83,7 +83,7 @@ class FirstElection:
         if self._node not in voters:
             return False
         if len(voters) == 1:
-            # The only founder of a cluster that has grown may have lost its data.
+            # The only initial member of a cluster that has grown may have lost its data.
             return self._is_welcome()
         is_chosen = self._rule == "self" or (
             self._rule == "spread" and self._preferred_leader(replica.group) == self._node

@@ -1,12 +1,12 @@
 """Detects silent shards of other nodes, for all groups at once: sleeping groups send no heartbeats.
 
-Every shard sends a pulse, an empty frame, to each shard that shares a group with it. Pulses leave
-as often as the heartbeats of an awake leader, and their number does not grow with the number of
-groups. If nothing arrives from a shard for almost an election timeout, the groups that it shares
+Every shard sends a keepalive, an empty frame, to each shard that shares a group with it. Keepalives
+leave as often as the heartbeats of an awake leader, and their number does not grow with the number
+of groups. If nothing arrives from a shard for almost an election timeout, the groups that it shares
 are told. Groups with a leader there then start an election as early as if they had been awake.
 
 Time is counted in ticks, as in raft: after this process was stopped for a while, it does not
-consider the other shards silent. Nodes of older versions send no pulses and let none of their
+consider the other shards silent. Nodes of older versions send no keepalives and let none of their
 groups sleep, so they are not watched.
 """
 
@@ -16,7 +16,7 @@ from typing import Protocol
 from rafterd.library.placement import shard_of_group
 
 WATCH_VERSION = 4
-"""The first version of the peer protocol whose shards send pulses as often as heartbeats."""
+"""The first version of the peer protocol whose shards send keepalives as often as heartbeats."""
 
 OnSilence = Callable[[int, int, int], None]
 """Called with (node, shard, ticks) when nothing has arrived from a shard for so many ticks."""
@@ -29,7 +29,7 @@ class PulseExchanger(Protocol):
     """The part of the exchanger that `PeerWatch` uses."""
 
     def pulse(self, node: int, shard: int) -> None:
-        """Send a pulse to a shard."""
+        """Send a keepalive to a shard."""
 
     def heard_seconds(self, node: int, shard: int) -> float:
         """Return when the last frame of a shard arrived, 0.0 while it is not connected."""
@@ -56,7 +56,7 @@ class _Peer:
 
 
 class PeerWatch:
-    """Sends the pulses of one shard, and watches the shards of other nodes. Runs on its event loop.
+    """Sends the keepalives of one shard, and watches the shards of other nodes. On its loop.
 
     `groups` are, by node, the groups of this shard that also have a replica on that node.
     """
@@ -91,7 +91,7 @@ class PeerWatch:
                 self._shards.pop(node, None)
 
     def tick(self) -> None:
-        """Send pulses and check for silent shards. Call it before the tick of the groups."""
+        """Send keepalives and check for silent shards. Call it before the tick of the groups."""
         self._ticks = (self._ticks + 1) % self._heartbeat_ticks
         exchanger = self._exchanger
         for node in self._groups:

@@ -1,7 +1,7 @@
-"""The clocks of a node: a monotonic clock, and the time of day, which may leap or be wrong.
+"""The clocks of a node: a monotonic clock, and the wall-clock time, which may leap or be wrong.
 
-Time is measured with the monotonic clock. The time of day is kept as the difference between the
-two, the *epoch*. Nodes tell each other their time of day (`time_exchange.py`), and a clock that
+Time is measured with the monotonic clock. The wall-clock time is kept as the difference between the
+two, the *epoch*. Nodes tell each other their wall-clock time (`time_exchange.py`), and a clock that
 differs from those of most nodes does not count. A clock that leaps does not count for a minute
 either: an operator may be setting it, and it may be right again in a moment.
 """
@@ -11,9 +11,9 @@ from typing import Final
 
 MILLISECONDS_PER_SECOND: Final = 1000
 LEAP_MILLISECONDS_MIN: Final = 1000
-"""Smaller differences and corrections of the time of day are ignored."""
+"""Smaller differences and corrections of the wall-clock time are ignored."""
 BELIEVED_MILLISECONDS: Final = 60_000
-"""How long after a leap the new time of day is taken for the right one."""
+"""How long after a leap the new wall-clock time is taken for the right one."""
 
 
 class Clock:
@@ -37,7 +37,7 @@ class Clock:
         # By node: its epoch, and when it was received.
         self._others: dict[int, tuple[int, int]] = {}
         self.epoch_ms = self._find_epoch_ms()
-        """The time of day when `elapsed_ms` was 0."""
+        """The wall-clock time when `elapsed_ms` was 0."""
         self._seen_epoch_ms = self.epoch_ms
         self._leapt_ms = 0
 
@@ -46,11 +46,11 @@ class Clock:
         return int(self._elapsed_seconds() * MILLISECONDS_PER_SECOND)
 
     def wall_ms(self) -> int:
-        """Return the time of day by this node's own clock, right or wrong."""
+        """Return the wall-clock time by this node's own clock, right or wrong."""
         return int(self._wall_seconds() * MILLISECONDS_PER_SECOND)
 
     def hear(self, node: int, wall_ms: int) -> bool:
-        """Take in the time of day of another node; return whether that node was silent before.
+        """Take in the wall-clock time of another node; return whether that node was silent before.
 
         Such a time counts at once: a node that has just started may lead soon.
         """

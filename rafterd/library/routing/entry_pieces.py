@@ -9,13 +9,13 @@ from rafter_core.long_bytes import PieceReader, pieces_of
 from rafter_core.sessions.batch import Batch, pack_piece
 
 ENTRY_PIECE_BYTES: Final = 64 << 10
-"""A leader copies a piece several times for each follower, in the round that proposes it."""
+"""A leader copies a chunk several times for each follower, in the round that proposes it."""
 PIECES_IN_FLIGHT_MAX: Final = 32
 """Together they are as long as the full entries that may be in flight."""
 
 
 class EntryPieces:
-    """How far a leader is with the pieces of one batch.
+    """How far a leader is with the chunks of one batch.
 
     `asked` is the batch of the request, and `batch` what the leader proposes for it.
     """
@@ -31,14 +31,14 @@ class EntryPieces:
 
     @property
     def are_proposed(self) -> bool:
-        """Whether all pieces are in the log: the entry of the batch itself is next."""
+        """Whether all chunks are in the log: the entry of the batch itself is next."""
         return self._offset >= len(self.batch.blob)
 
     def payload(self, stamp_ms: int) -> bytes:
-        """Return the payload of the entry with the next piece."""
+        """Return the payload of the entry with the next chunk."""
         return pack_piece(stamp_ms, self._offset, self._reader.peek(self._piece_bytes))
 
     def advance(self) -> None:
-        """Take note that this entry was proposed."""
+        """Record that this entry was proposed."""
         self._reader.take(self._piece_bytes)
         self._offset += self._piece_bytes

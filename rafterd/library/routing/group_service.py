@@ -14,14 +14,14 @@ alone never enters the log:
   leader and follower are a quorum (`rafter_core.reads`).
 
 An entry that was *already sent* when a read arrived proves nothing: its acknowledgements may have
-been under way before a newer leader was elected, and acknowledged a write that this replica does
+been in flight before a newer leader was elected, and acknowledged a write that this replica does
 not have. So reads never use entries that are in flight.
 
 At most ENTRIES_IN_FLIGHT_MAX entries of a group are unapplied; requests that arrive meanwhile
 become the next, larger entry. If raft drops a proposal while an entry is in flight, since too many
 bytes are uncommitted, its requests keep their place in the queue: if a large batch were refused,
-smaller batches would take its room again and again. A batch that is longer than an entry stays at
-the head of the queue while its pieces are proposed, one in each round.
+smaller batches would take its space again and again. A batch that is longer than an entry stays at
+the head of the queue while its chunks are proposed, one in each round.
 """
 
 from collections import deque
@@ -59,7 +59,7 @@ READ_ROUNDS_IN_FLIGHT_MAX: Final = 2
 ENTRY_BYTES_MAX = 1 << 20
 
 SLICES_PER_SIGN: Final = 256
-"""Slices of what takes long between two signs for those who wait for it: a tenth of a second."""
+"""Slices of long work between two keepalives to its routers: a tenth of a second."""
 STATUS_OF_OUTCOME: Final = {
     BatchStatus.RUN: ReplyStatus.DONE,
     BatchStatus.DUPLICATE: ReplyStatus.DUPLICATE,
@@ -190,7 +190,7 @@ class GroupService(ReplicaListener):
         self._scheduler = scheduler
         self._queue: deque[Request] = deque()
         self._queued_writes = 0
-        # Of the first write in the queue, if the last entries have pieces of it.
+        # Of the first write in the queue, if the last entries have chunks of it.
         self._pieces: EntryPieces | None = None
         self._read_rounds: dict[int, _ReadRound] = {}
         self._round_number = 0
@@ -320,7 +320,7 @@ class GroupService(ReplicaListener):
 
         Then its requests are back in the queue if an entry is in flight, at whose end they are
         tried again. Otherwise they are refused. Also returns False if the first write has to wait,
-        and after a piece of it: the next follows in another round.
+        and after a chunk of it: the next follows in another round.
         """
         first = next(request for request in self._queue if not request.is_read)
         if not self._begin_entry(first):
@@ -384,7 +384,7 @@ class GroupService(ReplicaListener):
         self._writes_ended(taken)
 
     def _pieces_of(self, request: Request) -> EntryPieces | None:
-        """Return the pieces of the batch that is to be proposed next; None if it goes whole."""
+        """Return the chunks of the batch that is to be proposed next; None if it goes whole."""
         pieces, batch = self._pieces, request.batch
         if pieces is not None and pieces.asked is batch:
             return pieces
@@ -396,7 +396,7 @@ class GroupService(ReplicaListener):
         return EntryPieces(batch, moved, min(ENTRY_PIECE_BYTES, 1 + size_bytes // 2))
 
     def _propose_piece(self, pieces: EntryPieces, reads: list[Request], now_ms: int) -> None:
-        """Propose a piece of the batch at the head of the queue; the reads stood before that."""
+        """Propose a chunk of the batch at the head of the queue; the reads stood before that."""
         entry = ProposedEntry(self, tuple(self._read_rounds), reads, [], [], set())
         if self._append(pieces.payload(now_ms), entry, now_ms):
             pieces.advance()
@@ -513,7 +513,7 @@ class GroupService(ReplicaListener):
     def with_signs(
         self, work: Generator[int, None, Any], requests: list[Request], start: int = 0
     ) -> Generator[int, None, Any]:
-        """Do what takes long, and return its result. Its routers are sent empty pieces of a reply.
+        """Do what takes long, and return its result. Its routers are sent empty pages of a reply.
 
         So they neither give up what is being executed, nor send it again.
         """
@@ -537,7 +537,7 @@ class GroupService(ReplicaListener):
         start: int = 0,
         is_last: bool = True,  # positional on the hot path
     ) -> None:
-        """Send the reply of `request`, or a piece of it, to the router that it came from."""
+        """Send the reply of `request`, or a page of it, to the router that it came from."""
         fields = (
             request.ticket,
             request.attempt,

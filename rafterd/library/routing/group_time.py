@@ -1,10 +1,11 @@
 """The time of one group, as the node that leads it keeps it.
 
-Leaders stamp entries, and the time of a replica is the latest stamp that it has applied. So the
-time never goes back: a group that was once an hour ahead would stay ahead. That is why it does not
-follow a clock that may leap. A new leader begins with the time of day, or with the time of the
-leader before if that is later. From there the time runs with the monotonic clock, and approaches
-the time of day by a hundredth of the time that passes. Until then `ahead_ms` is the difference.
+Leaders timestamp entries, and the time of a replica is the latest timestamp that it has applied. So
+the time never goes back: a group that was once an hour ahead would stay ahead. That is why it does
+not follow a clock that may leap. A new leader begins with the wall-clock time, or with the time of
+the leader before if that is later. From there the time runs with the monotonic clock, and
+approaches the wall-clock time by a hundredth of the time that passes. Until then `ahead_ms` is the
+difference.
 """
 
 from typing import Final
@@ -12,7 +13,7 @@ from typing import Final
 from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN, Clock
 
 SLOWNESS: Final = 100
-"""In how many milliseconds the time approaches the time of day by one."""
+"""In how many milliseconds the time approaches the wall-clock time by one."""
 STEP_MILLISECONDS_MAX: Final = 1000
 """The time between two steps counts up to this: a group that sleeps takes no steps."""
 
@@ -39,7 +40,7 @@ class GroupTime:
         self._looked_ms = 0
         self._stamp_ms = 0
         self.ahead_ms = 0
-        """How far the group's time is ahead of the time of day; 0 if the difference is small."""
+        """How far the group's time is ahead of the wall clock; 0 if the difference is small."""
 
     def now_ms(self, stamp_ms: int) -> int:
         """Return the time for a leader whose replica has applied `stamp_ms`. It never goes back."""
@@ -51,14 +52,14 @@ class GroupTime:
         return self._latest_ms
 
     def follow(self, stamp_ms: int) -> None:
-        """Take in the latest stamp that the replica has applied, while another node leads."""
+        """Take in the latest timestamp that the replica has applied, while another node leads."""
         self._is_led = False
         if stamp_ms != self._stamp_ms:
             self._stamp_ms = self._latest_ms = stamp_ms
             self._epoch_ms = stamp_ms - self._clock.elapsed_ms()
 
     def approach(self, stamp_ms: int) -> None:
-        """Take a step towards the time of day, while this node leads; several times a second."""
+        """Take a step towards the wall-clock time while leading; several times a second."""
         self._stamp_ms = stamp_ms
         elapsed_ms = self._clock.elapsed_ms()
         step_ms = min(elapsed_ms - self._looked_ms, STEP_MILLISECONDS_MAX) // SLOWNESS
@@ -68,16 +69,16 @@ class GroupTime:
             self.compare()
 
     def compare(self) -> None:
-        """Compute `ahead_ms` anew."""
+        """Compute `ahead_ms` again."""
         ahead_ms = self._epoch_ms - self._clock.epoch_ms
         self.ahead_ms = ahead_ms if abs(ahead_ms) > LEAP_MILLISECONDS_MIN else 0
 
     def elapsed_ms_at(self, time_ms: int) -> int:
-        """Return the clock's elapsed time at the moment when the group's time is `time_ms`."""
+        """Return the clock's elapsed time when the group's time is `time_ms`."""
         return time_ms - self._epoch_ms
 
     def _take_over(self, stamp_ms: int) -> None:
-        """Begin to lead, or continue from a later stamp of the leader before."""
+        """Begin to lead, or continue from a later timestamp of the leader before."""
         elapsed_ms = self._clock.elapsed_ms()
         epoch_ms = max(self._epoch_ms, stamp_ms - elapsed_ms)
         if not self._is_led:

@@ -1,4 +1,4 @@
-"""Requests that come from the routers of other shards. Long ones are decoded in slices.
+"""Requests that come from the routers of other shards. Long ones are decoded incrementally.
 
 Meanwhile later requests of the same router for the same group wait: they take effect in order.
 """
@@ -47,7 +47,7 @@ class InboundRequests:
         self._waiting: dict[tuple[int, int, int], deque[Any]] = {}
 
     def receive(self, node: int, shard: int, items: list[Any]) -> None:
-        """Take the items of a frame. Raises PayloadError if one is malformed or has no room.
+        """Take the items of a frame. Raises PayloadError if one is malformed or has no space.
 
         An item that waits, and proves malformed only then, is logged and dropped.
         """

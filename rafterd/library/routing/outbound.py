@@ -1,4 +1,4 @@
-"""The state of one group in a router: waiting commands, batches under way, and the leader."""
+"""The state of one group in a router: waiting commands, batches in flight, and the leader."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -9,7 +9,7 @@ from rafter_core.sessions.completion import Completion
 
 
 class OutboundBatch:
-    """One batch under way: its commands, where their results go, and its attempts."""
+    """One batch in flight: its commands, where their results go, and its attempts."""
 
     __slots__ = (
         "attempt",
@@ -69,7 +69,7 @@ class OutboundBatch:
         self.sent_seconds = 0.0
         """When the present attempt was sent."""
         self.first_piece_seconds = 0.0
-        """When the first piece of a reply has come since; 0 before."""
+        """When the first page of a reply has come since; 0 before."""
         self.newest_ahead = 0
         """The newest ticket whose long reply it waits behind; 0 until it has met such a reply."""
         self.term = 0
@@ -78,9 +78,9 @@ class OutboundBatch:
         """Attempts without a definite "not executed": while there are any, the batch may have been
         executed, or may be later."""
         self.results: list[Any] = []
-        """The pieces of a large reply that have arrived."""
+        """The pages of a large reply that have arrived."""
         self.poisoned: set[int] = set()
-        """Reads that can no longer be evaluated at their place (see `poison_reads`)."""
+        """Reads that can no longer be evaluated at their position (see `poison_reads`)."""
         self.poisoned_after = 0
         """The last attempt from which they still may be answered."""
         self.wanted_attempt = -1
@@ -97,7 +97,7 @@ class OutboundBatch:
         return self.target is not None
 
     def prolong(self, now_seconds: float, timeout_seconds: float) -> None:
-        """Begin anew to wait for its reply."""
+        """Begin again to wait for its reply."""
         self.sent_seconds = now_seconds
         self.deadline_seconds = now_seconds + timeout_seconds
 
@@ -207,19 +207,19 @@ class Route:
         return [self, *self.detours.values()]
 
     def is_being_recalled(self) -> bool:
-        """Tell whether no batch may follow: it would overtake those that are handed back."""
+        """Return whether no batch may follow: it would overtake those that are handed back."""
         if not self.outstanding:
             return False
         last = self.outstanding[-1]
         return last.wanted_attempt == last.attempt
 
     def is_recalled(self) -> bool:
-        """Tell whether there are outstanding batches, and the leader has handed back all."""
+        """Return whether there are outstanding batches, and the leader has handed back all."""
         batches = self.outstanding
         return bool(batches) and all(each.recalled_attempt == each.attempt for each in batches)
 
     def set_members(self, members: tuple[int, ...], own_node: int) -> None:
-        """Take note of the nodes that may lead the group."""
+        """Record the nodes that may lead the group."""
         self.members = members
         self.others = tuple(node for node in members if node != own_node)
 
@@ -283,7 +283,7 @@ class Route:
         return (min(count, first), False) if first else (size, True)
 
     def take(self, count: int) -> tuple[list[list[bytes]], list[Completion], list[int], list[bool]]:
-        """Remove and return the oldest `count` waiting commands with their places."""
+        """Remove and return the oldest `count` waiting commands with their positions."""
         arrivals = self.arrivals
         self.recalled_count = max(0, self.recalled_count - count)
         if self.units:

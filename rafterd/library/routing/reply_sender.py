@@ -1,7 +1,7 @@
 """Replies on their way back to the routers that asked.
 
 The link to a router's shard is dialled by the first reply that needs it, so replies may have to
-wait until it is up, and behind large ones until there is room. What is lost all the same is asked
+wait until it is up, and behind large ones until there is space. What is lost all the same is asked
 for again: a router repeats a request whose answer is overdue.
 
 To post an item copies it. So of a reply that takes several items, one is posted in each round.
@@ -17,7 +17,7 @@ from rafterd.library.routing.requests import Reply, ReplyWriter, Request, encode
 from rafterd.library.routing.router import Router
 
 WAITING_MAX: Final = 8192
-"""Replies that may wait for one link; a router has few batches of each group under way."""
+"""Replies that may wait for one link; a router has few batches of each group in flight."""
 
 NO_ROOM: Final = "-ERR The reply is too large to be sent between shards"
 
@@ -29,7 +29,7 @@ class ReplyLinks(PeerLinks, Protocol):
         """Whether items can be posted to this shard."""
 
     def has_pending(self, node: int, shard: int) -> bool:
-        """Whether items wait to leave for this shard: there will be more room than now."""
+        """Whether items wait to leave for this shard: there will be more space than now."""
 
 
 class ReplySender(ReplyWriter):
@@ -54,7 +54,7 @@ class ReplySender(ReplyWriter):
         self._scheduler.schedule_flush()
 
     def _send(self, node: int, shard: int, reply: Reply) -> None:
-        """Post a reply, or keep it until the link to that shard is up and has room."""
+        """Post a reply, or keep it until the link to that shard is up and has space."""
         waiting = self._waiting.get((node, shard))
         if waiting is None:
             rest = self._post(node, shard, reply)
@@ -64,7 +64,7 @@ class ReplySender(ReplyWriter):
             waiting.append(reply)
 
     def send_waiting(self) -> bool:
-        """Send what waited for room; return whether the next flush has any of it.
+        """Send what waited for space; return whether the next flush has any of it.
 
         Called in each tick, and in each round of the engine.
         """
@@ -93,7 +93,7 @@ class ReplySender(ReplyWriter):
             return rest
         if not links.is_up(node, shard) or links.has_pending(node, shard):
             return reply
-        # Over a limit: say so in its place, the other pieces may still go.
+        # Over a limit: say so in its place, the other pages may still go.
         item[4] = [NO_ROOM] * len(item[4])
         links.post(node, shard, Channel.REPLY, item)
         return rest

@@ -53,14 +53,14 @@ class Request:
 
     `origin` is the (node, shard) whose router sent it, or None for this shard's own router;
     `ticket` and `attempt` are that router's and go back unchanged. `holds_for` is the transaction
-    that it is to hold keys for, 0 if it is no HOLD. While a step waits for keys, `waits_until_ms`
+    that it is to lock keys for, 0 if it is no HOLD. While a step waits for keys, `waits_until_ms`
     is the group's time at which it has waited for long enough. `opens` is the transaction that an
     OPEN locks keys for. While it `has_scripts` it cannot be proposed; `stamp_ms` is the time of its
     evaluation, 0 before. `epoch` is that of the slot table which has routed it. Requests of one
     `origin` and `detour` keep their order; `reported_ms` is when it was last reported as BLOCKED.
 
     Reads may have a `confirmation`: the id and the term of the follower in the router's shard, at a
-    moment after all of them began.
+    time after all of them began.
     """
 
     __slots__ = (
@@ -121,7 +121,7 @@ class Request:
 
 
 class Reply(NamedTuple):
-    """One answer to a request, or one piece of it when the results are large.
+    """One answer to a request, or one page of it when the results are large.
 
     `results` belong at `start` onwards; the request is answered once `is_last` has come. `leader`
     and `term` are what the replica knows of its group's leadership. `table` is its packed slot
@@ -149,7 +149,7 @@ class ReplyWriter:
     __slots__ = ()
 
     def write(self, request: Request, reply: Reply) -> None:
-        """Bring `reply`, or a piece of it, to the router that `request` came from."""
+        """Bring `reply`, or a page of it, to the router that `request` came from."""
         raise NotImplementedError
 
 
@@ -199,7 +199,7 @@ def decode_in_slices(
     origin: tuple[int, int],
     rules: CommandRules,
 ) -> Generator[int, None, Request]:
-    """Do as `decode_request`, in slices."""
+    """Do as `decode_request`, incrementally."""
     try:
         batch = yield from batch_in_slices(_batch_fields(item), rules)
     except BatchError as error:
@@ -243,7 +243,7 @@ def _are_numbers(values: object) -> bool:
 
 
 def encode_reply(reply: Reply) -> tuple[list[Any], Reply | None]:
-    """Return the REPLY item of an answer or a piece of one, and the rest if results are large."""
+    """Return the REPLY item of an answer or a page of one, and the rest if results are large."""
     results, rest = reply.results, None
     count = _first_item_count(results)
     if count < len(results):

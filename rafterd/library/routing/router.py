@@ -1,10 +1,10 @@
 """The router: brings commands of this shard's connections to the leaders of their groups.
 
-For each group it gathers the commands of one turn of the loop into a batch and sends it to the
+For each group it gathers the commands of one iteration of the loop into a batch and sends it to the
 shard that leads the group: in this process, over a link to another shard of this node, or to
-another node. At most `batches_outstanding_max` batches of a group are under way; commands that
-arrive meanwhile become the next, larger batch. Transactions cannot share a batch: so more are under
-way while there are any, and the leader joins them.
+another node. At most `batches_outstanding_max` batches of a group are in flight; commands that
+arrive meanwhile become the next, larger batch. Transactions cannot share a batch: so more are in
+flight while there are any, and the leader joins them.
 
 Batches with writes carry (session, sequence, acknowledged-below). After a lost leader or a broken
 link every outstanding batch is sent again, in order, to the present leader: the state machine
@@ -64,11 +64,11 @@ logger: Final = logging.getLogger(f"rafter.{__name__}")
 
 BATCHES_OUTSTANDING_MAX: Final = 2
 UNITS_OUTSTANDING_MAX: Final = 32
-"""Batches of a group that may be under way while some wait that have to be batches of their own."""
+"""Batches of a group that may be in flight while some wait that have to be batches of their own."""
 ATTEMPTS_BY_TIME: Final = 4
 """How often within its timeout a request is sent for want of an answer."""
 LONG_REPLY_SHARE: Final = 0.1
-"""A reply whose pieces have come for this part of the timeout is long: it delays other commands."""
+"""A reply whose pages have come for this part of the timeout is long: it delays other commands."""
 
 NO_LEADER: Final = "-CLUSTERDOWN No Raft leader for this key's group; nothing was executed"
 DAMAGED: Final = (
@@ -131,7 +131,7 @@ class Router:
             self.add_group(group, members)
         self._boundary: Boundary = _anywhere
         self._dirty: list[Route] = []
-        # Groups with commands that wait or are under way, and some that had them lately.
+        # Groups with commands that wait or are in flight, and some that had them lately.
         self._busy: list[Route] = []
         self._tickets: dict[int, OutboundBatch] = {}
         # Since the last tick, by node and shard: the oldest ticket whose long reply has gone on.
@@ -146,7 +146,7 @@ class Router:
             route.main = route
 
     def set_members(self, group: int, members: tuple[int, ...]) -> None:
-        """Take note that a group has other members now."""
+        """Record that a group has other members now."""
         self._routes[group].set_members(members, self._node)
 
     @property
@@ -155,7 +155,7 @@ class Router:
         return self._shared.feature_level
 
     def has_group(self, group: int) -> bool:
-        """Tell whether commands may be submitted to a group."""
+        """Return whether commands may be submitted to a group."""
         return group in self._routes
 
     # From connections -------------------------------------------------------------------------
@@ -184,9 +184,9 @@ class Router:
     def submit_together(
         self, group: int, commands: list[list[bytes]], is_write: bool, slot: Completion, first: int
     ) -> None:
-        """Take commands that are executed at one moment; their results go from `first` on.
+        """Take commands that are executed atomically; their results go from `first` on.
 
-        They are a batch of their own, for which the leader may take several turns of its loop.
+        They are a batch of their own, for which the leader may take several iterations of its loop.
         """
         route = self._routes[group]
         self._take_unit(route.diverted.get(slot.source, route), commands, is_write, slot, first)
@@ -375,7 +375,7 @@ class Router:
     # Replies ----------------------------------------------------------------------------------
 
     def receive_reply(self, reply: Reply) -> None:
-        """Take the reply to a request of this router, or a piece of it. Called by `ReplySender`."""
+        """Take the reply to a request of this router, or a page of it. Called by `ReplySender`."""
         outbound = self._tickets.get(reply.ticket)
         if outbound is None or not reply.attempt:  # attempt 0 is a RECALL that found no group
             return
@@ -433,7 +433,7 @@ class Router:
             if not reply.start:
                 outbound.results = []
             elif reply.start != len(outbound.results):
-                return  # a piece of an incomplete reply; that of another attempt starts at 0
+                return  # a page of an incomplete reply; that of another attempt starts at 0
             outbound.results.extend(results)
             if not reply.is_last:
                 self._piece_arrived(outbound, reply)
@@ -462,7 +462,7 @@ class Router:
         self._finish(outbound, results)
 
     def _piece_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
-        """Wait anew for a reply that is on its way. The other groups do not wait for its end."""
+        """Wait again for a reply that is on its way. The other groups do not wait for its end."""
         ticket, target = outbound.ticket, outbound.target
         self.newest_answered = max(self.newest_answered, ticket)
         now_seconds, timeout_seconds = self._now_seconds(), self._request_timeout_seconds
@@ -475,7 +475,7 @@ class Router:
             self._arriving[target] = min(ticket, self._arriving.get(target, ticket))
 
     def _prolong_behind_pieces(self, now_seconds: float) -> None:
-        """Wait anew for the replies that may stand behind a long reply on its link.
+        """Wait again for the replies that may stand behind a long reply on its link.
 
         A lost reply must be asked for in the end. So a batch waits only for the long replies to
         batches that were formed when it first had to.

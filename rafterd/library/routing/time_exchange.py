@@ -17,7 +17,7 @@ _NAME = "time"
 class TimeExchange:
     """Sends and receives times for one shard.
 
-    `on_news` is called when a received time may have changed the time of day of `clock`.
+    `on_news` is called when a received time may have changed the wall-clock time of `clock`.
     """
 
     def __init__(

@@ -1,10 +1,10 @@
 """Waves: the batches of all groups leave together.
 
-Batches that are sent at the same time share frames, syncs and turns of the event loops, here and on
-all nodes of their groups. But each group may send its next batch as soon as its last is answered,
-so without waves the groups would drift apart, and each would need rounds of its own. The next wave
-begins when the first answer to the last wave arrives: the answers of the other groups come with it.
-By then the clients have their replies, and their next commands are part of the wave.
+Batches that are sent at the same time share frames, syncs and iterations of the event loops, here
+and on all nodes of their groups. But each group may send its next batch as soon as its last is
+answered, so without waves the groups would drift apart, and each would need rounds of its own. The
+next wave begins when the first answer to the last wave arrives: the answers of the other groups
+come with it. By then the clients have their replies, and their next commands are part of the wave.
 
 Batches that finish a transaction are no wave: the client mostly has its reply by then, and its next
 command would wait for them.
@@ -73,7 +73,7 @@ class Waves:
         self._is_timed = False
 
     def begin_round(self) -> None:
-        """Let the router work, unless a wave is under way. The engine's rounds begin with it."""
+        """Let the router work, unless a wave is in flight. The engine's rounds begin with it."""
         router = self._router
         if not router.has_work:
             return

@@ -56,7 +56,7 @@ def log_position(info: SnapshotInfo) -> LogPosition:
 
 
 class TransferService(Protocol):
-    """The transfers of express, as the courier uses them; `Express` implements it."""
+    """The transfers of express, as the snapshot sender uses them; `Express` implements it."""
 
     def send(self, node: int, shard: int, group: int, message: bytes, source: Source) -> bool:
         """Send a snapshot; False if it is refused, and then the source stays the caller's."""
@@ -68,7 +68,7 @@ class TransferService(Protocol):
         """End a transfer to here; False if there is none."""
 
     def transfers(self) -> list[Transfer]:
-        """Return what is under way or waiting."""
+        """Return what is in progress or waiting."""
 
 
 class SnapshotCourier(SnapshotHandler):
@@ -150,7 +150,7 @@ class SnapshotCourier(SnapshotHandler):
         return False
 
     def _snapshot_to_send(self, group: int) -> SnapshotInfo | None:
-        """Return the newest sound snapshot of the replica's state.
+        """Return the newest valid snapshot of the replica's state.
 
         The core asks for the snapshot that the log names. That may have proved damaged, or a crash
         may have kept the log from naming a newer one.
@@ -160,7 +160,7 @@ class SnapshotCourier(SnapshotHandler):
         return found[-1] if found else None
 
     def sent(self, group: int, node: int, outcome: Outcome) -> None:
-        """Take note of how a transfer has ended; express calls it once for each."""
+        """Record how a transfer has ended; express calls it once for each."""
         key = group, node
         is_ok = outcome.ending is Ending.FINISHED
         self._terms.pop(key, None)
@@ -335,7 +335,7 @@ class SnapshotCourier(SnapshotHandler):
             yield chunk
 
     async def close(self) -> None:
-        """Give up the installations under way: the next start recovers from their snapshots."""
+        """Give up the installations in progress: the next start recovers from their snapshots."""
         self._is_closed = True
         tasks = [*self._installs.values()]
         if tasks:
@@ -354,7 +354,7 @@ def set_aside(store: SnapshotStore, info: SnapshotInfo) -> None:
 
 
 def paced_image(reader: SnapshotReader) -> Iterator[bytes]:
-    """Return an image in short pieces, so that a thread beside the event loop rests often."""
+    """Return a snapshot in short chunks, so that a thread beside the event loop rests often."""
     return paced(
         chunk[begin : begin + PIECE_BYTES]
         for chunk in reader.chunks(IMAGE_NAME)

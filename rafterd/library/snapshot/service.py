@@ -77,7 +77,7 @@ def recover(
     make_machine: Callable[[], Machine],
     progress: Callable[[], None],
 ) -> Recovered[Machine] | None:
-    """Return a machine with the state of the newest snapshot that is sound and belongs to the log.
+    """Return a machine with the state of the newest snapshot that is valid and belongs to the log.
 
     A snapshot that was received and not installed belongs to a log that this node does not have. It
     is set aside, and the present leader sends another. Without any snapshot the machine is new, if
@@ -222,7 +222,7 @@ class SnapshotService:
         self._taker.request(group)
 
     def lend(self, group: int) -> None:
-        """Take no snapshot of a group until `take_back`: somebody else images its state."""
+        """Take no snapshot of a group until `take_back`: somebody else snapshots its state."""
         self._taker.lend(group)
 
     def take_back(self, group: int) -> None:

@@ -76,7 +76,7 @@ class SnapshotAbandoned(Exception):
 
 
 class _StartedSnapshot(NamedTuple):
-    """A snapshot whose state is frozen, and the payload bytes that the log had at that moment."""
+    """A snapshot whose state is frozen, and the payload bytes that the log had at that time."""
 
     position: LogPosition
     covered_bytes: int
@@ -113,7 +113,7 @@ class SnapshotTaker:
         self._is_closed = False
         # Groups whose last snapshot failed on a full disk.
         self._disk_full_groups: set[int] = set()
-        # Groups whose state somebody else images, and those whose snapshot was given up for that.
+        # Groups whose state somebody else snapshots, and those whose snapshot was aborted for it.
         self._lent: set[int] = set()
         self._disturbed: set[int] = set()
         self._worker: Worker[int] = Worker(self._take_each, capacity=max(1, groups_max))
@@ -146,9 +146,9 @@ class SnapshotTaker:
         return True
 
     def lend(self, group: int) -> None:
-        """Take no snapshot of a group until `take_back`, and give up the one under way.
+        """Take no snapshot of a group until `take_back`, and give up the one in progress.
 
-        State machines make one image at a time.
+        State machines make one snapshot at a time.
         """
         self._lent.add(group)
         self._disturbed.add(group)
@@ -158,7 +158,7 @@ class SnapshotTaker:
         self._lent.discard(group)
 
     def close(self) -> None:
-        """Take no further snapshot, and give up the one under way; `work` returns soon."""
+        """Take no further snapshot, and give up the one in progress; `work` returns soon."""
         self._is_closed = True
         self._worker.close()
 
@@ -230,7 +230,7 @@ class SnapshotTaker:
         position, covered_bytes, writer, image = begun
 
         def is_useless() -> bool:
-            # An installed snapshot has replaced the state, perhaps in part of the image already.
+            # An installed snapshot has replaced the state, perhaps in part of the snapshot already.
             return (
                 self._is_closed
                 or replica.is_condemned
@@ -317,22 +317,22 @@ async def record_snapshot(
         if removal.paths:
             await run(removal.run)
     except StorageError as error:
-        # They only take room; the next start removes them.
+        # They only take space; the next start removes them.
         logger.error(LogEvent("old snapshots not removed", group=group, error=error))
 
 
 def _write(
     writer: SnapshotWriter, image: Generator[bytes, None, None], is_given_up: Callable[[], bool]
 ) -> SnapshotInfo:
-    """Write an image and publish it. On another thread than the loop's."""
-    # The state machine keeps its state frozen until the image is closed.
+    """Write a snapshot and publish it. On another thread than the loop's."""
+    # The state machine keeps its state frozen until the snapshot is closed.
     with closing(image):
         for chunk in paced(image):
             # Only after the chunk was made is it known that the state was not replaced before.
             if is_given_up():
                 raise SnapshotAbandoned
             writer.write(IMAGE_NAME, chunk)
-    # An empty image has a file, too.
+    # An empty snapshot has a file, too.
     writer.write(IMAGE_NAME, b"")
     return writer.finish()
 
