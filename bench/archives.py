@@ -17,8 +17,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.figures import Figure, show
-from rafter_kv.backup.archive_check import open_moment
-from rafter_kv.backup.archive_file import ArchiveReader, PieceHeader
+from rafter_kv.backup.archive_check import open_restore_point
+from rafter_kv.backup.archive_file import ArchiveReader, ChunkHeader
 from rafter_kv.backup.archive_folder import ArchiveFolder
 from rafter_kv.backup.archive_source import ArchiveSource
 from rafter_kv.backup.archiver import Archiver
@@ -76,12 +76,12 @@ def figures(value_bytes: int, count: int) -> Iterator[Figure]:
             started = time.process_time()
             archiver.step()
             seconds = time.process_time() - started
-        with folder.store.read(folder.pieces[folder.newest_piece_ms]) as file:
-            sections = ArchiveReader(file, PieceHeader).sections()
+        with folder.store.read(folder.pieces[folder.newest_chunk_ms]) as file:
+            sections = ArchiveReader(file, ChunkHeader).sections()
             size = sum(len(chunk) for each in sections for chunk in unpacked(each.parts)) / MIB
         yield Figure(f"archived, SETs of {value_bytes} bytes", size / seconds, "MiB/s", "")
         started = time.process_time()
-        with open_moment(folder, None) as moment:
+        with open_restore_point(folder, None) as moment:
             for image in moment.groups():
                 for _ in image.chunks:
                     pass

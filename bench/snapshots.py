@@ -31,7 +31,7 @@ from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_store import SnapshotStore
-from rafterd.library.snapshot.courier import paced_image
+from rafterd.library.snapshot.sender import paced_snapshot
 from rafterd.library.snapshot.taker import IMAGE_NAME, paced
 from rafterd.shard.interpreter import prepare_process, set_objects_aside
 
@@ -135,9 +135,9 @@ class _Group:
         return pauses, self._store.admit(writer)
 
     async def install(self, info: SnapshotInfo) -> Pauses:
-        """Replace the state by that of a snapshot, as `SnapshotCourier` does."""
+        """Replace the state by that of a snapshot, as `SnapshotSender` does."""
         with self._store.read(info) as reader:
-            chunks = paced_image(reader)
+            chunks = paced_snapshot(reader)
             pauses, _ = await _watched(lambda: self._machine.recover_from_snapshot(chunks))
         return pauses
 

@@ -77,7 +77,7 @@ class SlotTable:
     def pack(self) -> bytes:
         """Return the stored form: the epoch, then the group and the last slot of each range.
 
-        >>> founding_table(2).pack()
+        >>> initial_table(2).pack()
         b'0 1:8191 2:16383'
         """
         ends = [b"%d:%d" % (group, last) for group, _, last in self.ranges]
@@ -85,7 +85,7 @@ class SlotTable:
 
 
 @lru_cache(maxsize=4)
-def founding_table(groups: int) -> SlotTable:
+def initial_table(groups: int) -> SlotTable:
     """Return the table of a cluster that was founded with so many groups."""
     return SlotTable(0, slot_ranges(groups))
 

@@ -159,7 +159,7 @@ class Batch:
         )
 
 
-def batch_in_slices(item: object, rules: CommandRules) -> Generator[int, None, Batch]:
+def read_batch_incrementally(item: object, rules: CommandRules) -> Generator[int, None, Batch]:
     """Do as `Batch.from_wire`, incrementally."""
     group, session, sequence, acknowledged_below, blob, positions, reads_blob = _fields(item)
     commands = yield from _checked(blob, True, rules)
@@ -253,12 +253,12 @@ def pack_payload(stamp_ms: int, batches: Sequence[Batch]) -> bytes:
     return _encode([stamp_ms, items])
 
 
-def pack_piece(stamp_ms: int, offset: int, piece: bytes) -> bytes:
+def pack_chunk(stamp_ms: int, offset: int, chunk: bytes) -> bytes:
     """Make the payload of an entry with a chunk of a blob."""
-    return _encode([stamp_ms, [None, None, offset, piece]])
+    return _encode([stamp_ms, [None, None, offset, chunk]])
 
 
-def pack_behind_pieces(stamp_ms: int, batch: Batch) -> bytes:
+def pack_after_chunks(stamp_ms: int, batch: Batch) -> bytes:
     """Make the payload of the entry of a batch whose blob the entries before it have."""
     return _encode([stamp_ms, [batch.session, batch.sequence, batch.acknowledged_below, None]])
 
@@ -268,29 +268,29 @@ def with_expiry(payload: bytes, expiry_ms: int) -> bytes:
     return b"".join((array_header(3), memoryview(payload)[1:], _encode(expiry_ms)))
 
 
-def is_in_pieces(items: list[Any]) -> bool:
+def is_chunked(items: list[Any]) -> bool:
     """Return whether the items of a payload are those of a chunk, or of the batch behind chunks."""
     return len(items) == 4 and (items[0] is None or items[3] is None)
 
 
-def gather_pieces(pieces: list[bytes], items: list[Any]) -> list[Any]:
-    """Take the items of an entry while there are `pieces`; return the fields of its batches.
+def gather_chunks(chunks: list[bytes], items: list[Any]) -> list[Any]:
+    """Take the items of an entry while there are `chunks`; return the fields of its batches.
 
     A chunk is added to the list; any other entry empties it. Raises PayloadError.
     """
-    if not is_in_pieces(items):
-        pieces.clear()
+    if not is_chunked(items):
+        chunks.clear()
         return items
     if items[0] is not None:
-        blob = LongBytes(pieces.copy())
-        pieces.clear()
+        blob = LongBytes(chunks.copy())
+        chunks.clear()
         return [*items[:3], blob]
-    offset, piece = items[2:]
+    offset, chunk = items[2:]
     if offset == 0:
-        pieces.clear()
-    if type(piece) is not bytes or offset != sum(map(len, pieces)):
-        raise PayloadError("a piece of a batch does not follow the one before")
-    pieces.append(piece)
+        chunks.clear()
+    if type(chunk) is not bytes or offset != sum(map(len, chunks)):
+        raise PayloadError("a chunk of a batch does not follow the one before")
+    chunks.append(chunk)
     return []
 
 

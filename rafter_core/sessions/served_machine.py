@@ -25,7 +25,7 @@ class ServedMachine:
         """Evaluate reads: `query` is (commands, now_ms), the result one value for each command."""
         raise NotImplementedError
 
-    def takes_pieces(self) -> bool:
+    def takes_chunks(self) -> bool:
         """Return whether all replicas can apply a batch that comes in chunks."""
         return False
 

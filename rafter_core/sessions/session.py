@@ -101,7 +101,7 @@ class Session:
         """Keep the results of the next batch. The list is shared and must not change."""
         self._keep(sequence, results, _size(results))
 
-    def record_in_slices(self, sequence: int, results: list[Any]) -> Work:
+    def record_incrementally(self, sequence: int, results: list[Any]) -> Work:
         """Do as `record` for a batch that took long: its arrays may have very many values."""
         size_bytes = _size([result for result in results if type(result) is not list])
         slice_bytes = 0

@@ -7,14 +7,14 @@ from typing import NamedTuple
 
 from rafter_kv.backup.archive_file import (
     ArchiveReader,
+    ChunkHeader,
     CopyHeader,
-    PieceHeader,
     Position,
     read_entries,
 )
 from rafter_kv.backup.archive_flushes import find_flushes
 from rafter_kv.backup.archive_folder import ArchiveFolder
-from rafter_kv.backup.archive_replay import ArchivedMoment
+from rafter_kv.backup.archive_replay import RestorePoint
 from rafter_kv.backup.blocks import BackupError, unpacked
 from rafter_kv.backup.timestamps import exact_text
 
@@ -60,7 +60,7 @@ def spans_text(spans: list[tuple[int, int]]) -> str:
     return f"it has restore points of {len(spans)} clusters ({listed})"
 
 
-def open_moment(folder: ArchiveFolder, to_ms: int | None) -> ArchivedMoment:
+def open_restore_point(folder: ArchiveFolder, to_ms: int | None) -> RestorePoint:
     """Return the newest restore point, or the last one that is not after `to_ms`.
 
     Damage in the newest copies before it makes older ones serve. Raises BackupError and OSError.
@@ -78,7 +78,7 @@ def open_moment(folder: ArchiveFolder, to_ms: int | None) -> ArchivedMoment:
     fault = BackupError("the full copies that it needs are missing")
     for number, copies_ms in enumerate(folder.copies_before(moment_ms)):
         try:
-            return ArchivedMoment(folder, copies_ms, moment_ms)
+            return RestorePoint(folder, copies_ms, moment_ms)
         except BackupError as error:
             if not number:
                 fault = error
@@ -138,11 +138,11 @@ class ArchiveCheck:
                 self._intact[history] = moment_ms
             yield moment_ms, not is_intact
 
-    def _read_piece(self, name: str) -> tuple[ArchiveReader[PieceHeader], dict[int, Position]]:
+    def _read_piece(self, name: str) -> tuple[ArchiveReader[ChunkHeader], dict[int, Position]]:
         """Read a log chunk to its end and note its flushes; return where each log begins in it."""
         since, stamps = {}, {}
         with self._folder.store.read(name) as file:
-            reader = ArchiveReader(file, PieceHeader)
+            reader = ArchiveReader(file, ChunkHeader)
             for group, position, parts in reader.sections():
                 since[group] = position
                 entries = read_entries(position, unpacked(parts))
@@ -175,7 +175,7 @@ class ArchiveCheck:
         return _Ends(history, positions)
 
 
-def _followed(end: _Ends, piece: ArchiveReader[PieceHeader], since: dict[int, Position]) -> _Ends:
+def _followed(end: _Ends, piece: ArchiveReader[ChunkHeader], since: dict[int, Position]) -> _Ends:
     """Return where the logs are after a log chunk, without those in which it leaves a gap."""
     positions = {}
     for group, found in end.positions.items():

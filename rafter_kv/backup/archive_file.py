@@ -48,7 +48,7 @@ class CopyHeader(msgspec.Struct, frozen=True, tag="copy"):
     """How many groups owned slots; 0 in older files."""
 
 
-class PieceHeader(msgspec.Struct, frozen=True, tag="piece"):
+class ChunkHeader(msgspec.Struct, frozen=True, tag="piece"):
     """What a log chunk is."""
 
     moment_ms: int
@@ -76,7 +76,7 @@ class GroupEnd(msgspec.Struct, frozen=True):
     """Whether something may follow the barrier in its entry."""
 
 
-Header = TypeVar("Header", CopyHeader, PieceHeader)
+Header = TypeVar("Header", CopyHeader, ChunkHeader)
 
 
 class _Form(msgspec.Struct, frozen=True):
@@ -98,7 +98,7 @@ class _Ends(msgspec.Struct, frozen=True):
 class ArchiveWriter(BlockWriter):
     """Writes one file of an archive. Takes memory for one block."""
 
-    def __init__(self, file: BinaryIO, header: CopyHeader | PieceHeader) -> None:
+    def __init__(self, file: BinaryIO, header: CopyHeader | ChunkHeader) -> None:
         super().__init__(file, MAGIC, header)
 
     def begin(self, group: int, position: Position) -> None:

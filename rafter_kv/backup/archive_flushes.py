@@ -8,13 +8,13 @@ from contextlib import suppress
 from rafter_core.sessions.batch import (
     BatchError,
     PayloadError,
-    gather_pieces,
+    gather_chunks,
     unpack_payload,
     unpacking_commands,
 )
 from rafter_kv.machine.effects import EFFECTS
 from rafter_kv.results import finish
-from rafter_kv.state.databases import without_mark
+from rafter_kv.state.databases import split_database
 
 
 def find_flushes(payloads: Iterable[bytes]) -> dict[str, int]:
@@ -25,7 +25,7 @@ def find_flushes(payloads: Iterable[bytes]) -> dict[str, int]:
         # A log may begin within a large batch, or be that of a later version.
         with suppress(BatchError, PayloadError):
             stamp_ms, items, _ = unpack_payload(payload)
-            for blob in gather_pieces(chunks, items)[3::4]:
+            for blob in gather_chunks(chunks, items)[3::4]:
                 for flush in _flushes_in(blob):
                     found.setdefault(flush, stamp_ms)
     return found
@@ -35,7 +35,7 @@ def _flushes_in(blob: object) -> Iterator[str]:
     if isinstance(blob, bytes) and b"FLUSH" not in blob:
         return
     for marked in finish(unpacking_commands(blob)):
-        database, command = without_mark(marked)
+        database, command = split_database(marked)
         if command[0] == b"FLUSHALL":
             yield "FLUSHALL"
         elif command[0] == b"FLUSHDB":

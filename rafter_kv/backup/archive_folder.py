@@ -58,7 +58,7 @@ class ArchiveFolder:
         return next(reversed(self.copies), 0)
 
     @property
-    def newest_piece_ms(self) -> int:
+    def newest_chunk_ms(self) -> int:
         """The newest restore point that can be restored, 0 without any."""
         return next(reversed(self.pieces), 0)
 
@@ -66,7 +66,7 @@ class ArchiveFolder:
         """Return the restore points of the copies from which one can be restored, newest first."""
         return [each for each in reversed(self.copies) if each < moment_ms]
 
-    def pieces_between(self, copies_ms: int, moment_ms: int) -> list[str]:
+    def chunks_between(self, copies_ms: int, moment_ms: int) -> list[str]:
         """Return the log chunks that lead from copies to a restore point, in order."""
         return [name for each, name in self.pieces.items() if copies_ms < each <= moment_ms]
 
@@ -123,7 +123,7 @@ def is_archive_name(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
 
 
-def piece_name(moment_ms: int) -> str:
+def chunk_name(moment_ms: int) -> str:
     """Return the name of the log chunk that leads to a restore point."""
     return f"{PREFIX}{_text_of(moment_ms)}.log"
 

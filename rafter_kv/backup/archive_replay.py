@@ -17,14 +17,14 @@ from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.state_machine import Update
 from rafter_kv.backup.archive_file import (
     ArchiveReader,
+    ChunkHeader,
     CopyHeader,
     GroupEnd,
-    PieceHeader,
     Position,
     read_entries,
 )
 from rafter_kv.backup.archive_folder import ArchiveFolder
-from rafter_kv.backup.backup_file import GroupImage
+from rafter_kv.backup.backup_file import GroupSnapshot
 from rafter_kv.backup.blocks import BackupError, unpacked
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slots import owned_slots
@@ -38,7 +38,7 @@ class _Stretch(NamedTuple):
     """Where a group's entries of a log chunk begin, in the log and in the temporary file."""
 
     name: str
-    header: PieceHeader
+    header: ChunkHeader
     since: Position
     end: int
     parts: list[tuple[int, int]]
@@ -56,7 +56,7 @@ def _naming(name: str) -> Iterator[None]:
         raise BackupError(f"{name}: the copy of a group cannot be read: {error}") from error
 
 
-class ArchivedMoment:
+class RestorePoint:
     """A restore point of an archive, as a context manager. Raises BackupError and OSError."""
 
     def __init__(self, folder: ArchiveFolder, copies_ms: int, moment_ms: int) -> None:
@@ -70,10 +70,10 @@ class ArchivedMoment:
         self._copies = folder.copies[copies_ms]
         self._logs: BinaryIO = tempfile.TemporaryFile()  # noqa: SIM115 - see `__exit__`
         self._stretches: dict[int, list[_Stretch]] = {}
-        self._header: PieceHeader
+        self._header: ChunkHeader
         self._ends: dict[int, GroupEnd] = {}
         try:
-            for name in folder.pieces_between(copies_ms, moment_ms):
+            for name in folder.chunks_between(copies_ms, moment_ms):
                 self._take_piece(name)
             self._check_copies()
         except BaseException:
@@ -86,10 +86,10 @@ class ArchivedMoment:
     def __exit__(self, *_: object) -> None:
         self._logs.close()
 
-    def groups(self) -> Iterator[GroupImage]:
+    def groups(self) -> Iterator[GroupSnapshot]:
         """Yield the snapshot of each group at the restore point; takes the memory of one group."""
         for group in sorted(self._ends):
-            yield GroupImage(group, self._ends[group].ahead_ms, self._image(group))
+            yield GroupSnapshot(group, self._ends[group].ahead_ms, self._image(group))
 
     # Checks -----------------------------------------------------------------------------------
 
@@ -126,7 +126,7 @@ class ArchivedMoment:
         """Keep the entries of a log chunk."""
         sections = []
         with self._folder.store.read(name) as file, _naming(name):
-            reader = ArchiveReader(file, PieceHeader)
+            reader = ArchiveReader(file, ChunkHeader)
             for section in reader.sections():
                 parts = []
                 for part in section.parts:

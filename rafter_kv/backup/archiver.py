@@ -12,17 +12,17 @@ from typing import BinaryIO, Final, NamedTuple
 
 import msgspec
 
-from rafter_core.sessions.batch import is_in_pieces, unpack_commands, unpack_payload
+from rafter_core.sessions.batch import is_chunked, unpack_commands, unpack_payload
 from rafter_kv.backup.archive_file import (
     ArchiveReader,
     ArchiveWriter,
+    ChunkHeader,
     CopyHeader,
     GroupEnd,
-    PieceHeader,
     Position,
     read_entries,
 )
-from rafter_kv.backup.archive_folder import ArchiveFolder, copy_name, piece_name
+from rafter_kv.backup.archive_folder import ArchiveFolder, chunk_name, copy_name
 from rafter_kv.backup.archive_source import (
     ArchiveSource,
     ClusterView,
@@ -122,7 +122,7 @@ class Archiver:
                 return
 
     def _take_piece(self, file: BinaryIO) -> None:
-        reader = ArchiveReader(file, PieceHeader)
+        reader = ArchiveReader(file, ChunkHeader)
         for _ in reader.sections():
             pass
         self._history, self._nodes = reader.header.history, reader.header.nodes
@@ -145,7 +145,7 @@ class Archiver:
     @property
     def _is_copying(self) -> bool:
         """Whether no log chunk follows the newest copies, of which some may be missing."""
-        return self._folder.newest_copies_ms > self._folder.newest_piece_ms
+        return self._folder.newest_copies_ms > self._folder.newest_chunk_ms
 
     def _follow(self, view: ClusterView) -> None:
         """Begin a new history if this is another cluster than before."""
@@ -285,7 +285,7 @@ class Archiver:
         folder = self._folder
         moment_ms = max(mark.moment_ms, folder.last_ms + 1)
         users, digest = self._read_users()
-        header = PieceHeader(
+        header = ChunkHeader(
             moment_ms,
             self._history,
             self._nodes,
@@ -296,7 +296,7 @@ class Archiver:
             users=users if self._is_copying or digest != self._users_digest else None,
         )
         ends: dict[int, GroupEnd] = {}
-        name = piece_name(moment_ms)
+        name = chunk_name(moment_ms)
         with folder.store.write(name) as file:
             writer = ArchiveWriter(file, header)
             for group, last in mark.indexes.items():
@@ -316,7 +316,7 @@ def _changes_keys(payload: bytes) -> bool:
     if not payload:
         return False
     items = unpack_payload(payload).items
-    return is_in_pieces(items) or any(
+    return is_chunked(items) or any(
         step_of(unpack_commands(blob))[0] != FORGET
         for blob in items[_BATCH_FIELDS - 1 :: _BATCH_FIELDS]
     )
@@ -338,7 +338,7 @@ def _has_others(chunk: bytes) -> bool:
     """Return whether the last entry, that of a barrier, may have commands after the barrier."""
     *_, (_, payload) = read_entries(Position(0, 0), [chunk])
     items = unpack_payload(payload).items
-    if is_in_pieces(items):
+    if is_chunked(items):
         return True
     commands = unpack_commands(items[_BATCH_FIELDS - 1])
     is_last = step_of(commands)[0] in (DECIDE, FINISH) or commands[-1][0] == _MARK

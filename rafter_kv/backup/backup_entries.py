@@ -21,7 +21,7 @@ Commands: TypeAlias = list[tuple[bytes, ...]]
 _STRING: Final = "string"
 
 
-class ImageCounts:
+class SnapshotCounts:
     """Counts what snapshots have, and checks them meanwhile."""
 
     def __init__(self) -> None:
@@ -38,7 +38,7 @@ class ImageCounts:
     def take(self, chunks: Iterable[bytes]) -> None:
         """Read a snapshot. Raises BackupError."""
         database = 0
-        for kind, *fields in _sound_frames(chunks):
+        for kind, *fields in _valid_frames(chunks):
             if kind == FrameKind.KEYS:
                 count = len(fields[0]) // 3
                 self.by_database[database] += count
@@ -54,12 +54,12 @@ class ImageCounts:
                 self.libraries.update(fields[0][::2])
 
 
-def image_content(chunks: Iterable[bytes], ahead_ms: int) -> Iterator[Entry | Commands]:
+def snapshot_content(chunks: Iterable[bytes], ahead_ms: int) -> Iterator[Entry | Commands]:
     """Yield the keys of a snapshot, and the commands that load its scripts and functions.
 
     `ahead_ms` is taken from each time to live. Raises BackupError.
     """
-    frames = _sound_frames(chunks)
+    frames = _valid_frames(chunks)
     database = 0
     for kind, *fields in frames:
         if kind == FrameKind.KEYS:
@@ -85,7 +85,7 @@ def _moved(deadline_ms: int | None, ahead_ms: int) -> int | None:
     return None if deadline_ms is None else max(1, deadline_ms - ahead_ms)
 
 
-def _sound_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
+def _valid_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
     try:
         yield from read_frames(chunks)
     except SnapshotError as error:

@@ -49,7 +49,7 @@ class Totals(msgspec.Struct, frozen=True):
     keys: int
 
 
-class GroupImage(NamedTuple):
+class GroupSnapshot(NamedTuple):
     """A group of a backup. `chunks` are to be taken before the next group."""
 
     group: int
@@ -95,13 +95,13 @@ class BackupReader:
         """How many bytes were read."""
         return self._blocks.offset
 
-    def groups(self) -> Iterator[GroupImage]:
+    def groups(self) -> Iterator[GroupSnapshot]:
         """Yield the groups in their order, and read to the end of the file."""
         block = self._blocks.next()
         while block.kind == Kind.GROUP:
             start = block.decoded(GroupStart)
             chunks = unpacked(self._blocks.parts())
-            yield GroupImage(block.group, start.ahead_ms, chunks)
+            yield GroupSnapshot(block.group, start.ahead_ms, chunks)
             for _ in chunks:
                 pass
             block = self._blocks.block

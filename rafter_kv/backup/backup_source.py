@@ -48,7 +48,7 @@ _BEHIND_THE_END: Final = (1 << 63) - 1
 """At this offset a snapshot has no bytes, but it counts as read."""
 
 
-class ImagePart(NamedTuple):
+class SnapshotChunk(NamedTuple):
     """The reply to RAFTER.IMAGEPART."""
 
     data: bytes
@@ -127,7 +127,7 @@ class BackupSource:
         owners, members = tuple(slot_owners(status)), _members(status)
         self.nodes = incarnations(status)
         try:
-            moment_ms, count = self._keep_images()
+            moment_ms, count = self._keep_snapshots()
             self._check_count(count, owners, bool(status.others.get("resharding")))
             self._nodes = {group: self._find(group, members[group]) for group in owners}
         except (RafterError, KeyboardInterrupt):
@@ -157,7 +157,7 @@ class BackupSource:
                 except RafterError:
                     unreachable.add(node)
 
-    def _keep_images(self) -> tuple[int, int]:
+    def _keep_snapshots(self) -> tuple[int, int]:
         """Return the time of the snapshots, and their number."""
         self._name = secrets.token_hex(8)
         reply = execute_together(self._client, [[b"TIME"], [b"RAFTER.IMAGE", self._name]])
@@ -182,7 +182,7 @@ class BackupSource:
             f"no node holds the snapshot of group {group}: its leader or slots changed"
         )
 
-    def _part(self, group: int, offset: int) -> ImagePart:
+    def _part(self, group: int, offset: int) -> SnapshotChunk:
         node = self._nodes[group]
         try:
             return self._ask_patiently(group, node, offset, PATIENCE_SECONDS)
@@ -201,7 +201,7 @@ class BackupSource:
                 self._part(group, _BEHIND_THE_END)
             self._kept_seconds = time.monotonic()
 
-    def _ask_patiently(self, group: int, node: int, offset: int, seconds: float) -> ImagePart:
+    def _ask_patiently(self, group: int, node: int, offset: int, seconds: float) -> SnapshotChunk:
         end = time.monotonic() + seconds
         while True:
             try:
@@ -211,13 +211,13 @@ class BackupSource:
                     raise
                 time.sleep(_PAUSE_SECONDS)
 
-    def _ask(self, group: int, node: int, offset: int) -> ImagePart:
+    def _ask(self, group: int, node: int, offset: int) -> SnapshotChunk:
         reply = self._client.call(
             b"RAFTER.IMAGEPART", self._name, group, node, offset, read_only=True
         )
         match reply:
             case [bytes(data), int(size_bytes), int(is_complete), int(ahead_ms)]:
-                return ImagePart(data, size_bytes, is_complete, ahead_ms)
+                return SnapshotChunk(data, size_bytes, is_complete, ahead_ms)
         raise _unexpected(reply)
 
 

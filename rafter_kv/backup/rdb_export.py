@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from rafter_kv.backup.backup_entries import image_content
+from rafter_kv.backup.backup_entries import snapshot_content
 from rafter_kv.backup.backup_source import BackupSource
 from rafter_kv.client.client import Client
 from rafter_kv.rdb.file_writer import RdbWriter
@@ -17,7 +17,7 @@ def export_cluster(client: Client, writer: RdbWriter) -> tuple[int, int]:
     with BackupSource(client) as source:
         moment_ms = source.prepare()
         for position, group in enumerate(source.groups):
-            for found in image_content(source.chunks(group), source.ahead_ms(group)):
+            for found in snapshot_content(source.chunks(group), source.ahead_ms(group)):
                 if isinstance(found, list):
                     for command in found:
                         # Every group has all libraries, and Redis refuses duplicates.

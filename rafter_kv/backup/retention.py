@@ -99,7 +99,7 @@ def prune_archive(folder: ArchiveFolder, keep: int, age_ms: int) -> None:
     own = next((each for each in folder.clusters() if folder.newest_copies_ms in each), [])
     points = folder.points()
     used = [each for each in own if points[each]]
-    old = [each for each in used if points[each][0] <= folder.newest_piece_ms - age_ms]
+    old = [each for each in used if points[each][0] <= folder.newest_chunk_ms - age_ms]
     if len(used) > keep and old:
         first_ms = min(used[-keep], old[-1])
         for copies_ms in reversed(own):

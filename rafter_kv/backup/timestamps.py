@@ -14,12 +14,12 @@ _SECOND: Final = re.compile(r":\d\d:\d\d UTC")
 
 
 if TYPE_CHECKING:
-    _MomentType = click.ParamType[int]
+    _TimestampType = click.ParamType[int]
 else:  # older versions of click have no type for what it converts to
-    _MomentType = click.ParamType
+    _TimestampType = click.ParamType
 
 
-class Moment(_MomentType):
+class Timestamp(_TimestampType):
     """A timestamp in Unix milliseconds, from ISO 8601, a Unix time, or as this module prints it.
 
     Without an offset it is local.
@@ -40,7 +40,7 @@ class Moment(_MomentType):
             if _UNIX_TIME.fullmatch(text):
                 return round(float(text) * 1000)
             if text.endswith(" UTC"):
-                # `moment_text` drops the milliseconds, so its text stands for the whole second.
+                # `timestamp_text` drops the milliseconds, so its text stands for the whole second.
                 text = text.removesuffix(" UTC") + (".999Z" if _SECOND.search(text) else "Z")
             # Without an offset `timestamp` takes the time as that of this machine.
             return round(datetime.fromisoformat(text).timestamp() * 1000)
@@ -53,11 +53,11 @@ class Moment(_MomentType):
             )
 
 
-def moment_text(moment_ms: int) -> str:
+def timestamp_text(moment_ms: int) -> str:
     """Return a timestamp for people."""
     return datetime.fromtimestamp(moment_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
 
 
 def exact_text(moment_ms: int) -> str:
     """Return a time with its milliseconds, which identifies one restore point."""
-    return moment_text(moment_ms).replace(" UTC", f".{moment_ms % 1000:03} UTC")
+    return timestamp_text(moment_ms).replace(" UTC", f".{moment_ms % 1000:03} UTC")

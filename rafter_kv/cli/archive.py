@@ -134,14 +134,14 @@ def _work(
             pause_seconds = min(2 * pause_seconds, max(every_seconds, _RETRY_SECONDS_MAX))
         else:
             if fault:
-                complain(f"archiving resumed, up to {exact_text(folder.newest_piece_ms)}")
+                complain(f"archiving resumed, up to {exact_text(folder.newest_chunk_ms)}")
                 fault = ""
             pause_seconds = every_seconds
         time.sleep(max(0.0, started + pause_seconds - time.monotonic()))
 
 
 def _report(settings: Settings, folder: ArchiveFolder, written: Written | None) -> None:
-    moment_ms = folder.newest_piece_ms
+    moment_ms = folder.newest_chunk_ms
     size_bytes = 0 if written is None else written.size_bytes
     settings.output().fields(
         {"moment_ms": moment_ms, "bytes": size_bytes},

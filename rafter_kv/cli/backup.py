@@ -15,7 +15,7 @@ import click
 
 from rafter_kv.backup.backup_users import users_for_backup
 from rafter_kv.backup.file_store import file_store, is_remote, split_location
-from rafter_kv.backup.timestamps import moment_text
+from rafter_kv.backup.timestamps import timestamp_text
 from rafter_kv.cli.health import record_backup
 from rafter_kv.cli.opened_files import Location, fail, is_archive, opened_input, opened_output
 from rafter_kv.cli.settings import Settings, common_options
@@ -103,7 +103,7 @@ def print_summary(
     settings: Settings, name: str, keys: int, moment_ms: int, size_bytes: int, seconds: float
 ) -> None:
     """Report a written file; on standard error if the file went to standard output."""
-    text = f"{keys:,} keys of {moment_text(moment_ms)} in {size_bytes:,} bytes, {seconds:.1f} s"
+    text = f"{keys:,} keys of {timestamp_text(moment_ms)} in {size_bytes:,} bytes, {seconds:.1f} s"
     if name == "-":
         complain(text)
     else:
@@ -118,7 +118,7 @@ def _may_be_folder(name: str, expected: bool) -> bool:
 
 def _copy(source: BackupSource, writer: BackupWriter) -> int:
     """Write all images, and return how many keys they have."""
-    from rafter_kv.backup.backup_entries import ImageCounts
+    from rafter_kv.backup.backup_entries import SnapshotCounts
     from rafter_kv.backup.backup_file import Totals
 
     keys = 0
@@ -137,7 +137,7 @@ def _copy(source: BackupSource, writer: BackupWriter) -> int:
 
     for group in groups:
         writer.begin_group(group, source.ahead_ms(group))
-        counts = ImageCounts()
+        counts = SnapshotCounts()
         counts.take(copied(group))
         keys += counts.keys
     writer.finish(Totals(keys))
@@ -154,7 +154,7 @@ def verify(settings: Settings, name: str) -> None:
     Reads all of FILE, and reports its contents or the damaged ranges. For an archive FOLDER, lists
     the restore points and each FLUSHALL and FLUSHDB.
     """
-    from rafter_kv.backup.backup_entries import ImageCounts
+    from rafter_kv.backup.backup_entries import SnapshotCounts
     from rafter_kv.backup.backup_file import BackupReader
     from rafter_kv.backup.blocks import BackupError
     from rafter_kv.cli.archive_verify import verify_archive
@@ -162,7 +162,7 @@ def verify(settings: Settings, name: str) -> None:
     if is_archive(name):
         verify_archive(settings, name)
         return
-    counts = ImageCounts()
+    counts = SnapshotCounts()
     with opened_input(name) as (file, size_bytes):
         try:
             reader = BackupReader(file)
@@ -190,7 +190,7 @@ def verify(settings: Settings, name: str) -> None:
     types = ", ".join(f"{kind}: {keys:,}" for kind, keys in sorted(counts.by_type.items()))
     settings.output().fields(
         record,
-        plain=f"sound: {counts.keys:,} keys of {moment_text(header.moment_ms)}"
+        plain=f"sound: {counts.keys:,} keys of {timestamp_text(header.moment_ms)}"
         + (f" ({databases}; {types})" if counts.keys else "")
         + f", {len(counts.scripts):,} scripts, {len(counts.libraries):,} libraries of functions",
     )

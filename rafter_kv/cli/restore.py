@@ -14,7 +14,7 @@ from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.backup.backup_users import restore_users
 from rafter_kv.backup.file_store import file_store
 from rafter_kv.backup.importer import Importer, execute
-from rafter_kv.backup.timestamps import Moment, exact_text, moment_text
+from rafter_kv.backup.timestamps import Timestamp, exact_text, timestamp_text
 from rafter_kv.cli.backup import check
 from rafter_kv.cli.import_progress import Progress, shown_progress
 from rafter_kv.cli.opened_files import Location, fail, is_archive, opened_input
@@ -25,7 +25,7 @@ from rafter_kv.command_line.output import escaped
 from rafter_kv.command_line.printing import complain, printable
 
 if TYPE_CHECKING:
-    from rafter_kv.backup.backup_file import GroupImage
+    from rafter_kv.backup.backup_file import GroupSnapshot
 
 _DATABASES: Final = 16
 
@@ -45,7 +45,7 @@ class _Backup(Protocol):
     def users(self) -> list[bytes] | None:
         """The users, if it includes them."""
 
-    def groups(self) -> Iterator[GroupImage]:
+    def groups(self) -> Iterator[GroupSnapshot]:
         """Yield the images of the groups."""
 
 
@@ -54,7 +54,7 @@ class _Backup(Protocol):
 @click.option(
     "--to",
     "to_ms",
-    type=Moment(),
+    type=Timestamp(),
     help="Use the archive's last restore point at or before this time: 2026-12-20T14:30:00 with "
     "an optional UTC offset, a Unix time, or a time from `backup verify`. Default: the "
     "newest.",
@@ -127,7 +127,7 @@ def restore(
             restore_users(client, users, replace=replace)
     elif users:
         complain(f"{len(users):,} users were not restored; add them with --continue --users")
-    moment = (exact_text if from_archive else moment_text)(source.moment_ms)
+    moment = (exact_text if from_archive else timestamp_text)(source.moment_ms)
     restoring.report(settings, moment, time.monotonic() - started)
 
 
@@ -150,13 +150,13 @@ def _opened_file(name: str) -> Iterator[tuple[_Backup, int | None]]:
 @contextmanager
 def _opened_archive(name: str, to_ms: int | None) -> Iterator[tuple[_Backup, int | None]]:
     """Open a moment of an archive."""
-    from rafter_kv.backup.archive_check import cluster_spans, open_moment, spans_text
+    from rafter_kv.backup.archive_check import cluster_spans, open_restore_point, spans_text
     from rafter_kv.backup.archive_folder import ArchiveFolder
     from rafter_kv.backup.blocks import BackupError
 
     try:
         folder = ArchiveFolder(file_store(name))
-        with open_moment(folder, to_ms) as moment:
+        with open_restore_point(folder, to_ms) as moment:
             if len(spans := cluster_spans(folder)) > 1:
                 complain(f"Warning: {printable(name)}: {spans_text(spans)}")
             yield moment, None
@@ -201,12 +201,12 @@ class _Restoring:
 
     def run(self) -> None:
         """Send all that is in a backup. Raises BackupError and RafterError."""
-        from rafter_kv.backup.backup_entries import image_content
+        from rafter_kv.backup.backup_entries import snapshot_content
 
         keys = 0
         with self._importer as importer:
             for image in self._source.groups():
-                for found in image_content(image.chunks, image.ahead_ms):
+                for found in snapshot_content(image.chunks, image.ahead_ms):
                     if isinstance(found, list):
                         self._load([each for each in found if each not in self._loaded])
                         continue

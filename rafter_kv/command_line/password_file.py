@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from rafter_kv.password import PASSWORD_BYTES_MAX
-from rafter_transport.text_files import wide_encoding, without_mark
+from rafter_transport.text_files import split_database, wide_encoding
 
 PASSWORD_FILE_BYTES_MAX: Final = 2 * PASSWORD_BYTES_MAX + 8
 """What has to be read of a file to tell that it holds too much, or another encoding."""
@@ -19,7 +19,7 @@ def password_in(data: bytes) -> bytes:
     wide = wide_encoding(data)
     if wide is not None:
         raise ValueError(f"is saved as {wide}: save it as UTF-8")
-    line = without_mark(data).rstrip(b"\r\n")
+    line = split_database(data).rstrip(b"\r\n")
     if not 0 < len(line) <= PASSWORD_BYTES_MAX or b"\n" in line:
         raise ValueError(f"must hold one line of 1 to {PASSWORD_BYTES_MAX} bytes")
     return line

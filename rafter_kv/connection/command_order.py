@@ -18,7 +18,7 @@ from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.steps import TRANSACTION
 from rafter_kv.results import OK, Result
 from rafter_kv.script_requests import EFFECTS_LEVEL
-from rafter_kv.state.databases import with_mark, without_mark
+from rafter_kv.state.databases import split_database, with_database
 from rafter_kv.transactions.coordinator import commits_of
 from rafter_kv.transactions.group_commit import COMMIT_BYTES, size_of
 from rafter_kv.transactions.two_phase_commit import GroupPart
@@ -69,7 +69,7 @@ class CommandOrder:
 
     def add(self, group: int, command: list[bytes], is_write: bool, slot: Replies, at: int) -> None:
         """Do as `Groups.submit` of the connection's database, for the current run."""
-        marked = with_mark(self._connection.database, command)
+        marked = with_database(self._connection.database, command)
         self._recorded.append((group, marked, is_write, slot, at))
 
     def add_header(self, group: int, count: int, slot: Replies) -> None:
@@ -159,7 +159,7 @@ class CommandOrder:
         job = Job(relay, None, partial(self._job_ended, unit, units))
         job.is_multi = is_atomic
         for at, each in enumerate(steps):
-            database, command = without_mark(each[1])
+            database, command = split_database(each[1])
             job.steps.append(Step(database, [*command], at))
         self._connection.front_end.coordinator.submit(job)
 
@@ -193,7 +193,7 @@ def _units(run: list[_Submission]) -> deque[tuple[bool, list[_Submission]]]:
     for each in run:
         _, command, _, slot, _ = each
         if slot is not atomic:
-            is_split = not isinstance(slot, ReplySlot) and without_mark(command)[1][0] == b"MSET"
+            is_split = not isinstance(slot, ReplySlot) and split_database(command)[1][0] == b"MSET"
             is_atomic = is_split or command[0] == TRANSACTION
             if is_atomic or atomic is not None or not units:
                 units.append((is_atomic, []))

@@ -39,7 +39,7 @@ from rafter_kv.server_commands.local_command import find_subcommand
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import without_mark
+from rafter_kv.state.databases import split_database
 from rafter_kv.transactions.coordinator import commits_of
 from rafter_kv.transactions.recorded_groups import RecordedGroups
 from rafter_kv.transactions.two_phase_commit import execute_in_group
@@ -302,7 +302,7 @@ class Execution(CommandSource):
 
     def _restart(self) -> None:
         """Plan again by a new slot table. Nothing was executed, and the connection is held."""
-        commands = [[*without_mark(command)[1]] for command in self._commands]
+        commands = [[*split_database(command)[1]] for command in self._commands]
         for command in commands:
             command[0] = command[0].partition(b"|")[0]
         self._is_over = True

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.front_end.latency_history import COMMAND, FAST_COMMAND
 from rafter_kv.server_commands.command import find
 from rafter_kv.server_commands.table import COMMANDS
-from rafter_kv.state.databases import DATABASES, without_mark
+from rafter_kv.state.databases import DATABASES, split_database
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -97,7 +97,7 @@ def _escaped(word: bytes) -> bytes:
 
 def without_secrets(request: list[bytes]) -> Sequence[bytes]:
     """Return a request as it may be shown: without passwords and the mark of a database."""
-    _, plain = without_mark(request)
+    _, plain = split_database(request)
     name = plain[0]
     if name == b"AUTH":
         return [name, *[_REDACTED] * (len(plain) - 1)]

@@ -19,7 +19,7 @@ from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.steps import TRANSACTION_COMMANDS_MAX
 from rafter_kv.results import OK, is_error
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import with_mark
+from rafter_kv.state.databases import with_database
 from rafter_kv.transactions.two_phase_commit import execute_among_others
 
 if TYPE_CHECKING:
@@ -91,7 +91,7 @@ def submit_small(
             order.add(groups[at], command, True, replies, at)
         return True
     if connection.database:
-        commands = [with_mark(connection.database, command) for command in commands]
+        commands = [with_database(connection.database, command) for command in commands]
     execute_among_others(connection.front_end, group, commands, replies)
     return True
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from rafter_kv.dispatch.relayed_groups import RelayedGroups
-from rafter_kv.state.databases import MARKS
+from rafter_kv.state.databases import DATABASE_PREFIXES
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
@@ -17,7 +17,7 @@ class OtherDatabase(RelayedGroups):
 
     def __init__(self, groups: Groups, number: int) -> None:
         super().__init__(groups, number)
-        self._mark = MARKS[number]
+        self._mark = DATABASE_PREFIXES[number]
 
     def submit(
         self, group: int, command: list[bytes], is_write: bool, slot: Replies, position: int

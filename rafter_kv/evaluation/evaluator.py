@@ -30,14 +30,14 @@ from rafter_kv.machine.effects import (
     pack_effects,
 )
 from rafter_kv.machine.steps import ONLY_KEY, TOGETHER
-from rafter_kv.machine.wall_times import in_group_time, with_times_of_day
+from rafter_kv.machine.wall_times import in_group_time, with_wall_times
 from rafter_kv.results import OK, OUT_OF_MEMORY, Arguments, CommandError, Result
 from rafter_kv.script_requests import CROSS_GROUP, RUN
 from rafter_kv.scripting.functions import Functions, is_flush_mode
 from rafter_kv.scripting.runtime import Program, ScriptStopped, known_script, load_script
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of, slot_of_pattern, slot_ranges
-from rafter_kv.state.databases import without_mark
+from rafter_kv.state.databases import split_database
 from rafter_kv.state.scripts import ScriptStore
 
 OVERLAY_BYTES_MAX: Final = 2 * WRITTEN_BYTES_MAX
@@ -93,7 +93,7 @@ class Evaluator(ScriptData):
         overlay, rewritten = self.overlay, [*commands]
         first = overlay.savepoint()
         for at in range(len(commands)) if positions is None else positions:
-            database, command = without_mark(commands[at])
+            database, command = split_database(commands[at])
             name = LOW_MEMORY.get(command[0], command[0])
             spec = DATA_COMMANDS.get(name)
             if spec is not None and spec.group == "scripting":  # sent just before level 2 began
@@ -200,7 +200,7 @@ class Evaluator(ScriptData):
         if spec.is_write:
             self.check_size()
         elif ahead_ms:
-            (result,) = with_times_of_day([command], [result], ahead_ms)
+            (result,) = with_wall_times([command], [result], ahead_ms)
         if isinstance(result, list) and spec.name == b"RANDOMKEY":
             return result[1] if result else None
         return result

@@ -35,7 +35,7 @@ from rafter_kv.machine.effects import (
 )
 from rafter_kv.results import OK, Arguments, LongCommand, LongResult, Result, finish
 from rafter_kv.state.chance import Chance
-from rafter_kv.state.databases import DATABASES, MARKS, Databases, without_mark
+from rafter_kv.state.databases import DATABASE_PREFIXES, DATABASES, Databases, split_database
 from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.keyspace import KeySpace, type_name
 from rafter_kv.state.scripts import ScriptStore
@@ -223,7 +223,7 @@ class Overlay:
         return size_bytes
 
     def _record(self, database: int, command: Arguments, size_bytes: int) -> None:
-        self._unpacked.append([MARKS[database], *command] if database else command)
+        self._unpacked.append([DATABASE_PREFIXES[database], *command] if database else command)
         self.written_bytes += size_bytes
         if self.written_bytes - self._packed_bytes > _CHUNK_BYTES:
             self.savepoint()
@@ -277,7 +277,7 @@ class Overlay:
         self.scripts.libraries = self.base.scripts.libraries
         for chunk in kept:
             for marked in msgpack.unpackb(chunk):
-                self.whole(self.write(*without_mark(marked)))
+                self.whole(self.write(*split_database(marked)))
             self.savepoint()
 
     def whole(self, result: Result) -> Result:

@@ -16,7 +16,7 @@ from rafter_kv.machine.batch_rules import REFUSED, refuse_all
 from rafter_kv.machine.growth import COPYING, EXPANDING, Growth
 from rafter_kv.machine.steps import FINISH, TOGETHER, TRANSACTION, step_of
 from rafter_kv.results import Arguments, CommandError
-from rafter_kv.state.databases import MARKS, Databases, without_mark
+from rafter_kv.state.databases import DATABASE_PREFIXES, Databases, split_database
 
 STREAM_REPEATS_MAX: Final = 16
 PATTERN_BYTES_MAX: Final = 4096
@@ -27,7 +27,7 @@ _FIRST_PATTERN: Final = {
 }
 _GROWING: Final = COPYING | EXPANDING
 _CHECKED: Final = _GROWING | _STREAM_READS | frozenset(_FIRST_PATTERN)
-_CHECKED_OR_MARK: Final = _CHECKED | frozenset(MARKS[1:])
+_CHECKED_OR_MARK: Final = _CHECKED | frozenset(DATABASE_PREFIXES[1:])
 
 
 def needs_check(batch: Batch) -> bool:
@@ -46,18 +46,18 @@ def admitted(batch: Batch, pending: Sequence[Batch], databases: Databases, now_m
 
     `pending` will be applied before it, and may create the values that it copies.
     """
-    names = [without_mark(command)[1][0] for command in batch.writes()]
+    names = [split_database(command)[1][0] for command in batch.writes()]
     growth = None if _GROWING.isdisjoint(names) else Growth(databases, now_ms)
     if growth is not None and sum([name in COPYING for name in names]) > 1:
         for earlier in pending:
             for marked in earlier.writes():
-                database, command = without_mark(marked)
+                database, command = split_database(marked)
                 with suppress(CommandError):
                     growth.add(database, command)
             growth.begin_batch()
     errors: dict[int, str] = {}
     for position in batch.write_positions or [*range(len(batch.commands))]:
-        database, command = without_mark(batch.commands[position])
+        database, command = split_database(batch.commands[position])
         try:
             _check_arguments(command)
             if growth is not None:

@@ -27,13 +27,13 @@ from rafter_kv.machine.steps import (
 from rafter_kv.migration.commands import COPY, MIGRATION_COMMANDS, is_well_formed
 from rafter_kv.results import OUT_OF_MEMORY
 from rafter_kv.script_requests import CALL, DIRECT_REQUESTS, PREPARED, RUN, is_direct_request
-from rafter_kv.state.databases import DATABASE_NUMBERS, MARKS, without_mark
+from rafter_kv.state.databases import DATABASE_NUMBERS, DATABASE_PREFIXES, split_database
 
 REFUSED: Final = b"RAFTER.REFUSED"
 """What a leader puts in place of a command that it refuses; no client can send it. Its argument is
 the result."""
 
-_PREFIXES: Final = frozenset(MARKS[1:])
+_PREFIXES: Final = frozenset(DATABASE_PREFIXES[1:])
 _HEADS: Final = (TOGETHER, TRANSACTION, CALL)
 _COUNTS: Final = frozenset(b"%d" % count for count in range(1, TRANSACTION_COMMANDS_MAX + 1))
 _GROWING: Final = frozenset(
@@ -56,7 +56,7 @@ def without_growth(batch: Batch) -> Batch:
     Scripts are told by another name that they may not begin with such a command. What a transaction
     over several groups has decided is executed all the same.
     """
-    names = [without_mark(command)[1][0] for command in batch.commands]
+    names = [split_database(command)[1][0] for command in batch.commands]
     if _GROWING.isdisjoint(names) and LOGGED_SCRIPTS.isdisjoint(names):
         return batch
     if batch.commands[0][0] == TOGETHER:
@@ -80,7 +80,7 @@ def _with_low_memory(command: Sequence[bytes], name: bytes) -> Sequence[bytes]:
     other = _LOW_MEMORY_NAMES.get(name)
     if other is None:
         return command
-    at = command[0] in MARKS
+    at = command[0] in DATABASE_PREFIXES
     return [*command[:at], other, *command[at + 1 :]]
 
 

@@ -29,7 +29,7 @@ from rafter_kv.results import (
     discard_result,
     in_parts,
 )
-from rafter_kv.state.databases import Databases, without_mark
+from rafter_kv.state.databases import Databases, split_database
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.scripts import ScriptStore
 
@@ -85,7 +85,7 @@ def replay(
         entry_ms, sink.now_ms = sink.now_ms, now_ms
     for at in range(_FIRST_CHUNK, len(effects)):
         for marked in _decode_chunk(effects[at]):
-            database, command = without_mark(marked)
+            database, command = split_database(marked)
             if command[0] in STORE_CHANGES:
                 change_store(databases.scripts, command)
             elif command[0] in MESSAGES:

@@ -15,7 +15,7 @@ from rafter_core.sessions.batch import (
     Batch,
     BatchError,
     PayloadError,
-    gather_pieces,
+    gather_chunks,
     unpack_commands,
     unpack_payload,
     unpacking_commands,
@@ -57,7 +57,7 @@ from rafter_kv.results import (
     finish,
 )
 from rafter_kv.script_requests import RUN
-from rafter_kv.state.databases import without_mark
+from rafter_kv.state.databases import split_database
 from rafter_kv.state.expired_fields import remove_expired_fields
 from rafter_kv.state.keyspace import KeySpace
 
@@ -167,7 +167,7 @@ class KeyValueMachine(MachineState):
         stamp_ms, items, expiry_ms = unpack_payload(update.payload)
         self.is_mid_entry = True
         if self._pieces or (items and items[0] is None):
-            items = gather_pieces(self._pieces, items)
+            items = gather_chunks(self._pieces, items)
         assert batches is None or 4 * len(batches) == len(items), "the batches are not the entry's"
         self._counted = None
         self.scripts.is_heard = batches is not None
@@ -256,7 +256,7 @@ class KeyValueMachine(MachineState):
         positions = None if batch is None else batch.write_positions
         written = results if positions is None else [results[at] for at in positions]
         if has_yielded:
-            yield from session.record_in_slices(sequence, written)
+            yield from session.record_incrementally(sequence, written)
         else:
             session.record(sequence, written)
         if is_huge:
@@ -265,7 +265,7 @@ class KeyValueMachine(MachineState):
 
     def _complete(self, marked: Arguments, results: list[Result]) -> Incremental[None]:
         """Finish the command whose `LongResult` is the last of `results`."""
-        name, result = without_mark(marked)[1][0], results.pop()
+        name, result = split_database(marked)[1][0], results.pop()
         if isinstance(result, LongCommand):
             result = yield from result.executed()
         if isinstance(result, PagedArray) and not self._replies.drops(name, result, len(results)):
@@ -298,7 +298,7 @@ class KeyValueMachine(MachineState):
                 if name == TRANSACTION:
                     results.append(OK)
                     continue
-                database, command = without_mark(marked)
+                database, command = split_database(marked)
                 keyspace, operation = databases.open(database), OPERATIONS.get(command[0])
             try:
                 if operation is not None:

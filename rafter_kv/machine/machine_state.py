@@ -29,7 +29,7 @@ from rafter_kv.results import (
 from rafter_kv.script_requests import RUN
 from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import Databases, without_mark
+from rafter_kv.state.databases import Databases, split_database
 from rafter_kv.state.image_frames import body_of, checksum
 from rafter_kv.state.key_usage import RECORD_BYTES
 from rafter_kv.state.keyspace import KeySpace, type_name
@@ -229,7 +229,7 @@ class MachineState(KeyedMachine):
         slices = self.slices
         return slices is not None and slices.is_late()
 
-    def takes_pieces(self) -> bool:
+    def takes_chunks(self) -> bool:
         """Tell whether all replicas can apply a batch that comes in pieces."""
         return self.has_new_formats()
 
@@ -266,7 +266,7 @@ class MachineState(KeyedMachine):
         for marked in commands:
             command, keyspace = marked, self._databases.first
             if marked[0][:1] == b"@":
-                database, command = without_mark(marked)
+                database, command = split_database(marked)
                 keyspace = self._databases.find(database)
             name = command[0]
             try:
@@ -292,7 +292,7 @@ class MachineState(KeyedMachine):
         return results
 
     def _read_for_router(self, marked: Arguments, now_ms: int) -> Result:
-        database, command = without_mark(marked)
+        database, command = split_database(marked)
         name, *rest = command
         if name == TOGETHER:
             return OK if self.are_unchanged(rest, now_ms) else CHANGED

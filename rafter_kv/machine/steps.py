@@ -44,7 +44,7 @@ from rafter_kv.migration.commands import HANDOVER
 from rafter_kv.results import CHANGED, OK, Result
 from rafter_kv.script_requests import PREPARED, RUN
 from rafter_kv.scripting.level1.script_reach import touches_only_keys
-from rafter_kv.state.databases import DATABASE_NUMBERS, Databases, without_mark
+from rafter_kv.state.databases import DATABASE_NUMBERS, Databases, split_database
 from rafter_kv.state.transactions import Hold, Outcome, Transactions
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ TOO_LATE: Final = "-BUSY Other transactions held the keys for too long; nothing 
 """Instead of each result of a HOLD or a DECIDE that has waited for too long."""
 UNKNOWN: Final = "-RAFTER.UNKNOWN"
 """Instead of the results of a FINISH: the group holds nothing for the transaction any more."""
-NO_ROOM: Final = "-BUSY Too many transactions were aborted lately"
+NO_SPACE: Final = "-BUSY Too many transactions were aborted lately"
 
 ONLY_KEY: Final[dict[bytes, int]] = {
     name: spec.first_key
@@ -150,7 +150,7 @@ def begin_batch(
             results[1] = [1, [[*command] for command in outcome.commands.get(others[0], ())]]
             told_ms = outcome.stamp_ms
         elif not transactions.abort(number, now_ms):
-            results[1] = NO_ROOM
+            results[1] = NO_SPACE
         else:
             results[1] = [0]
     elif name == FORGET:
@@ -244,7 +244,7 @@ def keys_of(commands: Sequence[Arguments], count_max: int = 1 << 40) -> dict[byt
     for marked in commands:
         if len(keys) > count_max:
             return None
-        _, command = without_mark(marked)
+        _, command = split_database(marked)
         position = ONLY_KEY.get(command[0])
         if position:
             keys[command[position]] = None

@@ -13,7 +13,7 @@ from rafter_kv.data_commands.dumped_deadlines import moved_payload
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.steps import OTHER, RESULT, TIMING
 from rafter_kv.results import Result
-from rafter_kv.state.databases import MARKS, without_mark
+from rafter_kv.state.databases import DATABASE_PREFIXES, split_database
 
 
 def with_group_times(batch: Batch, ahead_ms: int) -> Batch:
@@ -30,7 +30,7 @@ def with_group_times(batch: Batch, ahead_ms: int) -> Batch:
     return batch.with_commands(commands)
 
 
-def with_times_of_day(
+def with_wall_times(
     commands: Sequence[Sequence[bytes]], results: Sequence[Result], ahead_ms: int
 ) -> list[Result]:
     """Return results in which the deadlines of keys and of hash fields are times of day."""
@@ -55,7 +55,7 @@ def unit_of_result(command: Sequence[bytes]) -> int:
 
     A RESULT stands for a command that the group has kept, and says so itself.
     """
-    _, plain = without_mark(command)
+    _, plain = split_database(command)
     if plain[0] == RESULT:
         return int(plain[1]) if len(plain) > 1 else 0
     spec = DATA_COMMANDS.get(plain[0])
@@ -64,10 +64,10 @@ def unit_of_result(command: Sequence[bytes]) -> int:
 
 def in_group_time(command: Sequence[bytes], ahead_ms: int) -> Sequence[bytes]:
     """Return a command with its wall-clock times converted; the same object if it has none."""
-    database, plain = without_mark(command)
+    database, plain = split_database(command)
     if database:
         moved_plain = in_group_time(plain, ahead_ms)
-        return command if moved_plain is plain else [MARKS[database], *moved_plain]
+        return command if moved_plain is plain else [DATABASE_PREFIXES[database], *moved_plain]
     if command[0] == TIMING:
         return shifted(command, 1, b"PXAT", ahead_ms)
     spec = DATA_COMMANDS.get(command[0])

@@ -19,24 +19,24 @@ from rafter_kv.state.slot_state import MovingSlots, SlotState
 DATABASES: Final = 16
 """Their numbers are 0 to 15, as in Redis by default."""
 
-MARKS: Final = tuple(b"@%d" % number for number in range(DATABASES))
+DATABASE_PREFIXES: Final = tuple(b"@%d" % number for number in range(DATABASES))
 """What commands begin with, by database; nothing in database 0."""
 
 DATABASE_NUMBERS: Final = {b"%d" % number: number for number in range(DATABASES)}
 """The databases by their numbers in text."""
 
-_NUMBERS: Final = {mark: number for number, mark in enumerate(MARKS) if number}
+_NUMBERS: Final = {mark: number for number, mark in enumerate(DATABASE_PREFIXES) if number}
 
 
-def without_mark(command: Arguments) -> tuple[int, Arguments]:
+def split_database(command: Arguments) -> tuple[int, Arguments]:
     """Return the database of a command, and the command as it is in database 0."""
     number = _NUMBERS.get(command[0], 0)
     return (number, command[1:]) if number else (0, command)
 
 
-def with_mark(database: int, command: list[bytes]) -> list[bytes]:
+def with_database(database: int, command: list[bytes]) -> list[bytes]:
     """Return a command as the groups take it for a database."""
-    return [MARKS[database], *command] if database else command
+    return [DATABASE_PREFIXES[database], *command] if database else command
 
 
 def _keep_none(_name: bytes) -> None:

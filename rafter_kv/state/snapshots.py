@@ -299,7 +299,7 @@ class ImageReader:
         session = Session(acknowledged_below - 1, acknowledged_below, last_stamp_ms)
         for sequence, of_batch in enumerate(results, acknowledged_below):
             kept = [finish(in_parts(result), give_way) for result in of_batch]
-            finish(session.record_in_slices(sequence, kept), give_way)
+            finish(session.record_incrementally(sequence, kept), give_way)
         self.sessions.restore(identity, session)
 
     def _take_piece(self, piece: object) -> None:

@@ -49,7 +49,7 @@ class ClusterData(ScriptData):
     def manage(self, spec: CommandSpec, command: list[bytes]) -> Result:
         """Execute a subcommand of SCRIPT or FUNCTION."""
         if spec.routing not in (Routing.ALL_SAME, Routing.ANY_TRUE):
-            return self._ask_home(command)
+            return self._ask_coordinator(command)
         self._cached, self._functions = {}, None
         if spec.name == b"SCRIPT|FLUSH":
             self._found = None
@@ -71,7 +71,7 @@ class ClusterData(ScriptData):
                     run[2:4] = run[2].replace(b"SHA", b""), program.source
         self.dispatcher.queue(group, database, run, take)
 
-    def _ask_home(self, command: list[bytes]) -> Result:
+    def _ask_coordinator(self, command: list[bytes]) -> Result:
         result: Result = self.dispatcher.ask(0, [(self._participants.home, [RUN, b"", *command])])[
             0
         ]
@@ -99,9 +99,9 @@ class ClusterData(ScriptData):
             return self._cached[name]
         program = known_script(name)
         if program is None:
-            source = self._ask_home([SOURCE, name])
+            source = self._ask_coordinator([SOURCE, name])
             program = load_script(source, self._tick) if isinstance(source, bytes) else None
-        elif self._ask_home([b"SCRIPT|EXISTS", b"EXISTS", name]) != [1]:
+        elif self._ask_coordinator([b"SCRIPT|EXISTS", b"EXISTS", name]) != [1]:
             program = None
         if program is not None:
             self._cached[name] = program
@@ -122,7 +122,7 @@ class ClusterData(ScriptData):
     def find_function(self, name: bytes) -> Program | None:
         """See `ScriptData`."""
         if self._functions is None:
-            libraries = self._ask_home([SOURCE, b""])
+            libraries = self._ask_coordinator([SOURCE, b""])
             if not isinstance(libraries, bytes):
                 raise CommandError(str(libraries))
             self._functions = Functions(ScriptStore())

@@ -24,7 +24,7 @@ from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.script_requests import CROSS_GROUP, EFFECTS_LEVEL, RUN, is_logged
 from rafter_kv.server_commands.scripts import changes_functions
-from rafter_kv.state.databases import with_mark
+from rafter_kv.state.databases import with_database
 from rafter_kv.transactions.cross_group import groups_of
 from rafter_kv.transactions.group_commit import GroupCommit
 from rafter_kv.transactions.interactive import InteractiveTransaction, end_job
@@ -87,7 +87,7 @@ class Coordinator:
         for database, command, _ in job.steps:
             is_script = command[0] in RUNNING_SCRIPTS
             commands.append(
-                with_mark(database, [RUN, job.user, *command] if is_script else command)
+                with_database(database, [RUN, job.user, *command] if is_script else command)
             )
             is_write = is_write or is_logged(DATA_COMMANDS[command[0]])
         source = job.slot.connection

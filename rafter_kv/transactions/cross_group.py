@@ -27,7 +27,7 @@ from rafter_kv.results import BY_KEY, NO_ARRAY, TYPE_NONE, WRONG_TYPE, Result, i
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.slots import slot_of
 from rafter_kv.state.chance import Chance
-from rafter_kv.state.databases import with_mark
+from rafter_kv.state.databases import with_database
 from rafter_kv.state.event_sink import EventSink
 from rafter_kv.transactions.copied_values import TOO_LARGE, CopiedValues, copying_reads
 from rafter_kv.transactions.moves import Move, move_of
@@ -66,7 +66,7 @@ class Dispatcher:
         is_one_key = len(command) == 2 and spec.routing is Routing.SPLIT_SUM
         position = 1 if is_one_key else ONLY_KEY.get(command[0], 0)
         if position and not self._queued and size_of(command) < _SHORT_BYTES:
-            key, marked = command[position], with_mark(database, command)
+            key, marked = command[position], with_database(database, command)
             return self._participants.run_one(self.group_of(key), key, marked)
         results: list[Result] = []
         self.submit(database, spec, command, results.append)
@@ -94,7 +94,7 @@ class Dispatcher:
         size_bytes = size_of(command)
         if size_bytes > self._participants.front_end.lanes.bytes_max:
             raise ScriptStopped(TOO_LARGE)
-        self._queued.setdefault(group, []).append(with_mark(database, command))
+        self._queued.setdefault(group, []).append(with_database(database, command))
         self._takers.setdefault(group, []).append(take)
         self._queued_bytes += size_bytes
         if self._queued_bytes > _ROUND_BYTES:
@@ -130,7 +130,9 @@ class Dispatcher:
         for database, command in commands:
             if size_of(command) > self._participants.front_end.lanes.bytes_max:
                 raise ScriptStopped(TOO_LARGE)
-            by_group.setdefault(self.group_of(command[1]), []).append(with_mark(database, command))
+            by_group.setdefault(self.group_of(command[1]), []).append(
+                with_database(database, command)
+            )
         self._participants.write(by_group)
 
     # Keys of several groups -------------------------------------------------------------------

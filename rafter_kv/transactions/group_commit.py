@@ -19,7 +19,7 @@ from rafter_kv.machine.steps import WATCH, keys_of
 from rafter_kv.results import CHANGED, OK, Result
 from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.slot_table import MOVED
-from rafter_kv.state.databases import with_mark
+from rafter_kv.state.databases import with_database
 from rafter_kv.transactions.two_phase_commit import End, GroupPart, execute_across, is_unknown
 from rafter_kv.transactions.versioned_reads import Answers, VersionedRead
 
@@ -165,7 +165,7 @@ class GroupCommit:
             at = 0
             for group, part in member.parts.items():
                 for database, key in zip(part.watched[::3], part.watched[1::3], strict=True):
-                    request = with_mark(int(database), [WATCH, key])
+                    request = with_database(int(database), [WATCH, key])
                     self._front_end.submit(group, request, False, answers, at)
                     at += 1
 

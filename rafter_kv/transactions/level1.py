@@ -22,7 +22,7 @@ from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.script_requests import RUN
 from rafter_kv.scripting.level1.script_reach import SCRIPTS, learn, stays_in_group
 from rafter_kv.scripting.runtime import known_script
-from rafter_kv.state.databases import with_mark, without_mark
+from rafter_kv.state.databases import split_database, with_database
 from rafter_kv.transactions.copied_values import TOO_LARGE, CopiedValues, copying_reads
 from rafter_kv.transactions.participants import Answer, Commands, Failure, LockSet, Participants
 from rafter_kv.values.collection import Value
@@ -54,11 +54,11 @@ class _RemoteGroup(CopiedValues):
         """See `Base`. The group reads at its own time, not at `now_ms`."""
         if command[0] == b"MEMORY|USAGE":  # it differs between replicas, and would be in the log
             return "-ERR MEMORY USAGE beside cross-group commands needs feature level 2"
-        return self._ask([with_mark(database, [*command])])[0]
+        return self._ask([with_database(database, [*command])])[0]
 
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
         """See `Base`."""
-        reads = [with_mark(database, read) for read in copying_reads(key)]
+        reads = [with_database(database, read) for read in copying_reads(key)]
         self.add(database, key, *self._ask(reads))
         return super().clone(database, key, now_ms)
 
@@ -125,7 +125,7 @@ class Level1Participants(Participants):
             self._after.setdefault(group, []).extend(of_group)
 
     def _execute(self, group: int, marked: list[bytes]) -> Result:
-        database, command = without_mark(marked)
+        database, command = split_database(marked)
         if command[0] in MESSAGES:
             self._messages.append(marked)
             return 0
@@ -149,7 +149,7 @@ class Level1Participants(Participants):
         """See `Participants`."""
         changes = self._before
         for group, (overlay, remote) in self._overlays.items():
-            restores = [with_mark(*change) for change in remote.changes(overlay)]
+            restores = [with_database(*change) for change in remote.changes(overlay)]
             changes.setdefault(group, []).extend(restores)
         for group, writes in self._after.items():
             changes.setdefault(group, []).extend(writes)
@@ -173,5 +173,5 @@ class Level1Participants(Participants):
 
 
 def _is_plain_read(marked: list[bytes]) -> bool:
-    spec = DATA_COMMANDS.get(without_mark(marked)[1][0])
+    spec = DATA_COMMANDS.get(split_database(marked)[1][0])
     return spec is not None and not (spec.is_write or spec.name == b"MEMORY|USAGE")

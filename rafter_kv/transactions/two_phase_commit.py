@@ -27,7 +27,7 @@ from rafter_kv.machine.steps import (
 )
 from rafter_kv.machine.wall_times import unit_of_result
 from rafter_kv.results import OK, Result
-from rafter_kv.state.databases import without_mark
+from rafter_kv.state.databases import split_database
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
@@ -212,9 +212,9 @@ class _Across:
         if self._lanes.now_ms() < self._lanes.sought_ms.get(first, 0) + _SOUGHT_MILLISECONDS:
             self._hold(first, may_wait=True)
         else:
-            self._hold_rest()
+            self._prepare_rest()
 
-    def _hold_rest(self) -> None:
+    def _prepare_rest(self) -> None:
         """Have all groups that do not lock their keys yet do so, without waiting for others.
 
         A single one may wait, since it is the last in order.
@@ -251,7 +251,7 @@ class _Across:
         elif refused:
             self._wait_for(min(refused))
         elif len(self._holding) < len(self._others):
-            self._hold_rest()
+            self._prepare_rest()
         else:
             self._decide(self._parts[self._home].commands)
 
@@ -368,7 +368,7 @@ def _returns_ok(marked: list[bytes]) -> bool:
 
     So does SET without a condition; of the options only a time to live is looked at.
     """
-    _, command = without_mark(marked)
+    _, command = split_database(marked)
     if command[0] == b"SET" and len(command) == 5:
         seconds = parse_integer(command[4]) if command[3].upper() in (b"EX", b"PX") else None
         return seconds is not None and 0 < seconds <= _LIFETIME_MAX

@@ -16,7 +16,7 @@ from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.machine.steps import VERSION, keys_of
 from rafter_kv.results import CHANGED, OK, Result, is_error
 from rafter_kv.slot_table import MOVED
-from rafter_kv.state.databases import with_mark, without_mark
+from rafter_kv.state.databases import split_database, with_database
 from rafter_kv.transactions.two_phase_commit import End, GroupPart
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ class VersionedRead:
                 if keys is None:
                     self._outcome = CHANGED
                     break
-                request = with_mark(database, [VERSION, b"", *islice(keys, _PAGE_ARGUMENTS)])
+                request = with_database(database, [VERSION, b"", *islice(keys, _PAGE_ARGUMENTS)])
                 replies = self._send(group, [request, *commands])
                 self._pages.append((group, database, [*keys], replies))
                 cost += len(keys)
@@ -101,7 +101,7 @@ class VersionedRead:
                 continue
             for at in range(0, len(keys), _PAGE_ARGUMENTS):
                 request = [VERSION, version, *keys[at : at + _PAGE_ARGUMENTS]]
-                self._send(group, [with_mark(database, request)])
+                self._send(group, [with_database(database, request)])
             if 4 * len(keys) >= _PAGE_ARGUMENTS:
                 yield len(keys)
         self._answered([OK])
@@ -144,7 +144,7 @@ def _pages(commands: list[list[bytes]]) -> Iterator[tuple[int, list[list[bytes]]
     """Yield consecutive commands of one database, with its number."""
     first = size = current = 0
     for at, command in enumerate(commands):
-        database = without_mark(command)[0]
+        database = split_database(command)[0]
         if at and (database != current or size >= _PAGE_ARGUMENTS):
             yield current, commands[first:at]
             first, size = at, 0

@@ -20,7 +20,7 @@ from rafter_kv.state.databases import DATABASES
 from rafterd.clients.counts import CountReader
 from rafterd.clients.saves import save_information
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.shared import TERM_BITS, SharedState
 
 _TOTALS = {
@@ -156,7 +156,7 @@ def _latency_text(row: list[int]) -> str:
 
 def _raft(config: Config, shared: SharedState, shard: int) -> dict[str, object]:
     local_groups = shared.local_groups()
-    routes, states = shared.of_groups(GroupWord.ROUTE), shared.of_groups(GroupWord.STATE)
+    routes, states = shared.of_groups(GroupCounter.ROUTE), shared.of_groups(GroupCounter.STATE)
     return {
         "node_id": config.node.id,
         "cluster_name": config.cluster.name,
@@ -181,10 +181,10 @@ def _raft(config: Config, shared: SharedState, shard: int) -> dict[str, object]:
 def _keyspace(shared: SharedState, groups: Sequence[int]) -> dict[str, object]:
     fields: dict[str, object] = {}
     for number in range(DATABASES):
-        keys = shared.of_groups(GroupWord.KEYS_OF_DATABASE + number)
+        keys = shared.of_groups(GroupCounter.KEYS_OF_DATABASE + number)
         keys_count = sum(keys[group] for group in groups)
         if keys_count:
-            expires = shared.of_groups(GroupWord.EXPIRES_OF_DATABASE + number)
+            expires = shared.of_groups(GroupCounter.EXPIRES_OF_DATABASE + number)
             expires_count = sum(expires[group] for group in groups)
             fields[f"db{number}"] = f"keys={keys_count},expires={expires_count},avg_ttl=0"
     return fields

@@ -22,7 +22,7 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, GroupState, GroupWord, ShardState
+from rafterd.library.counters import Counter, GroupCounter, GroupState, ShardState
 from rafterd.library.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
 from rafterd.library.shared import TERM_BITS, TERM_MASK, SharedState
 
@@ -72,7 +72,7 @@ class MapView(Protocol):
 def local_report(shared: SharedState) -> list[Any]:
     """Return the report of this node."""
     map_shard = shard_of_group(SYSTEM_GROUP, shared.shards)
-    is_map_damaged = shared.get_group(SYSTEM_GROUP, GroupWord.STATE) == GroupState.DAMAGED
+    is_map_damaged = shared.get_group(SYSTEM_GROUP, GroupCounter.STATE) == GroupState.DAMAGED
     shards = [
         [
             shard,
@@ -93,9 +93,9 @@ def local_report(shared: SharedState) -> list[Any]:
     ]
     # Word by word, since there may be thousands of groups. More may be created meanwhile.
     words = (
-        GroupWord.ROUTE, GroupWord.COMMIT, GroupWord.APPLIED, GroupWord.LAST_INDEX, GroupWord.KEYS,
-        GroupWord.STATE, GroupWord.DATA_BYTES, GroupWord.COMMANDS_TOTAL,
-        GroupWord.SNAPSHOT_PERCENT, GroupWord.MIGRATION_PERCENT,
+        GroupCounter.ROUTE, GroupCounter.COMMIT, GroupCounter.APPLIED, GroupCounter.LAST_INDEX,
+        GroupCounter.KEYS, GroupCounter.STATE, GroupCounter.DATA_BYTES, GroupCounter.COMMANDS_TOTAL,
+        GroupCounter.SNAPSHOT_PERCENT, GroupCounter.MIGRATION_PERCENT,
     )  # fmt: skip
     groups = [
         [group, route >> TERM_BITS, route & TERM_MASK, commit, applied, last, keys, state, *more]

@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
 from rafter_kv.balancing.spread import Load
-from rafterd.library.counters import GroupWord
+from rafterd.library.counters import GroupCounter
 from rafterd.library.engine.group_news import GroupNews
 from rafterd.library.engine.raft_sender import PeerLinks
 from rafterd.library.shared import SharedState
@@ -112,7 +112,7 @@ class LoadExchange:
     def _look(self, group: int, now_seconds: float) -> None:
         """Measure the load of a group on this node, and smooth what all nodes have measured."""
         words = self._shared.group_words(group)
-        commands, writes = words[GroupWord.COMMANDS_TOTAL], words[GroupWord.WRITES_TOTAL]
+        commands, writes = words[GroupCounter.COMMANDS_TOTAL], words[GroupCounter.WRITES_TOTAL]
         before = self._seen.get(group)
         self._seen[group] = now_seconds, commands, writes
         if before is None:
@@ -120,7 +120,7 @@ class LoadExchange:
         seconds = max(now_seconds - before[0], 1e-3)
         # The counters begin anew with the process of their shard.
         load = Load(
-            words[GroupWord.DATA_BYTES] // _MEBIBYTE,
+            words[GroupCounter.DATA_BYTES] // _MEBIBYTE,
             round(max(0, writes - before[2]) / seconds),
             round(max(0, commands - before[1]) / seconds),
         )

@@ -11,7 +11,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from rafter_kv.slot_table import Migration, SlotTable, founding_table, unpack_table
+from rafter_kv.slot_table import Migration, SlotTable, initial_table, unpack_table
 from rafter_kv.slots import SLOT_COUNT
 from rafterd.cluster_map.layout import Group, NodeId, Uint64
 from rafterd.library.placement import GROWN_GROUPS_MAX
@@ -153,7 +153,7 @@ class Sharding(_Record, frozen=True):
 
     def slot_table(self, founding_groups: int) -> SlotTable:
         """Return the table, for a cluster that was founded with so many groups."""
-        return unpack_table(self.table) if self.table else founding_table(founding_groups)
+        return unpack_table(self.table) if self.table else initial_table(founding_groups)
 
 
 NEVER_RESHARDED: Final = Sharding()

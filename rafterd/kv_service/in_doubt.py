@@ -22,7 +22,7 @@ OUTCOME_MILLISECONDS: Final = 5000
 """The age from which on an outcome is ended, which delays nobody; looked at once a second."""
 
 
-class UnfinishedTransactions:
+class InDoubtTransactions:
     """Looks after the groups that lead on one shard. On its loop."""
 
     def __init__(self, lanes: TransactionLanes, services: Mapping[int, KvService]) -> None:
@@ -65,7 +65,7 @@ class UnfinishedTransactions:
     def _resolve_expired(
         self, group: int, service: KvService, executed: set[tuple[int, int]]
     ) -> None:
-        for number, home in service.old_holds():
+        for number, home in service.expired_locks():
             if self._may_begin(group, number):
                 ending = _Ending(self._lanes, group, number, self._ended)
                 is_patient = not service.has_leases and (group, number) not in executed

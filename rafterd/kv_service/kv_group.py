@@ -13,7 +13,7 @@ from rafter_kv.machine.admission import needs_check
 from rafter_kv.machine.batch_rules import without_growth
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import DECIDE, HOLD, TOGETHER, step_of
-from rafter_kv.machine.wall_times import with_group_times, with_times_of_day
+from rafter_kv.machine.wall_times import with_group_times, with_wall_times
 from rafter_kv.results import CHANGED
 from rafter_kv.script_requests import (
     DIRECT_REQUESTS,
@@ -28,7 +28,7 @@ from rafter_kv.state.transactions import Outcome
 from rafterd.kv_service import long_answers
 from rafterd.kv_service.entry_keys import EntryKeys
 from rafterd.kv_service.lock_reports import LockReports
-from rafterd.kv_service.locked_keys import HeldKeys, refuse
+from rafterd.kv_service.locked_keys import LockedKeys, refuse
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.kv_service.waiting_list import CallWaiter, WaiterId, WaitingList
 from rafterd.library.counters import Counter
@@ -70,7 +70,7 @@ class KvService(GroupService):
     ) -> None:
         super().__init__(replica, machine, clock, counters, scheduler, replies, buggify)
         self.machine = machine
-        self.held_keys = HeldKeys(machine, request_timeout_seconds)
+        self.locked_keys = LockedKeys(machine, request_timeout_seconds)
         self._lock_reports: LockReports | None = None
         self._may_expire_more = False
         self._entry_keys: EntryKeys | None = None
@@ -80,7 +80,7 @@ class KvService(GroupService):
         self.scripts: ScriptHooks | None = None
         self.may_grow = True
         """Whether all nodes of the group have memory left."""
-        self.waiting = WaitingList(machine, call_waiter, self.held_keys.holder_of)
+        self.waiting = WaitingList(machine, call_waiter, self.locked_keys.holder_of)
 
     @property
     def has_leases(self) -> bool:
@@ -104,7 +104,7 @@ class KvService(GroupService):
         if not request.is_read and needs_check(request.batch):
             pending = [earlier.batch for earlier in self.pending_writes()]
             request.replace(self.machine.admit(request.batch, pending))
-        may_be_known = request.attempt > 1 or self.held_keys.find(request) is not None
+        may_be_known = request.attempt > 1 or self.locked_keys.find(request) is not None
         if may_be_known and self._join_earlier_attempt(request):
             return
         if not (request.is_read or self._accept_write(request)):
@@ -114,9 +114,9 @@ class KvService(GroupService):
                 scripts.prepare(request)
             else:
                 request.has_scripts = has_scripts(request.batch.writes())
-        if self._is_settled and self.held_keys.concerns(request):
+        if self._is_settled and self.locked_keys.concerns(request):
             admitted = self._admit(request)
-            if not self._queue and self.held_keys.may_linger(request):
+            if not self._queue and self.locked_keys.may_linger(request):
                 self._lingering = admitted
                 self._cancel_linger = self._scheduler.call_later(
                     LINGER_SECONDS, self._end_lingering
@@ -143,14 +143,14 @@ class KvService(GroupService):
             scripts.receive(request)
 
     def _admit(self, request: Request) -> list[Request]:
-        admitted = self.held_keys.admit(request, self.now_ms())
+        admitted = self.locked_keys.admit(request, self.now_ms())
         if not admitted and self.has_leases:
             self._reports().wait_began(request)
         return admitted
 
     def _reports(self) -> LockReports:
         if self._lock_reports is None:
-            self._lock_reports = LockReports(self, self.held_keys, self._scheduler, self.enqueue)
+            self._lock_reports = LockReports(self, self.locked_keys, self._scheduler, self.enqueue)
         return self._lock_reports
 
     def pending_writes(self) -> list[Request]:
@@ -160,8 +160,8 @@ class KvService(GroupService):
 
     def keep_waiting_alive(self) -> None:
         """Send a keepalive for each request that waits, as it may behind a long script."""
-        self.held_keys.long_script_ms = self.now_ms()
-        for request in [*self._queue, *self.held_keys.waiting()]:
+        self.locked_keys.long_script_ms = self.now_ms()
+        for request in [*self._queue, *self.locked_keys.waiting()]:
             self.keep_alive(request)
 
     def _end_lingering(self) -> None:
@@ -201,7 +201,7 @@ class KvService(GroupService):
         attempt stays as well, since later ones depend on it; this one then becomes a duplicate.
         """
         queued = self._queued_attempt(request)
-        earlier = queued or self.held_keys.find(request)
+        earlier = queued or self.locked_keys.find(request)
         if earlier is None:
             return False
         if request.attempt < earlier.attempt:  # delayed on a link that has broken since
@@ -212,7 +212,7 @@ class KvService(GroupService):
         if queued is not None:
             self._withdraw(queued)
         else:
-            withdrawn, ready = self.held_keys.withdraw(earlier, self.now_ms())
+            withdrawn, ready = self.locked_keys.withdraw(earlier, self.now_ms())
             if self.has_leases:  # so that the router need not reckon with these attempts
                 self._reports().hand_back(withdrawn)
             self.enqueue(ready)
@@ -222,8 +222,8 @@ class KvService(GroupService):
         """Keep the group's time; several times a second."""
         if self.replica.is_leader:
             self.time.approach(self.machine.stamp_ms)
-            if not self.held_keys.is_idle:
-                self.enqueue(self.held_keys.end_waits(self.now_ms()))
+            if not self.locked_keys.is_idle:
+                self.enqueue(self.locked_keys.end_waits(self.now_ms()))
             if self._queue:
                 self._scheduler.mark(self.replica)  # one may wait for a change of members
         else:
@@ -255,11 +255,11 @@ class KvService(GroupService):
     @property
     def waiting_count(self) -> int:
         """The number of batches that wait for locked keys."""
-        return self.held_keys.waiting_count
+        return self.locked_keys.waiting_count
 
-    def old_holds(self) -> list[tuple[int, int]]:
+    def expired_locks(self) -> list[tuple[int, int]]:
         """Return number and coordinator group of the transactions whose leases have expired."""
-        return self.held_keys.expired(self.now_ms())
+        return self.locked_keys.expired(self.now_ms())
 
     def old_outcomes(self, age_ms: int) -> list[tuple[int, Outcome]]:
         """Return the transactions that were decided before that."""
@@ -275,12 +275,12 @@ class KvService(GroupService):
     def term_applied(self) -> None:
         """Begin to serve: the entries of the leaders before are applied, which may lock keys."""
         self._is_settled = True
-        self.held_keys.begin(self.now_ms())
+        self.locked_keys.begin(self.now_ms())
         waiting = [*self._queue]
         self._queue.clear()
         self._queued_writes = 0
         for request in waiting:
-            if self.held_keys.concerns(request):
+            if self.locked_keys.concerns(request):
                 self.enqueue(self._admit(request))
             else:
                 self.enqueue([request])
@@ -298,7 +298,7 @@ class KvService(GroupService):
         self._lock_reports = None  # it refers to this object
         if self.scripts is not None:
             self.scripts.leadership_lost()
-        self._queue.extend([*self._lingering, *self.held_keys.clear()])
+        self._queue.extend([*self._lingering, *self.locked_keys.clear()])
         self._lingering = []
         super().leadership_lost()
 
@@ -349,8 +349,8 @@ class KvService(GroupService):
         return not scripts.is_evaluating
 
     def _writes_ended(self, requests: list[Request]) -> None:
-        if not self.held_keys.is_idle:
-            self.enqueue(self.held_keys.applied(requests, self.now_ms()))
+        if not self.locked_keys.is_idle:
+            self.enqueue(self.locked_keys.applied(requests, self.now_ms()))
             if self.scripts is not None:
                 self.scripts.writes_ended()
 
@@ -399,7 +399,7 @@ class KvService(GroupService):
         if not self.time.ahead_ms:
             return results
         commands = request.batch.commands[start : start + len(results)]
-        return with_times_of_day(commands, results, self.time.ahead_ms)
+        return with_wall_times(commands, results, self.time.ahead_ms)
 
     def _newer_table(self, request: Request) -> bytes:
         return self.machine.packed_table() if request.epoch < self.machine.epoch else b""

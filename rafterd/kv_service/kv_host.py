@@ -6,9 +6,9 @@ from typing import cast
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafter_transport.payload import Channel
-from rafterd.kv_service.in_doubt import UnfinishedTransactions
+from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.key_waits import ClientKeyWaits
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.kv_router import KvRouter
@@ -43,14 +43,14 @@ class KvHost(GroupHost):
         self.services = cast("dict[int, KvService]", self._services)
         self.make_scripts: Callable[[KvService, Replica], ScriptHooks] | None = None
         """Set by the owner before it opens groups."""
-        self.rerouter = Rerouter(self.router, founding_table(config.cluster.groups))
+        self.rerouter = Rerouter(self.router, initial_table(config.cluster.groups))
         self.lanes = RouterLanes(
             self.router,
             self.clock,
             surroundings.environment.random_bits,
             config.peer.frame_bytes_max // 2,
         )
-        self._unfinished = UnfinishedTransactions(self.lanes, self.services)
+        self._in_doubt = InDoubtTransactions(self.lanes, self.services)
         self.key_waits = self._make_key_waits()
         self.exchanger.serve_channel(Channel.WAITING, self.key_waits.receive)
 
@@ -95,7 +95,7 @@ class KvHost(GroupHost):
 
     def _tick_requests(self) -> None:
         self.lanes.tick()
-        self._unfinished.tick()
+        self._in_doubt.tick()
         self.router.tick()
         self.key_waits.tick()
 
@@ -103,9 +103,9 @@ class KvHost(GroupHost):
         """Also close idle lanes, and recover in-doubt transactions."""
         super().housekeep()
         self.lanes.housekeep()
-        self._unfinished.look()
-        self._counters[Counter.TRANSACTIONS_HOLDING] = self._unfinished.holding_count
-        self._counters[Counter.WAITING_FOR_KEYS] = self._unfinished.waiting_count
+        self._in_doubt.look()
+        self._counters[Counter.TRANSACTIONS_HOLDING] = self._in_doubt.holding_count
+        self._counters[Counter.WAITING_FOR_KEYS] = self._in_doubt.waiting_count
 
     def publish(self) -> None:
         """Also store the numbers of blocked clients and transactions."""

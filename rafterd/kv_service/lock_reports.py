@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_kv.results import OK
-from rafterd.kv_service.locked_keys import REPORT_MILLISECONDS, HeldKeys
+from rafterd.kv_service.locked_keys import REPORT_MILLISECONDS, LockedKeys
 from rafterd.library.engine.interfaces import RoundScheduler
 from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.requests import ReplyStatus, Request
@@ -19,7 +19,7 @@ class LockReports:
     def __init__(
         self,
         answers: GroupService,
-        held: HeldKeys,
+        held: LockedKeys,
         scheduler: RoundScheduler,
         enqueue: Callable[[list[Request]], None],
     ) -> None:

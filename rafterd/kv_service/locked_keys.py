@@ -37,7 +37,7 @@ _INHERITED_AGE_MS: Final = 400
 """How much of a lease a new leader counts as spent."""
 
 
-class HeldKeys:
+class LockedKeys:
     """The keys that are locked in one group, and who waits for them. On the shard's loop."""
 
     __slots__ = (
@@ -102,7 +102,7 @@ class HeldKeys:
             if is_refused:
                 refuse(request, HELD)
                 return [request]
-            request.holds_for = number
+            request.prepares = number
             self._admitted[number] = self._admitted.get(number, 0) + 1
             return [request] if is_known else locks.hold(request, number, keys, now_ms, may_wait)
         if name and (name != DECIDE or locks.is_held(number)):
@@ -242,7 +242,7 @@ class HeldKeys:
         """Return the requests whose wait has ended, since these were applied or came to nothing."""
         ready: list[Request] = []
         for request in requests:
-            number = request.holds_for
+            number = request.prepares
             if number:
                 self._admitted[number] -= 1
                 if not self._admitted[number]:
@@ -251,7 +251,7 @@ class HeldKeys:
                 name, finished = step_of(request.batch.commands)
                 number = finished if name in (FINISH, DECIDE) else 0
                 self._ending.discard(number)
-            if request.holds_for:
+            if request.prepares:
                 self._renewed_ms[number] = now_ms
             if number and number not in self._machine.holds and number not in self._admitted:
                 self._renewed_ms.pop(number, None)

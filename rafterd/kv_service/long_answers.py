@@ -22,14 +22,14 @@ def read(service: GroupService, machine: KeyValueMachine, requests: list[Request
     """
     replica = service.replica
     if replica.slow_reads:
-        replica.add_slow_read(_read_in_slices(service, machine, requests))
+        replica.add_slow_read(_read_incrementally(service, machine, requests))
         return
     now_ms = service.now_ms()
     for position, request in enumerate(requests):
         commands = request.batch.commands
         is_long = len(commands) > 1 and sum(map(len, commands)) > READ_ARGUMENTS_MAX
         if is_long or (position and machine.is_late()):
-            replica.add_slow_read(_read_in_slices(service, machine, requests[position:]))
+            replica.add_slow_read(_read_incrementally(service, machine, requests[position:]))
             return
         results = machine.look_up_some(commands, now_ms)
         count = len(results)
@@ -37,13 +37,13 @@ def read(service: GroupService, machine: KeyValueMachine, requests: list[Request
             is_last = count == len(commands)
             replica.add_slow_read(answer_in_pages(service, machine, request, results, 0, is_last))
             replica.add_slow_read(_read_rest(service, machine, request, count, now_ms))
-            replica.add_slow_read(_read_in_slices(service, machine, requests[position + 1 :]))
+            replica.add_slow_read(_read_incrementally(service, machine, requests[position + 1 :]))
             return
         service.answer(request, ReplyStatus.DONE, results)
     service.count_keys()
 
 
-def _read_in_slices(
+def _read_incrementally(
     service: GroupService, machine: KeyValueMachine, requests: list[Request]
 ) -> Work:
     for request in requests:
@@ -88,7 +88,7 @@ def answer_in_pages(
         done = at + 1
         result: Any = found
         if isinstance(found, LongCommand):
-            result = yield from service.with_signs(found.executed(), [request], start + at)
+            result = yield from service.with_keepalives(found.executed(), [request], start + at)
         if not isinstance(result, PagedArray):
             service.answer(request, status, [result], start + at, is_last=False)
             continue

@@ -23,7 +23,7 @@ from rafter_kv.results import OK
 from rafter_kv.script_requests import RUN, is_run
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import without_mark
+from rafter_kv.state.databases import split_database
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -244,7 +244,7 @@ class Rerouter:
     def _joins_job(self, first: _Submission, later: _Submission) -> bool:
         if not _may_share_job(first, later) or later.slot.replans():
             return False
-        is_plain = not later.is_unit and without_mark(later.commands[0])[1][0] in ONLY_KEY
+        is_plain = not later.is_unit and split_database(later.commands[0])[1][0] in ONLY_KEY
         return is_plain or not self._route(later)
 
     def _replan(self, backlog: _Backlog) -> None:
@@ -278,7 +278,7 @@ class Rerouter:
         relay = _Relay(backlog, taken, self._router.scheduler.schedule)
         job, first = Job(relay), taken[0]
         for at, marked in enumerate([command for each in taken for command in each.commands]):
-            database, command = without_mark(marked)
+            database, command = split_database(marked)
             if command[0] == RUN:
                 job.user, command = command[1], command[2:]
             if at or not first.has_header:
@@ -317,7 +317,7 @@ def _refused_in(outbound: OutboundBatch) -> deque[_Submission]:
 
 
 def _is_script(marked: list[bytes]) -> bool:
-    return is_run(marked) or without_mark(marked)[1][0] in RUNNING_SCRIPTS
+    return is_run(marked) or split_database(marked)[1][0] in RUNNING_SCRIPTS
 
 
 def _may_share_job(first: _Submission, later: _Submission) -> bool:

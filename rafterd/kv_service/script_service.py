@@ -102,7 +102,7 @@ class ScriptService(ScriptHooks):
 
     def _evaluate(self, requests: list[Request], now_ms: int, fiber: Fiber) -> None:
         """Evaluate batches for as long as it is certain which of them their sessions will run."""
-        evaluator = self._evaluator(now_ms, fiber, self._service.held_keys.are_free)
+        evaluator = self._evaluator(now_ms, fiber, self._service.locked_keys.are_free)
         overlay, sessions = evaluator.overlay, self._machine.sessions
         last_sequences: dict[int, int] = {}
         is_certain = True
@@ -143,7 +143,7 @@ class ScriptService(ScriptHooks):
 
     def _may_read(self, keys: Iterable[bytes] | None) -> bool:
         """Return whether keys are free. A long read may outlast the leadership and its locks."""
-        return self._service.is_settled and self._service.held_keys.are_free(keys)
+        return self._service.is_settled and self._service.locked_keys.are_free(keys)
 
     # Cross-group transactions -----------------------------------------------------------------
 
@@ -202,7 +202,7 @@ class ScriptService(ScriptHooks):
         service.keep_time()
         if self.is_evaluating or workspaces.has_long_script:
             service.keep_waiting_alive()
-        if self.is_evaluating or not service.held_keys.is_idle:
+        if self.is_evaluating or not service.locked_keys.is_idle:
             self._keep_ticking()
 
 

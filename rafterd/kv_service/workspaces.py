@@ -31,7 +31,7 @@ from rafter_kv.script_requests import (
     RUN,
 )
 from rafter_kv.scripting.runtime import ScriptStopped
-from rafter_kv.state.databases import without_mark
+from rafter_kv.state.databases import split_database
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.locked_keys import may_touch, refuse
 from rafterd.kv_service.long_answers import answer_in_pages
@@ -84,7 +84,7 @@ class Workspaces(LocalWorkspaces):
         self._machine = machine
         self._slices = slices
         self._new_number = new_number
-        self._held = service.held_keys
+        self._held = service.locked_keys
         self._open: dict[int, _Workspace] = {}
         # By transaction, the time of effects that are proposed, or about to be.
         self._prepared: dict[int, int] = {}
@@ -251,7 +251,7 @@ class Workspaces(LocalWorkspaces):
         """Return a result that later commands do not change. Raises to fail the whole call."""
         if not self._claim(workspace, keys_of([marked])):
             raise CommandError(HELD)
-        database, command = without_mark(marked)
+        database, command = split_database(marked)
         if command[0] == TOGETHER:
             return OK if self._machine.are_unchanged(command[1:], workspace.now_ms) else CHANGED
         if evaluator.ahead_ms:

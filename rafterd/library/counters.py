@@ -120,7 +120,7 @@ class Counter(IntEnum):
     """Unix time of the shard's last successful SAVE or BGSAVE, or of the node's start."""
 
 
-class GroupWord(IntEnum):
+class GroupCounter(IntEnum):
     """The counters of one group on this node."""
 
     ROUTE = 0
@@ -146,7 +146,7 @@ class GroupWord(IntEnum):
     """The progress of a slot migration, at the leader of its source; otherwise 0."""
 
 
-class ShardingWord(IntEnum):
+class ShardingCounter(IntEnum):
     """The counters about the cluster's slots, from the committed map."""
 
     EPOCH = 0
@@ -158,7 +158,7 @@ class ShardingWord(IntEnum):
     MOVED_BYTES_TOTAL = 6
 
 
-class PeerWord(IntEnum):
+class PeerCounter(IntEnum):
     """The counters of one shard about its links to one node. The node may be its own."""
 
     FRAMES_SENT_TOTAL = 0
@@ -180,7 +180,7 @@ class ShardState(IntEnum):
 
 
 class GroupState(IntEnum):
-    """The values of GroupWord.STATE. A group without a replica on this node is ABSENT."""
+    """The values of GroupCounter.STATE. A group without a replica on this node is ABSENT."""
 
     ABSENT = 0
     STARTING = 1

@@ -30,7 +30,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from rafter_core.membership import MEMBERS_MAX
-from rafterd.library.counters import Counter, GroupWord, ShardingWord
+from rafterd.library.counters import Counter, GroupCounter, ShardingCounter
 from rafterd.library.placement import GROWN_GROUPS_MAX, shard_of_group
 from rafterd.library.shared_status import SharedStatus
 from rafterd.library.shared_text import SharedText
@@ -108,7 +108,7 @@ class SharedState:
         self._level_at = self._origins_base + shards * (COUNTER_WORDS + STATISTICS_WORDS)
         # Pages without a write take no memory.
         self._removed_at = self._level_at + 1 + SETTINGS_WORDS
-        self._nodes_base = self._removed_at + 1 + len(ShardingWord)
+        self._nodes_base = self._removed_at + 1 + len(ShardingCounter)
         self._exists_at = (self._nodes_base + NODES_MAX) * WORD_BYTES
         self._map = mmap.mmap(-1, self._exists_at + (capacity // WORD_BYTES + 1) * WORD_BYTES)
         self.add_groups(groups)
@@ -161,7 +161,7 @@ class SharedState:
         self._words[self._removed_at] = int(is_removed)
 
     def sharding_words(self) -> memoryview:
-        """Return the counters that `ShardingWord` names. Only shard 0 may write them."""
+        """Return the counters that `ShardingCounter` names. Only shard 0 may write them."""
         return self._words[self._removed_at + 1 : self._nodes_base]
 
     def maxmemory_bytes(self, configured: int) -> int:
@@ -219,17 +219,17 @@ class SharedState:
         base = self._origins_base + self._checked(shard) * size
         return self._words[base : base + size]
 
-    def get_group(self, group: int, word: GroupWord) -> int:
+    def get_group(self, group: int, word: GroupCounter) -> int:
         """Return one counter of a group."""
         return self._words[self._group_at(group, word)]
 
-    def set_group(self, group: int, word: GroupWord, value: int) -> None:
+    def set_group(self, group: int, word: GroupCounter, value: int) -> None:
         """Store one counter of a group. Only the shard that owns the group may call this."""
         self._words[self._group_at(group, word)] = value
 
     def group_words(self, group: int) -> memoryview:
-        """Return the counters of one group for hot paths: `words[GroupWord.COMMIT] = index`."""
-        at = self._group_at(group, GroupWord.ROUTE)
+        """Return the counters of one group for hot paths: `words[GroupCounter.COMMIT] = index`."""
+        at = self._group_at(group, GroupCounter.ROUTE)
         return self._words[at : at + GROUP_WORDS]
 
     def peer_words(self, shard: int, node: int) -> memoryview | None:
@@ -242,17 +242,17 @@ class SharedState:
 
     def route(self, group: int) -> tuple[int, int]:
         """Return (leader node, term), as the shard that owns the group knows them; 0: no leader."""
-        word = self._words[self._group_at(group, GroupWord.ROUTE)]
+        word = self._words[self._group_at(group, GroupCounter.ROUTE)]
         return word >> TERM_BITS, word & TERM_MASK
 
     def local_groups(self) -> list[int]:
         """Return the data groups that have a replica on this node, in ascending order."""
-        states = self.of_groups(GroupWord.STATE)
+        states = self.of_groups(GroupCounter.STATE)
         return [group for group, state in enumerate(states) if group and state]
 
     def set_route(self, group: int, leader: int, term: int) -> None:
         """Store the leader and the term of a group, in one counter."""
-        self._words[self._group_at(group, GroupWord.ROUTE)] = _route_word(leader, term)
+        self._words[self._group_at(group, GroupCounter.ROUTE)] = _route_word(leader, term)
 
     def of_groups(self, word: int) -> list[int]:
         """Return one counter of all groups, from group 0 on."""
@@ -296,7 +296,7 @@ class SharedState:
             self._words[at] = 0
         for group in range(self.groups + 1):
             if shard_of_group(group, self.shards) == shard:
-                base = self._group_at(group, GroupWord.ROUTE)
+                base = self._group_at(group, GroupCounter.ROUTE)
                 for at in range(base, base + GROUP_WORDS):
                     self._words[at] = 0
         base = self._peers_at(shard)
@@ -324,7 +324,7 @@ class SharedState:
             raise IndexError(f"shard {shard} of {self.shards}")
         return shard
 
-    def _group_at(self, group: int, word: GroupWord) -> int:
+    def _group_at(self, group: int, word: GroupCounter) -> int:
         if not 0 <= group <= self.capacity:
             raise IndexError(f"group {group} of {self.capacity}")
         return self._groups_base + group * GROUP_WORDS + word

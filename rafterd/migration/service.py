@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from rafter_kv.slot_table import MigrationReport
-from rafterd.library.counters import GroupWord
+from rafterd.library.counters import GroupCounter
 from rafterd.migration.driver import Driver
 
 if TYPE_CHECKING:
@@ -40,12 +40,12 @@ class MigrationService:
             self._source_words = service.replica.words
         if self._driver is not None:
             self._driver.poll(migration.is_cancelled)
-            self._source_words[GroupWord.MIGRATION_PERCENT] = self._driver.report.percent
+            self._source_words[GroupCounter.MIGRATION_PERCENT] = self._driver.report.percent
             self._report(self._driver.report)
 
     def close(self) -> None:
         """Leave the migration to the next leader."""
         driver, self._driver = self._driver, None
         if driver is not None:
-            self._source_words[GroupWord.MIGRATION_PERCENT] = 0
+            self._source_words[GroupCounter.MIGRATION_PERCENT] = 0
             driver.close()

@@ -16,7 +16,7 @@ from typing import Final
 
 from rafter_kv.front_end.tracked_keys import TrackedKeys
 from rafter_kv.machine.key_watch import CacheOwners
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.shared import SharedState
 from rafterd.pubsub.interest import Peer
 from rafterd.pubsub.peers import Item, Peers
@@ -90,7 +90,7 @@ class NodeCaches(CacheOwners):
 
         It may be damaged, or have moved away since a client began to track keys.
         """
-        states = self._shared.of_groups(GroupWord.STATE)
+        states = self._shared.of_groups(GroupCounter.STATE)
         if GroupState.DAMAGED in states or GroupState.ABSENT in states[1:]:
             self.told(None)
 

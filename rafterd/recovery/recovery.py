@@ -15,7 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 from rafter_core.membership import Membership
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafter_storage.data_directory import (
     IDENTITY_NAME,
     RECOVERY_NAME,
@@ -259,7 +259,7 @@ def _plan_slots(
     is_resharded = sharding.version or len(groups) > count
     if not (is_resharded or any(may_have_migrated(each, files) for each in groups)):
         return None
-    founding = founding_table(count)
+    founding = initial_table(count)
     holdings = {
         each.group: read_holding(each, founding, files) for each in groups if not each.is_empty
     }

@@ -24,7 +24,7 @@ from rafter_kv.machine.effects import EFFECTS
 from rafter_kv.machine.steps import FINISH, FORGET, HOLD, RESOLVE, step_of
 from rafter_kv.migration.commands import ADOPT, HANDOVER
 from rafter_kv.results import Arguments
-from rafter_kv.state.databases import without_mark
+from rafter_kv.state.databases import split_database
 from rafter_storage.layout_writer import CopiedLog
 
 _REFUSAL = (REFUSED, b"-ERR An operator skipped the log entry of this command; it was not executed")
@@ -111,7 +111,7 @@ def _refuse(commands: Sequence[Arguments], dropped: list[str]) -> list[Arguments
 
 def _describe(marked: Arguments) -> str:
     """Return a command's name and first argument, which is usually its key."""
-    database, command = without_mark(marked)
+    database, command = split_database(marked)
     if command[0] == EFFECTS:
         _name, _time, _keys, _reply, *chunks = command
         writes = [_describe(write) for chunk in chunks for write in unpack_commands(chunk)]

@@ -29,7 +29,7 @@ from rafterd.clients.node_users import NO_FILE
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.settings import NO_SETTINGS, ChangeSettings, Settings
 from rafterd.config.users import UsersError
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.placement import SYSTEM_GROUP
 from rafterd.settings.document import Document
 from rafterd.settings.files import (
@@ -116,7 +116,7 @@ class ShardSettings:
         """True while a node has neither a map nor its first replica of the system group."""
         if self._publication().version:
             return False
-        state = self._shared.get_group(SYSTEM_GROUP, GroupWord.STATE)
+        state = self._shared.get_group(SYSTEM_GROUP, GroupCounter.STATE)
         return state in (GroupState.ABSENT, GroupState.DAMAGED) or self._was_rebuilt()
 
     @property

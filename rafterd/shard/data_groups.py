@@ -20,7 +20,7 @@ from rafterd.config.schema import Config
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.kv_service.script_service import ScriptService
-from rafterd.library.counters import GroupWord
+from rafterd.library.counters import GroupCounter
 from rafterd.library.engine.replica import Replica
 from rafterd.library.host.replica_making import Unservable
 from rafterd.library.shared import SharedState
@@ -139,7 +139,7 @@ class DataGroups:
         self._watches.pop(group, None)
         words = self._shared.group_words(group)
         for word in range(len(words)):
-            if word != GroupWord.ROUTE:
+            if word != GroupCounter.ROUTE:
                 words[word] = 0
         self._messages.caches.forget(None)
         self.follow([group])

@@ -11,7 +11,7 @@ from rafter_kv.data_commands.evict import ANY, EVICT, EVICTION_LEVEL, VOLATILE
 from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.state.databases import with_mark
+from rafter_kv.state.databases import with_database
 from rafter_kv.state.key_usage import NO_EVICTION, UsageRules
 from rafter_kv.state.victims import Victims
 from rafterd.kv_service.lanes import NO_CLIENT
@@ -140,7 +140,7 @@ class Evictor:
         if service is None:
             pressed.is_busy = False
             return
-        locks, used_bytes = service.held_keys, machine.used_bytes
+        locks, used_bytes = service.locked_keys, machine.used_bytes
         # Skipping locked keys only saves a wait. With the whole group locked it cannot.
         must_wait = not locks.are_free([EVICT])
         victims = Victims(
@@ -160,7 +160,7 @@ class Evictor:
             return
         head, commands = [EVICT, VOLATILE if victims.is_volatile else ANY], [[TOGETHER]]
         for database, keys in victims.keys.items():
-            commands += [with_mark(database, head + part) for part in pages_of(keys)]
+            commands += [with_database(database, head + part) for part in pages_of(keys)]
         group, end = pressed.replica.group, partial(self._ended, pressed, lane, victims.size_bytes)
         results = StepResults(NO_CLIENT, group, len(commands), end)
         self._host.lanes.submit(lane, group, commands, results)

@@ -6,7 +6,7 @@ On the way it lets the groups' data rest.
 from typing import Final
 
 from rafter_kv.machine.machine import KeyValueMachine
-from rafterd.library.counters import Counter, GroupWord
+from rafterd.library.counters import Counter, GroupCounter
 from rafterd.library.engine.engine import Engine
 from rafterd.shard.key_counts import KeyCounts
 from rafterd.shard.memory import ShardMemory
@@ -56,7 +56,7 @@ class GroupMetrics:
                 self.unfinished.add(group)
             self._count_sessions(group, machine.session_count)
             used_bytes = machine.used_bytes
-            replica.words[GroupWord.DATA_BYTES] = used_bytes
+            replica.words[GroupCounter.DATA_BYTES] = used_bytes
             self._memory.count(group, used_bytes)
         self.unfinished |= self.key_counts.outdated
         self._counters[Counter.PROPOSALS_PENDING] = pending

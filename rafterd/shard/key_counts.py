@@ -7,7 +7,7 @@ some of the groups.
 from collections.abc import Mapping
 from typing import Protocol
 
-from rafterd.library.counters import GroupWord
+from rafterd.library.counters import GroupCounter
 
 PERIOD_SECONDS = 1.0
 """The shortest time between two counts of the same group."""
@@ -57,8 +57,8 @@ class KeyCounts:
         self._counts_left -= 1
         self._counted[group] = self._now_seconds + PERIOD_SECONDS, index
         counts = machine.database_counts
-        words[GroupWord.KEYS] = sum(keys for keys, _ in counts.values())
-        words[GroupWord.EXPIRES] = sum(expires for _, expires in counts.values())
+        words[GroupCounter.KEYS] = sum(keys for keys, _ in counts.values())
+        words[GroupCounter.EXPIRES] = sum(expires for _, expires in counts.values())
         for number, (keys, expires) in counts.items():
-            words[GroupWord.KEYS_OF_DATABASE + number] = keys
-            words[GroupWord.EXPIRES_OF_DATABASE + number] = expires
+            words[GroupCounter.KEYS_OF_DATABASE + number] = keys
+            words[GroupCounter.EXPIRES_OF_DATABASE + number] = expires

@@ -30,7 +30,7 @@ from rafterd.cluster_map.resharder import Resharder
 from rafterd.cluster_map.sharding import Mode, Sharding
 from rafterd.cluster_map.system_group import SystemGroup
 from rafterd.cluster_map.system_members import SystemMembers
-from rafterd.library.counters import Counter, ShardingWord
+from rafterd.library.counters import Counter, ShardingCounter
 from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.replica import Replica
 from rafterd.library.host.replica_making import RecoveredReplica
@@ -277,13 +277,13 @@ class ShardMap:
         self._sharding_version = sharding.version
         table = sharding.slot_table(self._boot.config.cluster.groups)
         words = self._boot.shared.sharding_words()
-        words[ShardingWord.EPOCH] = table.epoch
-        words[ShardingWord.ACTIVE_GROUPS] = len(table.groups)
-        words[ShardingWord.IS_AUTOMATIC] = sharding.mode is Mode.AUTO
-        words[ShardingWord.IS_RUNNING] = sharding.is_running
-        words[ShardingWord.COMPLETED_TOTAL] = sharding.completed
-        words[ShardingWord.ABORTED_TOTAL] = sharding.aborted
-        words[ShardingWord.MOVED_BYTES_TOTAL] = sharding.moved_bytes
+        words[ShardingCounter.EPOCH] = table.epoch
+        words[ShardingCounter.ACTIVE_GROUPS] = len(table.groups)
+        words[ShardingCounter.IS_AUTOMATIC] = sharding.mode is Mode.AUTO
+        words[ShardingCounter.IS_RUNNING] = sharding.is_running
+        words[ShardingCounter.COMPLETED_TOTAL] = sharding.completed
+        words[ShardingCounter.ABORTED_TOTAL] = sharding.aborted
+        words[ShardingCounter.MOVED_BYTES_TOTAL] = sharding.moved_bytes
 
     def advance_members(self) -> None:
         """Replace nodes and move replicas, step by step, in the groups that this shard leads."""

@@ -20,7 +20,7 @@ from rafterd.cluster_map.layout import RebuildReplica
 from rafterd.cluster_map.layout_changes import REPAIR_LEVEL
 from rafterd.cluster_map.places import Places
 from rafterd.kv_service.kv_host import KvHost
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.shard.repair_advice import NO_MAJORITY, NOT_UPGRADED, bad_disk_advice
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -170,7 +170,7 @@ class Repairs:
         if self._places.own_replica(group):
             self._rebuilding.add(group)
         else:
-            self._shared.group_words(group)[GroupWord.STATE] = GroupState.ABSENT
+            self._shared.group_words(group)[GroupCounter.STATE] = GroupState.ABSENT
 
     async def discard_log(self) -> None:
         """Quarantine a damaged log that no replica needs any more. Raises StorageError."""

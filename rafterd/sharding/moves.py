@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from rafter_kv.slot_table import SlotTable, founding_table
+from rafter_kv.slot_table import SlotTable, initial_table
 from rafter_kv.slots import SLOT_COUNT
 
 
@@ -53,7 +53,7 @@ def slot_sizes(
 
 def is_even(table: SlotTable, count: int) -> bool:
     """Tell whether groups 1 to `count` have equal shares of the slots."""
-    return len(table.groups) == count and slot_counts(table) == slot_counts(founding_table(count))
+    return len(table.groups) == count and slot_counts(table) == slot_counts(initial_table(count))
 
 
 def even_moves(table: SlotTable, count: int) -> Iterator[Move]:
@@ -63,7 +63,7 @@ def even_moves(table: SlotTable, count: int) -> Iterator[Move]:
     of the moves yields the remaining ones.
     """
     surplus = slot_counts(table)
-    surplus.subtract(slot_counts(founding_table(count)))
+    surplus.subtract(slot_counts(initial_table(count)))
     owners = [*table.group_by_slot]
     runs: dict[int, list[range]] = {}
     for group, first, last in table.ranges:

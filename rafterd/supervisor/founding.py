@@ -23,7 +23,7 @@ from rafter_storage.identity import Identity, OtherIdentityError, check_identity
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.placement import SYSTEM_GROUP
 from rafterd.library.settings import EARLIER_GROUPS
 from rafterd.library.shared import SharedState
@@ -75,7 +75,7 @@ class FoundingWatch:
     def poll(self) -> bool:
         """Return `is_mistaken`. Never blocks; call it several times a second."""
         shared = self._shared
-        if shared.get_group(SYSTEM_GROUP, GroupWord.TERM):
+        if shared.get_group(SYSTEM_GROUP, GroupCounter.TERM):
             self._is_in_doubt = False
         if self._probe:
             pid, status = os.waitpid(self._probe, os.WNOHANG)
@@ -85,7 +85,7 @@ class FoundingWatch:
         elif (
             self._is_in_doubt
             and time.monotonic() >= self._next_seconds
-            and shared.get_group(SYSTEM_GROUP, GroupWord.STATE) == GroupState.SERVING
+            and shared.get_group(SYSTEM_GROUP, GroupCounter.STATE) == GroupState.SERVING
         ):
             self._probe = _fork_probe(self._config, self._tls)
         return self.is_mistaken

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from http import HTTPStatus
 from typing import NamedTuple, Protocol
 
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.http_server import HttpRequest, HttpResponse
 
@@ -106,7 +106,7 @@ def _node_problem(shared: SharedState, is_stopping: bool) -> str:
 
 
 def _group_problem(shared: SharedState, group: int) -> str:
-    state = shared.get_group(group, GroupWord.STATE)
+    state = shared.get_group(group, GroupCounter.STATE)
     if state == GroupState.DAMAGED:
         return "its log is damaged, see the shard's log"
     if state != GroupState.SERVING:

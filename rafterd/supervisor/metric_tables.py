@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from rafterd.library.counters import Counter, GroupState, GroupWord, PeerWord, ShardingWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState, PeerCounter, ShardingCounter
 
 MICROSECONDS = 1e-6
 
@@ -26,7 +26,7 @@ class PeerMetric(NamedTuple):
     """A metric with the labels `shard` and `node`, from one word of each shard for each node."""
 
     name: str
-    word: PeerWord
+    word: PeerCounter
     documentation: str
     scale: float = 1
 
@@ -35,7 +35,7 @@ class GroupMetric(NamedTuple):
     """A gauge with the label `group`, from one word of each group."""
 
     name: str
-    word: GroupWord
+    word: GroupCounter
     documentation: str
 
 
@@ -332,54 +332,56 @@ SHARD_GAUGES = (
 )
 
 GROUP_GAUGES = (
-    GroupMetric("rafter_raft_term", GroupWord.TERM, "Term of the replica."),
-    GroupMetric("rafter_raft_commit_index", GroupWord.COMMIT, "Commit index of the replica."),
-    GroupMetric("rafter_raft_applied_index", GroupWord.APPLIED, "Applied index of the replica."),
-    GroupMetric("rafter_keys", GroupWord.KEYS, "Keys in the replica."),
+    GroupMetric("rafter_raft_term", GroupCounter.TERM, "Term of the replica."),
+    GroupMetric("rafter_raft_commit_index", GroupCounter.COMMIT, "Commit index of the replica."),
+    GroupMetric("rafter_raft_applied_index", GroupCounter.APPLIED, "Applied index of the replica."),
+    GroupMetric("rafter_keys", GroupCounter.KEYS, "Keys in the replica."),
     GroupMetric(
         "rafter_raft_state",
-        GroupWord.STATE,
+        GroupCounter.STATE,
         "State of the replica: "
         + ", ".join(f"{state} {state.name.lower()}" for state in GroupState),
     ),
 )
 
 PEER_COUNTERS = (
-    PeerMetric("rafter_link_frames_sent", PeerWord.FRAMES_SENT_TOTAL, "Frames sent to a node."),
-    PeerMetric("rafter_link_sent_bytes", PeerWord.BYTES_SENT_TOTAL, "Bytes sent to a node."),
+    PeerMetric("rafter_link_frames_sent", PeerCounter.FRAMES_SENT_TOTAL, "Frames sent to a node."),
+    PeerMetric("rafter_link_sent_bytes", PeerCounter.BYTES_SENT_TOTAL, "Bytes sent to a node."),
     PeerMetric(
         "rafter_link_frames_received",
-        PeerWord.FRAMES_RECEIVED_TOTAL,
+        PeerCounter.FRAMES_RECEIVED_TOTAL,
         "Frames received from a node.",
     ),
     PeerMetric(
-        "rafter_link_received_bytes", PeerWord.BYTES_RECEIVED_TOTAL, "Bytes received from a node."
+        "rafter_link_received_bytes",
+        PeerCounter.BYTES_RECEIVED_TOTAL,
+        "Bytes received from a node.",
     ),
     PeerMetric(
         "rafter_link_refused",
-        PeerWord.REFUSED_TOTAL,
+        PeerCounter.REFUSED_TOTAL,
         "Messages for a node refused because the link was down or full.",
     ),
 )
 
 PEER_GAUGES = (
-    PeerMetric("rafter_links_up", PeerWord.LINKS_UP, "Open links to a node's shards."),
-    PeerMetric("rafter_link_pending_bytes", PeerWord.PENDING_BYTES, "Bytes queued for a node."),
+    PeerMetric("rafter_links_up", PeerCounter.LINKS_UP, "Open links to a node's shards."),
+    PeerMetric("rafter_link_pending_bytes", PeerCounter.PENDING_BYTES, "Bytes queued for a node."),
     PeerMetric(
         "rafter_link_round_trip_seconds",
-        PeerWord.ROUND_TRIP_MICROSECONDS,
+        PeerCounter.ROUND_TRIP_MICROSECONDS,
         "Highest TCP round-trip time of the links to a node; 0 if unknown.",
         MICROSECONDS,
     ),
 )
 
 SHARDING_METRICS = {
-    ShardingWord.EPOCH: ("rafter_slot_table_epoch", "Version of the slot table."),
-    ShardingWord.ACTIVE_GROUPS: ("rafter_groups_with_slots", "Groups that own slots."),
-    ShardingWord.IS_AUTOMATIC: ("rafter_sharding_automatic", "1 if sharding is automatic."),
-    ShardingWord.IS_RUNNING: ("rafter_resharding", "1 while slots are moving."),
-    ShardingWord.COMPLETED_TOTAL: ("rafter_migrations_completed", "Completed slot migrations."),
-    ShardingWord.ABORTED_TOTAL: ("rafter_migrations_aborted", "Failed or cancelled migrations."),
-    ShardingWord.MOVED_BYTES_TOTAL: ("rafter_migrated_bytes", "Bytes of completed migrations."),
+    ShardingCounter.EPOCH: ("rafter_slot_table_epoch", "Version of the slot table."),
+    ShardingCounter.ACTIVE_GROUPS: ("rafter_groups_with_slots", "Groups that own slots."),
+    ShardingCounter.IS_AUTOMATIC: ("rafter_sharding_automatic", "1 if sharding is automatic."),
+    ShardingCounter.IS_RUNNING: ("rafter_resharding", "1 while slots are moving."),
+    ShardingCounter.COMPLETED_TOTAL: ("rafter_migrations_completed", "Completed slot migrations."),
+    ShardingCounter.ABORTED_TOTAL: ("rafter_migrations_aborted", "Failed or cancelled migrations."),
+    ShardingCounter.MOVED_BYTES_TOTAL: ("rafter_migrated_bytes", "Bytes of completed migrations."),
 }
 """Name and documentation of the metrics that are the same on all nodes of a cluster."""

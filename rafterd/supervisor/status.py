@@ -6,7 +6,7 @@ from rafter_kv.command_line.printing import printable
 from rafter_kv.compilation import describe
 from rafterd import __version__
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.example_commands import example_commands
 
@@ -16,10 +16,10 @@ def status_line(config: Config, shared: SharedState, shards_serving: int) -> str
     groups = shared.local_groups()
     serving = leading = lag = 0
     for group in groups:
-        serving += shared.get_group(group, GroupWord.STATE) == GroupState.SERVING
+        serving += shared.get_group(group, GroupCounter.STATE) == GroupState.SERVING
         leading += shared.route(group)[0] == config.node.id
-        commit = shared.get_group(group, GroupWord.COMMIT)
-        lag = max(lag, commit - shared.get_group(group, GroupWord.APPLIED))
+        commit = shared.get_group(group, GroupCounter.COMMIT)
+        lag = max(lag, commit - shared.get_group(group, GroupCounter.APPLIED))
     is_full = any(
         shared.get(shard, Counter.WAL_IS_DISK_FULL) for shard in range(config.node.shards)
     )

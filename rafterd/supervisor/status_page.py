@@ -11,7 +11,7 @@ import msgspec
 from rafter_kv.front_end.client_statistics import CALLS, MICROSECONDS
 from rafterd.clients.counts import CountReader
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, ShardingWord
+from rafterd.library.counters import Counter, ShardingCounter
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.http_server import HttpResponse
 
@@ -51,7 +51,7 @@ class StatusPage:
             "microseconds": sum(row[MICROSECONDS] for row in commands),
             "memory_bytes": shared.total(Counter.MEMORY_BYTES),
             "repairs": shared.total(Counter.REPAIRS_PENDING),
-            "migrations": shared.sharding_words()[ShardingWord.COMPLETED_TOTAL],
+            "migrations": shared.sharding_words()[ShardingCounter.COMPLETED_TOTAL],
             "cluster": self._cluster if is_recent else None,
         }
         text = json.dumps(document, default=lambda value: value.decode(errors="replace"))

@@ -60,7 +60,7 @@ class Archive:
         """Wait until all that was written is archived, and return a time behind it."""
         now_ms = time.time() * 1000
         client.set("last", now_ms)  # nothing is archived while nothing changes
-        wait_for(lambda: opened(self.path).newest_piece_ms >= now_ms, "it is archived")
+        wait_for(lambda: opened(self.path).newest_chunk_ms >= now_ms, "it is archived")
         return str(time.time())
 
     def restore(self, cluster: Cluster, to: str) -> int:

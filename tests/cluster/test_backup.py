@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import redis
 
-from rafter_kv.backup.backup_entries import image_content
+from rafter_kv.backup.backup_entries import snapshot_content
 from rafter_kv.backup.backup_file import BackupReader
 from rafter_kv.backup.backup_source import BackupSource
 from rafter_kv.client.client import Client
@@ -42,7 +42,7 @@ def strings_of(path: Path) -> dict[bytes, bytes]:
     found = {}
     with path.open("rb") as file:
         for image in BackupReader(file).groups():
-            for entry in image_content(image.chunks, image.ahead_ms):
+            for entry in snapshot_content(image.chunks, image.ahead_ms):
                 if isinstance(entry, Entry) and isinstance(entry.value, bytes):
                     found[entry.key] = entry.value
     return found

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.backup.archive_check import open_moment
-from rafter_kv.backup.backup_entries import image_content
+from rafter_kv.backup.archive_check import open_restore_point
+from rafter_kv.backup.backup_entries import snapshot_content
 from rafter_kv.slots import slot_of
 from tests import warm
 from tests.cluster.kit import Cluster, running_cluster, wait_for
@@ -59,8 +59,10 @@ def test_backups_and_restore_points_have_every_key_once(tmp_path: Path) -> None:
             run(cluster, "archive", "--once", archive.path)
             folder = opened(archive.path)
             for point_ms in folder.pieces:
-                with open_moment(folder, point_ms) as point:
-                    found = [e for image in point.groups() for e in image_content(image.chunks, 0)]
+                with open_restore_point(folder, point_ms) as point:
+                    found = [
+                        e for image in point.groups() for e in snapshot_content(image.chunks, 0)
+                    ]
                 keys = [each.key.decode() for each in found if not isinstance(each, list)]
                 assert sorted(keys) == sorted(written)
             client.flushall()

@@ -22,7 +22,7 @@ from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.front_end.scan_walks import ScanWalks
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.pubsub.local_hub import LocalHub
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import group_by_slot
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.payload import Channel, pack_item, unpack
@@ -117,7 +117,7 @@ def script_environment(
         feature_level=FEATURE_LEVEL,
         groups=range(1, groups + 1),
         scan_walks=ScanWalks(groups),
-        table=founding_table(groups),
+        table=initial_table(groups),
         group_by_slot=group_by_slot(groups),
     )
     if router is not None:

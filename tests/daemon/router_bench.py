@@ -9,7 +9,7 @@ from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.kv_router import KvRouter
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.routing.requests import Reply, ReplyStatus, Request, decode_request
 from rafterd.library.shared import SharedState
 from tests.daemon.fakes import FakeConnection, FakeScheduler, ShardAddress
@@ -85,7 +85,7 @@ class RouterBench:
         self.shard_counts: dict[int, int] = {2: 1, 3: 1, 4: 1}
         self.shared = SharedState(1, 2)
         if 1 in members:
-            self.shared.set_group(GROUP, GroupWord.STATE, GroupState.SERVING)
+            self.shared.set_group(GROUP, GroupCounter.STATE, GroupState.SERVING)
         self.service = FakeService(self)
         services: dict[int, KvService] = {GROUP: self.service} if has_service else {}
         self.scheduler = FakeScheduler()

@@ -28,7 +28,7 @@ from rafter_kv.slots import owned_slots
 from rafter_kv.transactions.coordinator import Coordinator
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.payload import Channel
-from rafterd.kv_service.in_doubt import UnfinishedTransactions
+from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.lanes import RouterLanes
@@ -131,7 +131,7 @@ class Shard(RoundScheduler):
                 self.lanes, self.slices, cluster.now_seconds, len(cluster.members), self.router
             )
         )
-        self.unfinished = UnfinishedTransactions(self.lanes, self.services)
+        self.unfinished = InDoubtTransactions(self.lanes, self.services)
         self.answers = ReplySender(self.endpoint, self.router, self)
         self.replies = Replies(self, self.answers)
         shards = cluster.fabric.shards[self.node]
@@ -559,7 +559,7 @@ class Cluster:
                 assert not service._read_rounds
                 assert not service.in_flight
                 assert not service._queued_writes
-                assert not service.held_keys.waiting_count
+                assert not service.locked_keys.waiting_count
 
     def values(self, group: int) -> dict[bytes, bytes]:
         """Return the final strings of a group, from the replica that has applied the most."""

@@ -21,8 +21,8 @@ from rafter_transport.express.snapshot_io import Source
 from rafter_transport.payload import pack_item
 from rafterd.library.counters import Counter
 from rafterd.library.settings import SnapshotSection
-from rafterd.library.snapshot.courier import SnapshotCourier
 from rafterd.library.snapshot.express_files import ExpressFiles
+from rafterd.library.snapshot.sender import SnapshotSender
 from rafterd.library.snapshot.service import Recovered, recover
 from rafterd.library.snapshot.taker import IMAGE_NAME, SnapshotTaker
 from tests.daemon.engine_bench import MEMBERS, EngineBench, Journal, turns, until
@@ -123,7 +123,7 @@ class SnapshotBench(EngineBench):
         self.loop = asyncio.get_running_loop()
         counters = self.shared.counter_words(0)
         self.files = ExpressFiles(self.snapshots)
-        self.courier = SnapshotCourier(
+        self.courier = SnapshotSender(
             engine=self.engine,
             store=self.snapshots,
             files=self.files,

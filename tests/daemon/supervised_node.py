@@ -17,7 +17,7 @@ from pathlib import Path
 from rafter_transport.ring_pair import RingEnd, ShardEnd
 from rafterd.boot import EXIT_CONFIG, ShardBoot
 from rafterd.config.loading import LoadedConfig, load_config
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.shard.control import ControlMessage, receive_control, send_control, send_fatal
 from rafterd.shard.links import end_from_message
 from rafterd.supervisor.node import run_node
@@ -54,7 +54,7 @@ def descriptors_of(end: ShardEnd) -> tuple[int, ...]:
 def serve_groups(boot: ShardBoot) -> None:
     for group in range(1, boot.config.cluster.groups + 1):
         if group % boot.config.node.shards == boot.shard:
-            boot.shared.set_group(group, GroupWord.STATE, GroupState.SERVING)
+            boot.shared.set_group(group, GroupCounter.STATE, GroupState.SERVING)
             boot.shared.set_route(group, boot.config.node.id, 1)
 
 

@@ -39,7 +39,7 @@ from rafter_kv.transactions.two_phase_commit import (
     execute_in_group,
 )
 from rafter_kv.version import FEATURE_LEVEL
-from rafterd.kv_service import locked_keys as held_keys
+from rafterd.kv_service import locked_keys
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.routing_simulation import (
     REQUEST_TIMEOUT_STEPS,
@@ -263,7 +263,7 @@ class TransactionCluster(Cluster):
             for group, machine in process.machines.items():
                 assert not machine.holds, f"group {group} holds keys for ever"
                 assert not machine.outcomes, f"group {group} never forgets an outcome"
-                assert process.services[group].held_keys.is_idle, f"group {group} keeps locks"
+                assert process.services[group].locked_keys.is_idle, f"group {group} keeps locks"
             assert not process.lanes.under_way
 
     def check_transactions(self) -> None:
@@ -420,7 +420,7 @@ def violation_of(seed: int) -> tuple[int, str]:
 @click.option("--processes", default=os.cpu_count() or 1, help="How many run side by side.")
 def main(seeds: int, first: int, processes: int) -> None:
     """Simulate transactions over several groups under faults; end with 1 if anything went wrong."""
-    held_keys.WAIT_MILLISECONDS_MAX = STEP_WAITS_MILLISECONDS
+    locked_keys.WAIT_MILLISECONDS_MAX = STEP_WAITS_MILLISECONDS
     violations = 0
     with multiprocessing.get_context("fork").Pool(processes) as pool:
         for seed, violation in pool.imap(violation_of, range(first, first + seeds)):

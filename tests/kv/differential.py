@@ -13,7 +13,7 @@ from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import LongResult, Result
-from rafter_kv.state.databases import MARKS
+from rafter_kv.state.databases import DATABASE_PREFIXES
 from tests.differential.replies import are_alike
 from tests.differential.trees import parse
 from tests.kv.raw_client import RawClient
@@ -46,7 +46,7 @@ class Pair:
 
     def ours(self, command: Sequence[bytes]) -> Result:
         """Execute one command as the apply loop and the look-ups do."""
-        at = command[0] in MARKS
+        at = command[0] in DATABASE_PREFIXES
         command = (*command[:at], canonical_name(command[at:]), *command[at + 1 :])
         if DATA_COMMANDS[command[at]].is_write:
             self._index += 1

@@ -52,9 +52,9 @@ from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.server_commands.client_questions import client_answers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list
-from rafter_kv.slot_table import MOVED, founding_table
+from rafter_kv.slot_table import MOVED, initial_table
 from rafter_kv.slots import slot_of
-from rafter_kv.state.databases import Databases, with_mark, without_mark
+from rafter_kv.state.databases import Databases, split_database, with_database
 from rafter_kv.state.key_changes import FLUSHED, KeyChange
 from rafter_kv.state.key_walk import keys_of
 from rafter_kv.state.transactions import Transactions
@@ -143,7 +143,7 @@ class FakeFrontEnd:
         self.older_nodes: list[int] = []
         self.failed_logins = 0
         self.clients = ClientRegistry(self.limits.connections_max)
-        self.table = founding_table(groups)
+        self.table = initial_table(groups)
         self.group_by_slot = self.table.group_by_slot
         self.groups = self.table.groups
         self.scan_walks = ScanWalks(groups)
@@ -216,9 +216,9 @@ class FakeFrontEnd:
         for group, databases in self.databases.items():
             for number, keyspace in [*databases.numbered()]:
                 for key in [key for key in keys_of(keyspace, 0) if self.group_of(key) != group]:
-                    dump: Any = self.execute(group, with_mark(number, [b"DUMP", key]), 0)
+                    dump: Any = self.execute(group, with_database(number, [b"DUMP", key]), 0)
                     restore = [b"RESTORE", key, b"%d" % (keyspace.deadline_ms(key) or 0), dump]
-                    assert self.execute(target, with_mark(number, restore), 0) == OK
+                    assert self.execute(target, with_database(number, restore), 0) == OK
                     keyspace.remove(key)
         refused, self._pending = self._pending, []
         for waiter in dict.fromkeys(waiter for waiter, _ in self.key_waits.waiting):
@@ -332,7 +332,7 @@ class FakeFrontEnd:
     def _look_for_transaction(
         self, group: int, command: Arguments, slot: Replies, now_ms: int
     ) -> Result:
-        number, (name, *rest) = without_mark(command)
+        number, (name, *rest) = split_database(command)
         databases = self.databases[group]
         if self._refused is slot:
             return CHANGED
@@ -354,7 +354,7 @@ class FakeFrontEnd:
     def execute(self, group: int, command: list[bytes], now_ms: int) -> Result:
         if self.failure_of(group) is not None:
             return self.failure
-        number, plain = without_mark(command)
+        number, plain = split_database(command)
         if plain[0] == REFUSED:
             return plain[1].decode()
         keyspace = self.databases[group].open(number)

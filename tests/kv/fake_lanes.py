@@ -27,7 +27,7 @@ from rafter_kv.script_requests import (
     PREPARED,
 )
 from rafter_kv.scripting.runtime import ScriptStopped
-from rafter_kv.state.databases import without_mark
+from rafter_kv.state.databases import split_database
 from rafter_kv.state.transactions import Transactions
 from tests.kv.fibers import run_in
 
@@ -152,7 +152,7 @@ class FakeLanes(TransactionLanes):
             databases = front.databases[group]
             is_same = front.watched_keys.are_unchanged(databases, marked[1:], overlay.now_ms)
             return OK if is_same else CHANGED
-        result = overlay.whole(evaluator.execute(*without_mark(marked)))
+        result = overlay.whole(evaluator.execute(*split_database(marked)))
         evaluator.check_size()
         return result
 

@@ -1,19 +1,19 @@
 import pytest
 
-from rafter_kv.slot_table import founding_table, unpack_table
+from rafter_kv.slot_table import initial_table, unpack_table
 from rafter_kv.slots import SLOT_COUNT
 
 
 def test_moved_slots_belong_to_their_target_and_adjacent_ranges_are_joined() -> None:
-    table = founding_table(2).with_moved(5, [0, *range(8000, 8192)], 2)
+    table = initial_table(2).with_moved(5, [0, *range(8000, 8192)], 2)
     assert table.pack() == b"5 2:0 1:7999 2:16383"
-    assert unpack_table(table.pack()) == table != founding_table(2)
+    assert unpack_table(table.pack()) == table != initial_table(2)
     assert table.mask_of(1) == b"\0" + b"\1" * 7999 + b"\0" * 8384
     assert table.ranges_of(2) == [(2, 0, 0), (2, 8000, 16383)]
 
 
 def test_a_group_without_slots_is_not_in_the_table() -> None:
-    table = founding_table(3).with_moved(1, range(SLOT_COUNT), 2)
+    table = initial_table(3).with_moved(1, range(SLOT_COUNT), 2)
     assert table.groups == [2]
     assert table.owner_test(2) is None
     owns = table.owner_test(1)

@@ -171,7 +171,7 @@ MUTANTS = (
         "a member that the newest snapshot does not know waits until another happens to be due",
         (
             Change(
-                "rafterd.library.snapshot.courier:SnapshotCourier._send",
+                "rafterd.library.snapshot.sender:SnapshotSender._send",
                 "self._take_snapshot(group)",
                 "pass",
             ),

@@ -91,7 +91,7 @@ MUTANTS = (
         "the applied index of a snapshot is not that of its state: an entry is applied twice",
         (
             Change(
-                "rafterd.library.snapshot.courier:log_position",
+                "rafterd.library.snapshot.sender:log_position",
                 "LogPosition(info.index,",
                 "LogPosition(info.index - 1,",
             ),

@@ -70,7 +70,7 @@ MUTANTS = (
         "keys are free as soon as the HOLD is applied, before home has decided",
         (
             Change(
-                "rafterd.kv_service.locked_keys:HeldKeys.applied",
+                "rafterd.kv_service.locked_keys:LockedKeys.applied",
                 "number not in self._machine.holds and ",
                 "",
             ),
@@ -82,7 +82,7 @@ MUTANTS = (
         "commands that are not about transactions pass by held keys",
         (
             Change(
-                "rafterd.kv_service.locked_keys:HeldKeys.concerns",
+                "rafterd.kv_service.locked_keys:LockedKeys.concerns",
                 "not self._locks.is_idle or ",
                 "",
             ),
@@ -94,7 +94,7 @@ MUTANTS = (
         "a repeated HOLD is taken for another transaction, which wants the same keys",
         (
             Change(
-                "rafterd.kv_service.locked_keys:HeldKeys.admit",
+                "rafterd.kv_service.locked_keys:LockedKeys.admit",
                 "is_known = locks.is_held(number)",
                 "is_known = False",
             ),
@@ -106,7 +106,7 @@ MUTANTS = (
         "a new leader does not know which keys are held",
         (
             Change(
-                "rafterd.kv_service.locked_keys:HeldKeys.begin",
+                "rafterd.kv_service.locked_keys:LockedKeys.begin",
                 "self._locks.hold(None, number, keys, hold.stamp_ms)",
                 "pass",
             ),
@@ -130,8 +130,8 @@ MUTANTS = (
         "keys stay held for ever when the shard that has sent the steps dies",
         (
             Change(
-                "rafterd.kv_service.in_doubt:UnfinishedTransactions._resolve_expired",
-                "service.old_holds()",
+                "rafterd.kv_service.in_doubt:InDoubtTransactions._resolve_expired",
+                "service.expired_locks()",
                 "()",
             ),
         ),
@@ -154,7 +154,7 @@ MUTANTS = (
         "home keeps an outcome that the shard which has sent the steps did not make it forget",
         (
             Change(
-                "rafterd.kv_service.in_doubt:UnfinishedTransactions.look",
+                "rafterd.kv_service.in_doubt:InDoubtTransactions.look",
                 "service.old_outcomes(OUTCOME_MILLISECONDS)",
                 "()",
             ),
@@ -218,7 +218,7 @@ MUTANTS = (
         "a read passes the waiting write before it when that is sent again",
         (
             Change(
-                "rafterd.kv_service.locked_keys:HeldKeys.withdraw",
+                "rafterd.kv_service.locked_keys:LockedKeys.withdraw",
                 "each.ticket >= request.ticket",
                 "each is request",
             ),
@@ -230,7 +230,7 @@ MUTANTS = (
         "a locked key is removed although it outlives the timestamp of its transaction",
         (
             Change(
-                "rafterd.kv_service.locked_keys:HeldKeys.expiry_ms",
+                "rafterd.kv_service.locked_keys:LockedKeys.expiry_ms",
                 "return expiry_ms",
                 "return now_ms",
             ),

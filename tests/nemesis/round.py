@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from tests.cluster.kit import HOST, STOP_SECONDS
 from tests.linear.history import History, Outcome
 from tests.nemesis import judge
@@ -151,7 +151,7 @@ async def _run_clients(
     result.ended = recorder.now()
     objects = [each for team in teams for each in team.objects]
     addresses = {node.node: (HOST, node.client_port) for node in ground.cluster}
-    table = founding_table(plan.shape.groups)
+    table = initial_table(plan.shape.groups)
     if "reshard" in plan.faults:
         table = await asyncio.to_thread(final_table, ground)
         result.checks.append(Check("slots", f"at rest at epoch {table.epoch}", []))

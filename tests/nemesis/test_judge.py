@@ -3,7 +3,7 @@
 import asyncio
 from pathlib import Path
 
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import slot_of, slot_ranges
 from tests.linear.cheap import Violation
 from tests.linear.history import History, Operation, Outcome
@@ -32,7 +32,7 @@ def group(*replicas: ReplicaStatus, leader: int = 1) -> GroupStatus:
 def test_each_group_has_a_key_of_its_own() -> None:
     for groups in (1, 2, 6):
         for number, first, last in slot_ranges(groups):
-            assert first <= slot_of(key_of_group(number, founding_table(groups))) <= last
+            assert first <= slot_of(key_of_group(number, initial_table(groups))) <= last
 
 
 def test_a_group_is_settled_when_all_replicas_have_applied_everything() -> None:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from typing import Any
 
-from rafter_kv.backup.backup_entries import image_content
+from rafter_kv.backup.backup_entries import snapshot_content
 from rafter_kv.backup.import_commands import whole_key
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.rdb.file_reader import Entry
@@ -94,7 +94,7 @@ class Backup:
     def commands(self, database: int) -> Iterator[Intent]:
         """Yield the commands that restore the keys of a database."""
         for chunks, ahead_ms in self._images[self._name].values():
-            for entry in image_content(chunks, ahead_ms):
+            for entry in snapshot_content(chunks, ahead_ms):
                 if isinstance(entry, Entry) and entry.database == database:
                     words = whole_key(entry.key, entry.value, entry.expires_ms, replace=True)
                     command = (

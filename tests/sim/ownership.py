@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.migration.commands import prepared_handover
-from rafter_kv.slot_table import SlotTable, founding_table
+from rafter_kv.slot_table import SlotTable, initial_table
 from rafter_kv.slots import SLOT_COUNT, slot_of
 from rafter_kv.state.snapshots import collection_digest
 from rafterd.testing.world import World
@@ -47,7 +47,7 @@ class Ownership:
 
     def __init__(self, world: World, groups: int) -> None:
         self._world = world
-        self.table = founding_table(groups)
+        self.table = initial_table(groups)
         """The newest committed table."""
         self.on_step: Callable[[str, int, int], None] = lambda _step, _node, _group: None
         """Called with each of the MIGRATION_STEPS, within the turn of the node that applied it."""

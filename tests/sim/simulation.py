@@ -450,7 +450,7 @@ class Cluster:
             for node in self.nodes.values()
             for shard in node.shards.values()
             for group, service in shard.services.host.services.items()
-            if not service.held_keys.is_idle
+            if not service.locked_keys.is_idle
         ]
 
     def _finish_takers(self, takers: Takers) -> None:

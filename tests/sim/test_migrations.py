@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from rafter_kv.slot_table import SlotTable, founding_table
+from rafter_kv.slot_table import SlotTable, initial_table
 from rafterd.testing.world import Violation, World
 from tests.sim.campaign import AIMED, Summary, run_seed
 from tests.sim.migrator import COMMITTED, CREATED
@@ -31,6 +31,6 @@ def test_without_faults_clients_get_no_error_and_the_seed_determines_the_run() -
 
 def test_routing_by_a_table_that_was_never_committed_is_a_violation() -> None:
     world = World(1)
-    Ownership(world, 1).routes_by(1, SlotTable(1, founding_table(2).ranges))
+    Ownership(world, 1).routes_by(1, SlotTable(1, initial_table(2).ranges))
     with pytest.raises(Violation, match="never committed"):
         world.raise_violation()

@@ -7,7 +7,7 @@ from itertools import cycle
 
 import pytest
 
-from rafterd.library.counters import GroupWord
+from rafterd.library.counters import GroupCounter
 from tests.sim.idle import (
     GROUPS,
     TICK_SECONDS,
@@ -120,9 +120,9 @@ def test_a_key_expires_in_its_time_while_its_group_sleeps() -> None:
         cluster.world.run_until(cluster.world.now + 3.5)
         found = cluster.live_replicas(group).values()
         assert [replica.node.is_quiesced for replica in found] == [True] * 3
-        assert [replica.words[GroupWord.KEYS] for replica in found] == [1] * 3
+        assert [replica.words[GroupCounter.KEYS] for replica in found] == [1] * 3
         cluster.world.run_until(cluster.world.now + 1.0)
-        assert [replica.words[GroupWord.KEYS] for replica in found] == [0] * 3
+        assert [replica.words[GroupCounter.KEYS] for replica in found] == [0] * 3
 
 
 def test_a_leader_that_is_cut_off_in_its_sleep_does_not_go_on_to_think_that_it_leads() -> None:

@@ -127,7 +127,7 @@ class SessionMachine(ServedMachine):
         self.wanted: dict[int, Wanted] = {}
         self.founders = b""
         """As the log says, empty until it does."""
-        self.told_founders = pack_nodes(founders)
+        self.configured_members = pack_nodes(founders)
         """By this node's own program."""
         self.snapshot_failure = ""
         """What the machine raised in the last snapshot, empty if it raised nothing."""
@@ -212,18 +212,18 @@ class SessionMachine(ServedMachine):
             self._want(int(command[1]), Wanted(command[2].decode(), command[3].decode()))
         elif not self.founders:
             self.founders = command[1]
-            self._check_founders()
+            self._check_initial_members()
 
     def _want(self, node: int, wanted: Wanted) -> None:
         self.wanted[node] = wanted
         self._on_wanted(node, wanted)
 
-    def _check_founders(self) -> None:
-        if self.founders and self.founders != self.told_founders:
+    def _check_initial_members(self) -> None:
+        if self.founders and self.founders != self.configured_members:
             raise MachineError(
                 self.group,
                 f"the group was founded by the nodes {self.founders.decode()}, and opened here "
-                f"with members={self.told_founders.decode()}: they must be the same on all nodes",
+                f"with members={self.configured_members.decode()}: must be the same on all nodes",
             )
 
     def _with_reads(self, batch: Batch, outcome: BatchOutcome) -> BatchOutcome:
@@ -345,7 +345,7 @@ class SessionMachine(ServedMachine):
                 session.record(sequence, kept)
             self._sessions.restore(identity, session)
         self._sessions.restore_forgotten(forgotten)
-        self._check_founders()
+        self._check_initial_members()
         for node, address, role in wanted:
             self._want(node, Wanted(address, role))
 

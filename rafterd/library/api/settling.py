@@ -54,6 +54,6 @@ class Settler:
         founding = self._founding.get(replica.group)
         if replica.is_leader and (founding is None or founding.done()):
             # The other members compare this with what their programs say.
-            command = [FOUND, machine.told_founders]
+            command = [FOUND, machine.configured_members]
             self._founding[replica.group] = self._submit(replica.group, command)
         return False

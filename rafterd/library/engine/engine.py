@@ -194,7 +194,7 @@ class Engine(RoundScheduler):
                 self._farewells.receive(group, message.kind)
                 continue
             if message.kind is MessageKind.SNAPSHOT:
-                # Snapshots come by express, with their data; see `SnapshotCourier.received`.
+                # Snapshots come by express, with their data; see `SnapshotSender.received`.
                 logger.warning(
                     LogEvent("bare snapshot ignored", group=group, peer=node, peer_shard=shard)
                 )

@@ -59,7 +59,7 @@ class EngineOwner:
 
 @mypyc_attr(native_class=False)
 class SnapshotHandler(Protocol):
-    """Moves snapshots for the engine; implemented by `SnapshotCourier`.
+    """Moves snapshots for the engine; implemented by `SnapshotSender`.
 
     Called on the loop, within a round.
     """

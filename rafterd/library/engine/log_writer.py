@@ -78,7 +78,7 @@ class LogWriter:
         self._changes_in_job: list[_PendingChange] = []
         # A write that found no space on the disk: it stays the next one until there is.
         self._stalled: WriteJob | None = None
-        self._bytes_since_chore = 0
+        self._bytes_since_maintenance = 0
         self._written_seconds = 0.0
         self._is_idle_timed = False
         self._is_disk_full_logged = False
@@ -128,7 +128,7 @@ class LogWriter:
         if self._stalled is not None or not (self._waiting or self._changes):
             self._begin_housekeeping()
             return []
-        if self._bytes_since_chore >= self._store.chore_bytes and self._begin_chore():
+        if self._bytes_since_maintenance >= self._store.chore_bytes and self._begin_maintenance():
             return []
         if self._buggify("engine.late_write"):
             self._scheduler.schedule()
@@ -160,7 +160,7 @@ class LogWriter:
         job.shares_disk = self.other_disk_users > 0
         self._flusher.submit(job)
         self._counters[Counter.ROUNDS_TOTAL] += 1
-        self._bytes_since_chore += job.end - job.offset
+        self._bytes_since_maintenance += job.end - job.offset
         self._written_seconds = self._loop.time()
         return []
 
@@ -200,15 +200,15 @@ class LogWriter:
         if missing_seconds > 0:
             self._is_idle_timed = True
             self._loop.call_later(missing_seconds, self._idle_time_ended)
-        elif not self._begin_chore() and needs_cleaning:
+        elif not self._begin_maintenance() and needs_cleaning:
             self._flusher.submit(store.begin([]))
 
     def _idle_time_ended(self) -> None:
         self._is_idle_timed = False
         self._scheduler.schedule()
 
-    def _begin_chore(self) -> bool:
-        self._bytes_since_chore = 0
+    def _begin_maintenance(self) -> bool:
+        self._bytes_since_maintenance = 0
         chore = self._store.chore()
         if chore is not None:
             self._flusher.submit(chore)

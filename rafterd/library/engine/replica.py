@@ -23,7 +23,7 @@ from rafter_core.entries import new_tuple, payloads_bytes
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import STEPS_PER_SLICE, Work
 from rafter_core.state_machine import Update
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.placement import node_of, nodes_of, replica_on
 
 logger = logging.getLogger(f"rafter.{__name__}")
@@ -298,7 +298,7 @@ class Replica:
     def release(self) -> None:
         """Go out of service; the log is valid, and another replica may be made on it."""
         self.condemn()
-        self.words[GroupWord.STATE] = GroupState.ABSENT
+        self.words[GroupCounter.STATE] = GroupState.ABSENT
         self.listener = None  # it knows this replica: both would wait for the garbage collector
 
     def condemn(self) -> None:
@@ -307,7 +307,7 @@ class Replica:
         The replica answers no messages from now on, so it breaks no promise that the log has lost.
         """
         self.is_condemned = True
-        self.words[GroupWord.STATE] = GroupState.DAMAGED
+        self.words[GroupCounter.STATE] = GroupState.DAMAGED
         self._lose_leadership()
         # It hears of no later leader. Routers have to ask the other members.
         self.publish_route()
@@ -562,11 +562,11 @@ class Replica:
         """Store the group's counters in `words`. Called several times a second."""
         node = self.node
         words = self.words
-        words[GroupWord.TERM] = node.term
-        words[GroupWord.COMMIT] = node.commit
-        words[GroupWord.APPLIED] = node.applied
-        words[GroupWord.LAST_INDEX] = node.last_index
-        words[GroupWord.STATE] = GroupState.SERVING
+        words[GroupCounter.TERM] = node.term
+        words[GroupCounter.COMMIT] = node.commit
+        words[GroupCounter.APPLIED] = node.applied
+        words[GroupCounter.LAST_INDEX] = node.last_index
+        words[GroupCounter.STATE] = GroupState.SERVING
         self.publish_route()
 
     def publish_route(self) -> None:

@@ -15,7 +15,7 @@ from rafter_core.log_event import LogEvent
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_storage.errors import CorruptionError
 from rafter_storage.snapshot_store import SnapshotStore
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.replica import Replica, ReplicaListener
 from rafterd.library.host.events import (
@@ -180,7 +180,7 @@ class Groups:
         Perhaps called on another thread. Raises Unservable.
         """
         words = self._shared.group_words(group)
-        words[GroupWord.STATE] = GroupState.STARTING
+        words[GroupCounter.STATE] = GroupState.STARTING
         surroundings = self._surroundings
         try:
             return make_replica(
@@ -197,7 +197,7 @@ class Groups:
                 generator=random.Random(surroundings.environment.random_bits(128)),
             )
         except Unservable:
-            words[GroupWord.STATE] = GroupState.DAMAGED
+            words[GroupCounter.STATE] = GroupState.DAMAGED
             raise
 
     def _begin(

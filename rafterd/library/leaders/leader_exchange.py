@@ -14,7 +14,7 @@ from itertools import zip_longest
 from typing import Any
 
 from rafter_transport.payload import PayloadError
-from rafterd.library.counters import GroupWord
+from rafterd.library.counters import GroupCounter
 from rafterd.library.engine.group_news import GroupNews
 from rafterd.library.engine.raft_sender import PeerLinks
 from rafterd.library.shared import NODE_ID_MAX, TERM_BITS, TERM_MASK, SharedState
@@ -28,7 +28,7 @@ class LeaderExchange:
 
     def __init__(self, shared: SharedState, links: PeerLinks, schedule: Callable[[], None]) -> None:
         self._shared = shared
-        self._routes = shared.of_groups(GroupWord.ROUTE)
+        self._routes = shared.of_groups(GroupCounter.ROUTE)
         self._news = GroupNews(
             "leaders",
             links,
@@ -44,7 +44,7 @@ class LeaderExchange:
 
     def tick(self) -> None:
         """Send the leaders that have changed. Call it ten times a second."""
-        routes = self._shared.of_groups(GroupWord.ROUTE)
+        routes = self._shared.of_groups(GroupCounter.ROUTE)
         if routes != self._routes:
             pairs = enumerate(zip_longest(routes, self._routes, fillvalue=0))
             changed = [group for group, (new, old) in pairs if new != old]

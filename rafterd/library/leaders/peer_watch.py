@@ -25,7 +25,7 @@ OnReturn = Callable[[int, int], None]
 """Called with (node, shard) when a silent shard is heard again."""
 
 
-class PulseExchanger(Protocol):
+class KeepaliveExchanger(Protocol):
     """The part of the exchanger that `PeerWatch` uses."""
 
     def pulse(self, node: int, shard: int) -> None:
@@ -65,7 +65,7 @@ class PeerWatch:
         self,
         *,
         groups: Mapping[int, Iterable[int]],
-        exchanger: PulseExchanger,
+        exchanger: KeepaliveExchanger,
         shard_counts: ShardCounts,
         heartbeat_ticks: int,
         timeout_ticks: int,

@@ -32,18 +32,18 @@ from mypy_extensions import mypyc_attr
 
 from rafter_core import ReadDropped
 from rafter_core.entries import new_tuple
-from rafter_core.sessions.batch import Batch, pack_behind_pieces, pack_payload
+from rafter_core.sessions.batch import Batch, pack_after_chunks, pack_payload
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_core.sessions.session import BatchStatus
-from rafterd.library.counters import Counter, GroupWord
+from rafterd.library.counters import Counter, GroupCounter
 from rafterd.library.engine.environment import Buggify, never
 from rafterd.library.engine.interfaces import RoundScheduler
 from rafterd.library.engine.replica import Proposal, Replica, ReplicaListener
 from rafterd.library.routing.clock import Clock
-from rafterd.library.routing.entry_pieces import (
-    ENTRY_PIECE_BYTES,
-    PIECES_IN_FLIGHT_MAX,
-    EntryPieces,
+from rafterd.library.routing.entry_chunks import (
+    CHUNKS_IN_FLIGHT_MAX,
+    ENTRY_CHUNK_BYTES,
+    EntryChunks,
 )
 from rafterd.library.routing.group_time import GroupTime
 from rafterd.library.routing.requests import Reply, ReplyStatus, ReplyWriter, Request
@@ -58,7 +58,7 @@ LARGE_COMMANDS_MIN: Final = 128
 READ_ROUNDS_IN_FLIGHT_MAX: Final = 2
 ENTRY_BYTES_MAX = 1 << 20
 
-SLICES_PER_SIGN: Final = 256
+SLICES_PER_KEEPALIVE: Final = 256
 """Slices of long work between two keepalives to its routers: a tenth of a second."""
 STATUS_OF_OUTCOME: Final = {
     BatchStatus.RUN: ReplyStatus.DONE,
@@ -130,7 +130,7 @@ class ProposedEntry(Proposal):
 
     def accompany(self, work: Generator[int, None, Any]) -> Generator[int, None, Any]:
         """Let the routers know that their writes are being executed."""
-        return self.service.with_signs(work, self.writes)
+        return self.service.with_keepalives(work, self.writes)
 
     def applied(self, result: Any) -> None:  # noqa: ANN401 - the state machine's own type
         """Answer the writes, and then the reads of routers that have a write in this entry."""
@@ -191,7 +191,7 @@ class GroupService(ReplicaListener):
         self._queue: deque[Request] = deque()
         self._queued_writes = 0
         # Of the first write in the queue, if the last entries have chunks of it.
-        self._pieces: EntryPieces | None = None
+        self._chunks: EntryChunks | None = None
         self._read_rounds: dict[int, _ReadRound] = {}
         self._round_number = 0
         self.in_flight: deque[ProposedEntry] = deque()
@@ -252,9 +252,9 @@ class GroupService(ReplicaListener):
     def _count(self, batch: Batch) -> None:
         """Count the commands of the group, by which its load is known."""
         words, count = self.replica.words, len(batch.commands)
-        words[GroupWord.COMMANDS_TOTAL] += count
+        words[GroupCounter.COMMANDS_TOTAL] += count
         positions = batch.write_positions
-        words[GroupWord.WRITES_TOTAL] += count if positions is None else len(positions)
+        words[GroupCounter.WRITES_TOTAL] += count if positions is None else len(positions)
 
     # The replica's listener -------------------------------------------------------------------
 
@@ -292,7 +292,7 @@ class GroupService(ReplicaListener):
         self._read_rounds.clear()
         self._queue.clear()
         self._queued_writes = 0
-        self._pieces = None
+        self._chunks = None
         for request in waiting:
             self.answer(request, ReplyStatus.NOT_LEADER)
 
@@ -305,9 +305,9 @@ class GroupService(ReplicaListener):
     # Writes -----------------------------------------------------------------------------------
 
     def _entries_max(self) -> int:
-        pieces = self._pieces
-        if pieces is not None and not pieces.are_proposed:
-            return PIECES_IN_FLIGHT_MAX
+        chunks = self._chunks
+        if chunks is not None and not chunks.are_proposed:
+            return CHUNKS_IN_FLIGHT_MAX
         is_loaded = (
             bool(self.in_flight) and _commands(self.in_flight[0].writes) >= SHARED_COMMANDS_MIN
         )
@@ -344,14 +344,14 @@ class GroupService(ReplicaListener):
                     before.append(request)
             else:
                 size_bytes += request.size_bytes
-                if writes and (size_bytes > ENTRY_BYTES_MAX or self._pieces is not None):
+                if writes and (size_bytes > ENTRY_BYTES_MAX or self._chunks is not None):
                     break
                 if request.has_scripts or request.stamp_ms != first.stamp_ms:
                     break
                 if not writes:
-                    pieces = self._pieces = self._pieces_of(request)
-                    if pieces is not None and not pieces.are_proposed:
-                        self._propose_piece(pieces, taken, now_ms)
+                    chunks = self._chunks = self._chunks_of(request)
+                    if chunks is not None and not chunks.are_proposed:
+                        self._propose_chunk(chunks, taken, now_ms)
                         return False
                 if request.origin in readers_after:
                     break  # that read must not see this write
@@ -374,7 +374,7 @@ class GroupService(ReplicaListener):
         if self.in_flight:
             self._queue.extendleft(reversed(taken))
             return
-        self._pieces = None
+        self._chunks = None
         while any(request.stamp_ms for request in self._queue):  # they depend on the dropped ones
             taken.append(self._queue.popleft())
         self._counters[Counter.PROPOSALS_DROPPED_TOTAL] += 1
@@ -383,23 +383,23 @@ class GroupService(ReplicaListener):
             self.answer(request, ReplyStatus.NOT_LEADER)
         self._writes_ended(taken)
 
-    def _pieces_of(self, request: Request) -> EntryPieces | None:
+    def _chunks_of(self, request: Request) -> EntryChunks | None:
         """Return the chunks of the batch that is to be proposed next; None if it goes whole."""
-        pieces, batch = self._pieces, request.batch
-        if pieces is not None and pieces.asked is batch:
-            return pieces
+        chunks, batch = self._chunks, request.batch
+        if chunks is not None and chunks.asked is batch:
+            return chunks
         size_bytes = len(batch.blob)
         is_divided = size_bytes > ENTRY_BYTES_MAX or self._buggify("service.small_pieces")
-        if not (is_divided and self._machine.takes_pieces()):
+        if not (is_divided and self._machine.takes_chunks()):
             return None
         moved = self._in_group_time(request)
-        return EntryPieces(batch, moved, min(ENTRY_PIECE_BYTES, 1 + size_bytes // 2))
+        return EntryChunks(batch, moved, min(ENTRY_CHUNK_BYTES, 1 + size_bytes // 2))
 
-    def _propose_piece(self, pieces: EntryPieces, reads: list[Request], now_ms: int) -> None:
+    def _propose_chunk(self, chunks: EntryChunks, reads: list[Request], now_ms: int) -> None:
         """Propose a chunk of the batch at the head of the queue; the reads stood before that."""
         entry = ProposedEntry(self, tuple(self._read_rounds), reads, [], [], set())
-        if self._append(pieces.payload(now_ms), entry, now_ms):
-            pieces.advance()
+        if self._append(chunks.payload(now_ms), entry, now_ms):
+            chunks.advance()
             self.keep_alive(self._queue[0])
         else:
             self._dropped([*reads, self._queue.popleft()])
@@ -413,17 +413,17 @@ class GroupService(ReplicaListener):
         now_ms: int,
     ) -> bool:
         entry = ProposedEntry(self, tuple(self._read_rounds), before, writes, after, writers)
-        pieces = self._pieces
-        if pieces is not None and entry.batches == [pieces.asked]:
-            entry.batches = [pieces.batch]
-            payload = pack_behind_pieces(now_ms, pieces.batch)
+        chunks = self._chunks
+        if chunks is not None and entry.batches == [chunks.asked]:
+            entry.batches = [chunks.batch]
+            payload = pack_after_chunks(now_ms, chunks.batch)
         else:
             if self.time.ahead_ms:
                 entry.batches = [self._in_group_time(request) for request in writes]
             payload = pack_payload(now_ms, entry.batches)
         if not self._append(payload, entry, now_ms):
             return False
-        self._pieces = None
+        self._chunks = None
         return True
 
     def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:  # noqa: ARG002
@@ -510,7 +510,7 @@ class GroupService(ReplicaListener):
         for request, outcome in zip(requests, outcomes, strict=True):
             self.answer(request, STATUS_OF_OUTCOME[outcome.status], outcome.results)
 
-    def with_signs(
+    def with_keepalives(
         self, work: Generator[int, None, Any], requests: list[Request], start: int = 0
     ) -> Generator[int, None, Any]:
         """Do what takes long, and return its result. Its routers are sent empty pages of a reply.
@@ -524,7 +524,7 @@ class GroupService(ReplicaListener):
             except StopIteration as end:
                 return end.value
             slices += 1
-            if slices % SLICES_PER_SIGN == 0:
+            if slices % SLICES_PER_KEEPALIVE == 0:
                 for request in requests:
                     self.answer(request, ReplyStatus.DONE, [], start, is_last=False)
             yield steps

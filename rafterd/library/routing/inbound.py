@@ -15,7 +15,7 @@ from rafter_transport.payload import PayloadError
 from rafterd.library.routing.requests import (
     REQUEST_FIELDS,
     Request,
-    decode_in_slices,
+    decode_incrementally,
     decode_request,
 )
 
@@ -75,7 +75,7 @@ class InboundRequests:
         waiting = self._waiting[place]
         while waiting:
             try:
-                request = yield from decode_in_slices(waiting[0], (node, shard), self._rules)
+                request = yield from decode_incrementally(waiting[0], (node, shard), self._rules)
             except PayloadError as error:
                 logger.error(LogEvent("bad request", peer=node, peer_shard=shard, error=error))
             else:

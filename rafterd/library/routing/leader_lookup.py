@@ -5,7 +5,7 @@ leads (`rafterd/library/leaders/leader_exchange.py`). While neither is known, th
 in turn: each refusal names the leader, if the member knows it.
 """
 
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.routing.outbound import Route
 from rafterd.library.shared import SharedState
 
@@ -44,10 +44,10 @@ class LeaderLookup:
 
     def is_beyond_repair(self, route: Route) -> bool:
         """Whether the only replica of a group is this node's, and its log is damaged."""
-        state = self._shared.get_group(route.group, GroupWord.STATE)
+        state = self._shared.get_group(route.group, GroupCounter.STATE)
         return state == GroupState.DAMAGED and not route.others
 
     def _hears_of_elections(self, route: Route) -> bool:
         """Whether a replica of the group runs on this node; one that is damaged does not."""
-        state = self._shared.get_group(route.group, GroupWord.STATE)
+        state = self._shared.get_group(route.group, GroupCounter.STATE)
         return self._node in route.members and state == GroupState.SERVING

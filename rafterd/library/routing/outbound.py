@@ -17,7 +17,7 @@ class OutboundBatch:
         "deadline_seconds",
         "epoch",
         "first_attempt",
-        "first_piece_seconds",
+        "first_page_seconds",
         "is_read",
         "is_unit",
         "locks",
@@ -68,7 +68,7 @@ class OutboundBatch:
         """The last shard whose link broke while it had this batch, if that has scripts."""
         self.sent_seconds = 0.0
         """When the present attempt was sent."""
-        self.first_piece_seconds = 0.0
+        self.first_page_seconds = 0.0
         """When the first page of a reply has come since; 0 before."""
         self.newest_ahead = 0
         """The newest ticket whose long reply it waits behind; 0 until it has met such a reply."""

@@ -19,7 +19,7 @@ from rafterd.library.routing.router import Router
 WAITING_MAX: Final = 8192
 """Replies that may wait for one link; a router has few batches of each group in flight."""
 
-NO_ROOM: Final = "-ERR The reply is too large to be sent between shards"
+NO_SPACE: Final = "-ERR The reply is too large to be sent between shards"
 
 
 class ReplyLinks(PeerLinks, Protocol):
@@ -94,7 +94,7 @@ class ReplySender(ReplyWriter):
         if not links.is_up(node, shard) or links.has_pending(node, shard):
             return reply
         # Over a limit: say so in its place, the other pages may still go.
-        item[4] = [NO_ROOM] * len(item[4])
+        item[4] = [NO_SPACE] * len(item[4])
         links.post(node, shard, Channel.REPLY, item)
         return rest
 

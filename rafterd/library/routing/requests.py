@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
-from rafter_core.sessions.batch import Batch, BatchError, CommandRules, batch_in_slices
+from rafter_core.sessions.batch import Batch, BatchError, CommandRules, read_batch_incrementally
 from rafter_transport.payload import PayloadError
 from rafterd.library.placement import node_of
 
@@ -52,7 +52,7 @@ class Request:
     """One batch at the group's leader.
 
     `origin` is the (node, shard) whose router sent it, or None for this shard's own router;
-    `ticket` and `attempt` are that router's and go back unchanged. `holds_for` is the transaction
+    `ticket` and `attempt` are that router's and go back unchanged. `prepares` is the transaction
     that it is to lock keys for, 0 if it is no HOLD. While a step waits for keys, `waits_until_ms`
     is the group's time at which it has waited for long enough. `opens` is the transaction that an
     OPEN locks keys for. While it `has_scripts` it cannot be proposed; `stamp_ms` is the time of its
@@ -70,12 +70,12 @@ class Request:
         "detour",
         "epoch",
         "has_scripts",
-        "holds_for",
         "is_read",
         "keys",
         "keys_batch",
         "opens",
         "origin",
+        "prepares",
         "refusal",
         "reported_ms",
         "size_bytes",
@@ -97,7 +97,7 @@ class Request:
         self.epoch = 0
         self.confirmation: tuple[int, int] | None = None
         self.refusal = ""
-        self.holds_for = 0
+        self.prepares = 0
         self.waits_until_ms = 0
         self.waits_since_ms = 0
         self.reported_ms = 0
@@ -194,14 +194,14 @@ def decode_request(
         raise PayloadError(f"a request's batch is malformed: {error}") from error
 
 
-def decode_in_slices(
+def decode_incrementally(
     item: Any,  # noqa: ANN401 - from the wire
     origin: tuple[int, int],
     rules: CommandRules,
 ) -> Generator[int, None, Request]:
     """Do as `decode_request`, incrementally."""
     try:
-        batch = yield from batch_in_slices(_batch_fields(item), rules)
+        batch = yield from read_batch_incrementally(_batch_fields(item), rules)
     except BatchError as error:
         raise PayloadError(f"a request's batch is malformed: {error}") from error
     return _request(item, batch, origin)

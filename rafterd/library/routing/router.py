@@ -330,7 +330,7 @@ class Router:
     def _send(self, outbound: OutboundBatch) -> None:
         """Send one attempt; without a leader or a link the batch goes on waiting."""
         outbound.results = []
-        outbound.first_piece_seconds = 0.0
+        outbound.first_page_seconds = 0.0
         route = outbound.route
         node = self._leaders.find(route)
         if not node:
@@ -428,7 +428,7 @@ class Router:
             if not reply.is_last and outbound.target != (self._node, self._shard):
                 look_through_new_objects()  # as the slices do in the shard that makes the reply
             if is_page or not (results or reply.is_last):
-                self._piece_arrived(outbound, reply)
+                self._page_arrived(outbound, reply)
                 return
             if not reply.start:
                 outbound.results = []
@@ -436,7 +436,7 @@ class Router:
                 return  # a page of an incomplete reply; that of another attempt starts at 0
             outbound.results.extend(results)
             if not reply.is_last:
-                self._piece_arrived(outbound, reply)
+                self._page_arrived(outbound, reply)
                 return
             results = self._joined_results(outbound)
         if len(results) != len(outbound.slots):
@@ -461,20 +461,20 @@ class Router:
         outbound.route.doubt_seconds = 0.0
         self._finish(outbound, results)
 
-    def _piece_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
+    def _page_arrived(self, outbound: OutboundBatch, reply: Reply) -> None:
         """Wait again for a reply that is on its way. The other groups do not wait for its end."""
         ticket, target = outbound.ticket, outbound.target
         self.newest_answered = max(self.newest_answered, ticket)
         now_seconds, timeout_seconds = self._now_seconds(), self._request_timeout_seconds
         outbound.prolong(now_seconds, timeout_seconds)
-        outbound.first_piece_seconds = outbound.first_piece_seconds or now_seconds
-        if now_seconds - outbound.first_piece_seconds < timeout_seconds * LONG_REPLY_SHARE:
+        outbound.first_page_seconds = outbound.first_page_seconds or now_seconds
+        if now_seconds - outbound.first_page_seconds < timeout_seconds * LONG_REPLY_SHARE:
             return
         outbound.route.restart_wait(now_seconds)
         if reply.results and target is not None:
             self._arriving[target] = min(ticket, self._arriving.get(target, ticket))
 
-    def _prolong_behind_pieces(self, now_seconds: float) -> None:
+    def _prolong_behind_pages(self, now_seconds: float) -> None:
         """Wait again for the replies that may stand behind a long reply on its link.
 
         A lost reply must be asked for in the end. So a batch waits only for the long replies to
@@ -572,7 +572,7 @@ class Router:
         """Try again to reach leaders, and answer commands that have waited too long."""
         now_seconds = self._now_seconds()
         if self._arriving:
-            self._prolong_behind_pieces(now_seconds)
+            self._prolong_behind_pages(now_seconds)
         is_removed = self._shared.is_removed
         # The others do not speak to a node that has left.
         timeout_seconds = 0.0 if is_removed else self._request_timeout_seconds

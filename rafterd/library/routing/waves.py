@@ -50,8 +50,8 @@ class Waves:
 
     __slots__ = (
         "_begin_ticket",
+        "_is_in_flight",
         "_is_timed",
-        "_is_under_way",
         "_now_seconds",
         "_router",
         "_scheduler",
@@ -67,7 +67,7 @@ class Waves:
         self._router = router
         self._scheduler = scheduler
         self._now_seconds = now_seconds
-        self._is_under_way = False
+        self._is_in_flight = False
         self._begin_ticket = 0
         self._wave_end_seconds = 0.0
         self._is_timed = False
@@ -77,7 +77,7 @@ class Waves:
         router = self._router
         if not router.has_work:
             return
-        if self._is_under_way:
+        if self._is_in_flight:
             if router.newest_answered > self._begin_ticket:
                 return  # `end_round` asks for the next round: a timer would wake us for nothing
             missing_seconds = self._wave_end_seconds - self._now_seconds()
@@ -88,14 +88,14 @@ class Waves:
                 return
         self._begin_ticket = router.newest_ticket
         router.form_batches()
-        self._is_under_way = router.newest_awaited > self._begin_ticket
-        if self._is_under_way:
+        self._is_in_flight = router.newest_awaited > self._begin_ticket
+        if self._is_in_flight:
             self._wave_end_seconds = self._now_seconds() + WAIT_SECONDS_MAX
 
     def end_round(self) -> None:
         """Let the next wave begin if this one has an answer. Called when replies have left."""
-        if self._is_under_way and self._router.newest_answered > self._begin_ticket:
-            self._is_under_way = False
+        if self._is_in_flight and self._router.newest_answered > self._begin_ticket:
+            self._is_in_flight = False
             if self._router.has_work:
                 self._scheduler.schedule()
 

@@ -23,12 +23,12 @@ from rafter_transport.handshake import Hello, Lane
 from rafter_transport.limits import Limits
 from rafter_transport.registry import Registry
 from rafter_transport.tls import PeerTls
-from rafterd.library.counters import Counter, GroupWord
+from rafterd.library.counters import Counter, GroupCounter
 from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.environment import Buggify, never
 from rafterd.library.engine.replica import LOG_START, LogPosition
-from rafterd.library.snapshot.courier import SnapshotCourier, log_position, set_aside
 from rafterd.library.snapshot.express_files import ExpressFiles
+from rafterd.library.snapshot.sender import SnapshotSender, log_position, set_aside
 from rafterd.library.snapshot.taker import IMAGE_NAME, SnapshotLimits, SnapshotTaker
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
@@ -166,7 +166,7 @@ class SnapshotService:
         self._on_fatal = on_fatal
         self._executor = ThreadPoolExecutor(THREADS, thread_name_prefix="snapshot")
         self._files = ExpressFiles(store, loop.time)
-        self._courier = courier = SnapshotCourier(
+        self._snapshot_sender = courier = SnapshotSender(
             engine=engine,
             store=store,
             files=self._files,
@@ -213,7 +213,7 @@ class SnapshotService:
     def poll(self) -> None:
         """Request due snapshots and end useless transfers. Called several times a second."""
         self._taker.poll()
-        self._courier.poll()
+        self._snapshot_sender.poll()
         for remove in self._files.outdated():
             self._run(remove).add_done_callback(_log_failure)
 
@@ -236,7 +236,7 @@ class SnapshotService:
         counters[Counter.SNAPSHOT_BYTES_RECEIVED_TOTAL] = express.bytes_received_total
         transfers, replicas = self._express.transfers(), self._engine.replicas
         counters[Counter.SNAPSHOT_TRANSFERS] = len(transfers)
-        percents = dict.fromkeys(self._courier.installing(), 100) | {
+        percents = dict.fromkeys(self._snapshot_sender.installing(), 100) | {
             each.group: max(1, 99 * each.chunks // max(1, each.chunk_count))
             for each in transfers
             if not each.is_sent
@@ -244,13 +244,15 @@ class SnapshotService:
         before = self._receiving
         self._receiving = {group: replicas[group].words for group in percents if group in replicas}
         for group, words in (before | self._receiving).items():
-            words[GroupWord.SNAPSHOT_PERCENT] = percents[group] if group in self._receiving else 0
+            words[GroupCounter.SNAPSHOT_PERCENT] = (
+                percents[group] if group in self._receiving else 0
+            )
 
     async def close(self) -> None:
         """End all transfers, and give up what is being taken or installed."""
         self._taker.close()
         await self._express.close()
-        await self._courier.close()
+        await self._snapshot_sender.close()
         if self._working is not None:
             # The task may wait for the log, which is not written any more.
             await asyncio.wait((self._working,), timeout=CLOSE_SECONDS)

@@ -153,7 +153,7 @@ def test_many_arrays_are_weighed_in_slices_as_at_once_and_handed_over_to_be_free
     results: list[Result] = [b"text", *[array] * 100, "+OK"]
     sliced, whole = Session(0, 1, 0), Session(0, 1, 0)
     whole.record(1, results)
-    assert len(list(sliced.record_in_slices(1, results))) == 100
+    assert len(list(sliced.record_incrementally(1, results))) == 100
     assert (sliced.result_bytes, sliced.results) == (whole.result_bytes, whole.results)
     assert sliced.acknowledge(2) == [array] * 100
     assert sliced.result_bytes == 0

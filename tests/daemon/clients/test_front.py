@@ -14,7 +14,7 @@ from rafter_kv.front_end.key_waiter import KeyWaits
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.front_end.tracked_keys import TrackedKeys
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import SLOT_COUNT, slot_of
 from rafter_transport import Registry
 from rafterd.clients.front import CONNECTING_SECONDS, ClientFront, client_limits
@@ -26,7 +26,7 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.kv_service.rerouter import Rerouter
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.leaders.moves import LeaderMoves
 from rafterd.library.shared import SharedState
 from tests.daemon.clients.test_status_report import MapView
@@ -97,7 +97,7 @@ class Bench:
             shared=self.shared,
             registry=self.registry,
             router=self.router,
-            rerouter=Rerouter(self.router, founding_table(4)),
+            rerouter=Rerouter(self.router, initial_table(4)),
             slices=Slices(lambda _: None, lambda _: None),
             status=status,
             map_requests=map_requests,
@@ -242,9 +242,9 @@ def test_info_has_the_sums_over_the_shards_of_the_node(bench: Bench) -> None:
         shared.set_counter(shard, Counter.MEMORY_BYTES, 4096)
         shared.set_counter(shard, Counter.MEMORY_USED_BYTES, 1000)
     for group in (1, 3):
-        shared.group_words(group)[GroupWord.KEYS_OF_DATABASE] = 5
-        shared.group_words(group)[GroupWord.EXPIRES_OF_DATABASE] = 2
-        shared.set_group(group, GroupWord.STATE, GroupState.SERVING)
+        shared.group_words(group)[GroupCounter.KEYS_OF_DATABASE] = 5
+        shared.group_words(group)[GroupCounter.EXPIRES_OF_DATABASE] = 2
+        shared.set_group(group, GroupCounter.STATE, GroupState.SERVING)
         shared.set_route(group, 1, 4)
     info = bench.front.server_info()
     assert info["Clients"]["connected_clients"] == 3

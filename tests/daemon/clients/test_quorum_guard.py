@@ -1,7 +1,7 @@
 """Administrative commands at a server while a node is down or damaged."""
 
 from rafterd.cluster_map.requests import REQUESTS_MAX
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from tests.sim.idle import kill
 from tests.sim.scripted import ask, scripted
 
@@ -24,7 +24,7 @@ def test_a_damaged_replica_does_not_count_for_a_quorum() -> None:
         cluster.world.run_until(cluster.world.now + 3.0)
         shared = cluster.nodes[2]._shared
         for group in (0, 1):
-            shared.set_group(group, GroupWord.STATE, GroupState.DAMAGED)
+            shared.set_group(group, GroupCounter.STATE, GroupState.DAMAGED)
             assert f"group {group} may have no quorum" in ask(cluster, 1, "RAFTER.REPLACE 3")[0]
-            shared.set_group(group, GroupWord.STATE, GroupState.SERVING)
+            shared.set_group(group, GroupCounter.STATE, GroupState.SERVING)
         assert ask(cluster, 1, "RAFTER.REPLACE 3") == ["OK"]

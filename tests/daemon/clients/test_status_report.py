@@ -23,7 +23,7 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Phase, Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, GroupState, GroupWord, ShardState
+from rafterd.library.counters import Counter, GroupCounter, GroupState, ShardState
 from rafterd.library.placement import SYSTEM_GROUP, replica_id
 from rafterd.library.shared import SharedState
 from tests.daemon.shard_kit import make_config
@@ -76,9 +76,9 @@ def test_a_node_reports_what_is_in_its_shared_words(config: Config, shared: Shar
     shared.set_counter(0, Counter.CLIENTS, 3)
     shared.set_counter(0, Counter.STATE, ShardState.DRAINING)
     shared.set_route(2, 3, 8)
-    shared.set_group(2, GroupWord.STATE, GroupState.DAMAGED)
-    shared.set_group(2, GroupWord.KEYS, 11)
-    shared.set_group(1, GroupWord.STATE, GroupState.STARTING)
+    shared.set_group(2, GroupCounter.STATE, GroupState.DAMAGED)
+    shared.set_group(2, GroupCounter.KEYS, 11)
+    shared.set_group(1, GroupCounter.STATE, GroupState.STARTING)
     version, shards, groups, _ = local_report(shared)
     assert isinstance(version, str)
     assert shards == [[0, ShardState.DRAINING, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]]
@@ -96,8 +96,8 @@ def test_a_full_disk_is_shown_for_nodes_that_report_it(config: Config, shared: S
 
 def test_replicas_show_their_commands_and_progress(config: Config, shared: SharedState) -> None:
     words = shared.group_words(1)
-    words[GroupWord.STATE], words[GroupWord.COMMANDS_TOTAL] = GroupState.SERVING, 7
-    words[GroupWord.SNAPSHOT_PERCENT], words[GroupWord.MIGRATION_PERCENT] = 8, 9
+    words[GroupCounter.STATE], words[GroupCounter.COMMANDS_TOTAL] = GroupState.SERVING, 7
+    words[GroupCounter.SNAPSHOT_PERCENT], words[GroupCounter.MIGRATION_PERCENT] = 8, 9
     reply = reply_of(config, {1: local_report(shared), 2: led_by(1, 4)})
     own, older = reply[b"groups"][0][b"replicas"]
     assert (own[b"commands"], own[b"snapshot_percent"], own[b"migration_percent"]) == (7, 8, 9)
@@ -115,7 +115,7 @@ def test_held_keys_and_waits_are_shown(config: Config, shared: SharedState) -> N
 
 def test_a_damaged_log_of_the_cluster_map_is_shown(config: Config, shared: SharedState) -> None:
     """The system group is not in the list of groups, so its state needs another place."""
-    shared.set_group(SYSTEM_GROUP, GroupWord.STATE, GroupState.DAMAGED)
+    shared.set_group(SYSTEM_GROUP, GroupCounter.STATE, GroupState.DAMAGED)
     reply = reply_of(config, {1: local_report(shared), 2: led_by(1, 4)})
     assert [row.get(b"map_damaged") for row in reply[b"shards"]] == [1, None]
 
@@ -183,8 +183,8 @@ def test_the_reply_has_the_table_all_groups_and_the_cross_group_rate(
     view.sharding = Sharding(1, table=b"4 1:9 3:19 1:16383", created=[[1]])
     places.take_created(view.sharding.created)
     shared.add_groups(3)
-    shared.set_group(3, GroupWord.STATE, GroupState.SERVING)
-    shared.set_group(3, GroupWord.DATA_BYTES, 77)
+    shared.set_group(3, GroupCounter.STATE, GroupState.SERVING)
+    shared.set_group(3, GroupCounter.DATA_BYTES, 77)
     shared.set_counter(0, Counter.KEYED_PER_SECOND, 40)
     shared.set_counter(0, Counter.CROSS_GROUP_PER_SECOND, 10)
     reports = dict.fromkeys((1, 2), local_report(shared))

@@ -14,7 +14,7 @@ from rafterd.cluster_map.load_exchange import (
     SMOOTHING_SECONDS,
     LoadExchange,
 )
-from rafterd.library.counters import GroupWord
+from rafterd.library.counters import GroupCounter
 from rafterd.library.shared import SharedState
 
 MIB = 1 << 20
@@ -54,9 +54,9 @@ class Node:
     def use(self, group: int, data_bytes: int, writes: int, reads: int = 0) -> None:
         """Let a group hold data, and execute some more commands here."""
         words = self.shared.group_words(group)
-        words[GroupWord.DATA_BYTES] = data_bytes
-        words[GroupWord.WRITES_TOTAL] += writes
-        words[GroupWord.COMMANDS_TOTAL] += writes + reads
+        words[GroupCounter.DATA_BYTES] = data_bytes
+        words[GroupCounter.WRITES_TOTAL] += writes
+        words[GroupCounter.COMMANDS_TOTAL] += writes + reads
 
 
 def make_nodes(count: int = 2, groups: int = 3) -> list[Node]:

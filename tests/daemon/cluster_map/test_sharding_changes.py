@@ -3,7 +3,7 @@
 import pytest
 
 from rafter_core.state_machine import Update
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafterd.cluster_map.layout import LabelNode, Stage, StageNode
 from rafterd.cluster_map.machine import ClusterMapMachine, apply_command
 from rafterd.cluster_map.planner import Planner
@@ -30,7 +30,7 @@ from rafterd.cluster_map.sharding import (
 )
 from rafterd.cluster_map.sharding_changes import IN_PROGRESS, NOT_UPGRADED, table_of, unused_groups
 
-SPLIT = founding_table(1).with_moved(1, range(10), 2)
+SPLIT = initial_table(1).with_moved(1, range(10), 2)
 CREATE = CreateGroups(2, [[3, 1, 2]])
 START = StartMigration(1, 2, SPLIT.pack())
 SPREAD = SpreadSlots(2)
@@ -93,7 +93,7 @@ def test_a_replacement_covers_created_groups() -> None:
 def test_the_table_changes_at_the_commit_and_the_record_stays_until_the_end() -> None:
     state = migrating()
     assert after(state, MigrationProgress(1, 99), MigrationProgress(2, is_over=True)) == state
-    assert table_of(state) == founding_table(1)
+    assert table_of(state) == initial_table(1)
     state = after(state, MigrationProgress(1, is_committed=True))
     assert table_of(state) == SPLIT
     assert state.sharding.migration is not None

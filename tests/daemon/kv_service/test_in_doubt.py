@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from rafter_kv.front_end.reply_slot import Replies
-from rafter_kv.machine.steps import FINISH, NO_ROOM, RESOLVE, UNKNOWN
+from rafter_kv.machine.steps import FINISH, NO_SPACE, RESOLVE, UNKNOWN
 from rafter_kv.results import OK, Result
 from rafter_kv.state.transactions import Outcome
-from rafterd.kv_service.in_doubt import UnfinishedTransactions
+from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.lanes import LANES_MAX, RouterLanes
 from rafterd.library.routing.clock import Clock
 from rafterd.library.routing.group_time import GroupTime
@@ -30,7 +30,7 @@ class Service:
     def holding_count(self) -> int:
         return len(self.holds)
 
-    def old_holds(self) -> list[tuple[int, int]]:
+    def expired_locks(self) -> list[tuple[int, int]]:
         return self.holds
 
     def old_outcomes(self, _age_ms: int) -> list[tuple[int, Outcome]]:
@@ -49,7 +49,7 @@ class Shard:
         self.lanes = RouterLanes(router, clock, lambda _: 0, 1 << 20)
         self.service = Service()
         services: Any = {1: self.service}
-        self.unfinished = UnfinishedTransactions(self.lanes, services)
+        self.unfinished = InDoubtTransactions(self.lanes, services)
 
     def begin_lane(self, lane: int) -> None:
         pass
@@ -92,7 +92,7 @@ def test_home_is_asked_again_if_it_has_no_room_to_remember() -> None:
     shard.service.holds = [(7, 3)]
     for _ in range(2):
         shard.unfinished.look()
-        assert shard.answer(NO_ROOM) == [(3, [[RESOLVE, b"7", b"1"]])]
+        assert shard.answer(NO_SPACE) == [(3, [[RESOLVE, b"7", b"1"]])]
         assert not shard.steps
 
 

@@ -10,7 +10,7 @@ from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import HELD, TOGETHER, TOO_LATE
 from rafter_kv.scripting.level1 import script_reach
-from rafterd.kv_service.locked_keys import KEYS_MAX, WAIT_MILLISECONDS_MAX, HeldKeys
+from rafterd.kv_service.locked_keys import KEYS_MAX, WAIT_MILLISECONDS_MAX, LockedKeys
 from rafterd.library.routing.requests import Request
 
 
@@ -19,7 +19,7 @@ class Leader:
 
     def __init__(self) -> None:
         self.machine = KeyValueMachine()
-        self.held = HeldKeys(self.machine)
+        self.held = LockedKeys(self.machine)
         self._index = 0
 
     def request(self, text: str, attempt: int = 1, ticket: int = 0) -> Request:
@@ -83,7 +83,7 @@ def test_a_step_that_has_waited_for_too_long_gets_no_keys() -> None:
 
 def test_a_step_does_not_wait_for_longer_than_its_router() -> None:
     leader = Leader()
-    leader.held = HeldKeys(leader.machine, request_timeout_seconds=0.5)
+    leader.held = LockedKeys(leader.machine, request_timeout_seconds=0.5)
     leader.apply(*leader.admit("HOLD 7 2 0 0,SET a 1"))
     assert not leader.admit("HOLD 8 2 0 0,SET a 2")
     assert not leader.held.end_waits(250)
@@ -122,7 +122,7 @@ def test_a_new_leader_learns_from_its_state_machine_what_is_held(hold: str) -> N
     leader = Leader()
     leader.apply(*leader.admit("HOLD 7 2 0 " + hold))
     assert leader.admit("GET b"), "no other key is held"
-    later = HeldKeys(leader.machine)
+    later = LockedKeys(leader.machine)
     later.begin()
     waiting = leader.request("GET a")
     assert later.concerns(waiting)
@@ -165,7 +165,7 @@ def test_a_hold_waits_for_what_is_about_to_end_even_if_it_may_not_wait() -> None
 def test_a_new_leader_learns_that_all_keys_are_held_whose_names_were_told() -> None:
     leader = Leader()
     leader.apply(*leader.admit("HOLD 7 2 0 1,KEYS *,SET a 1"))
-    later = HeldKeys(leader.machine)
+    later = LockedKeys(leader.machine)
     later.begin()
     assert not later.admit(leader.request("GET b"), 0)
 
@@ -178,7 +178,7 @@ def test_a_new_leader_may_not_know_a_script_by_which_keys_are_held() -> None:
     leader.apply(*leader.admit("HOLD 8 2 0 0,EVALSHA ab 1 b"))
     leader.apply(*leader.admit("HOLD 9 2 0 0,SET c 1"))
     script_reach._known.clear()
-    later = HeldKeys(leader.machine)
+    later = LockedKeys(leader.machine)
     later.begin()
     waiting = [leader.request("GET a"), leader.request("GET d")]
     waiting[1].origin = (1, 0)  # another router: it need not wait for the first

@@ -3,7 +3,7 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.slot_table import MOVED, founding_table
+from rafter_kv.slot_table import MOVED, initial_table
 from rafterd.kv_service.rerouter import Rerouter
 from rafterd.library.routing.requests import Reply, ReplyStatus
 from tests.daemon.migration.kit import LOWER, UPPER, Shard, on_shard
@@ -54,9 +54,9 @@ def test_a_pipeline_caught_by_a_split_or_a_merge_gets_its_usual_replies(
 
 
 def test_nothing_reaches_the_new_owner_before_the_old_one_has_answered_all() -> None:
-    bench, table = leading(), founding_table(1).with_moved(1, UPPER, 2)
+    bench, table = leading(), initial_table(1).with_moved(1, UPPER, 2)
     bench.shared.set_route(2, 3, 1)
-    rerouter = Rerouter(bench.router, founding_table(1))
+    rerouter = Rerouter(bench.router, initial_table(1))
 
     def advance() -> list[Sent]:
         rerouter.advance()
@@ -83,9 +83,9 @@ def test_nothing_reaches_the_new_owner_before_the_old_one_has_answered_all() -> 
 
 
 def test_the_refused_commands_of_a_connection_go_to_one_group_at_a_time() -> None:
-    bench, table = leading(), founding_table(1).with_moved(1, UPPER, 2)
+    bench, table = leading(), initial_table(1).with_moved(1, UPPER, 2)
     bench.shared.set_route(2, 3, 1)
-    rerouter = Rerouter(bench.router, founding_table(1))
+    rerouter = Rerouter(bench.router, initial_table(1))
     bench.send("SET b 1", "SET a 1")
     ticket = only(bench.taken()).request.ticket
     bench.router.receive_reply(

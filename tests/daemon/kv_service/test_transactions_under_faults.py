@@ -8,7 +8,7 @@ import pytest
 
 from rafter_kv.machine.steps import TOO_LATE
 from rafter_kv.results import CHANGED
-from rafterd.kv_service import locked_keys as held_keys
+from rafterd.kv_service import locked_keys
 from rafterd.library.routing.router import READ_LOST
 from tests.daemon.transaction_simulation import STEP_WAITS_MILLISECONDS, run
 from tests.scale import scaled
@@ -19,7 +19,7 @@ SEEDS = scaled(2, 8)
 @pytest.fixture
 def _short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let steps wait for half as long as routers do."""
-    monkeypatch.setattr(held_keys, "WAIT_MILLISECONDS_MAX", STEP_WAITS_MILLISECONDS)
+    monkeypatch.setattr(locked_keys, "WAIT_MILLISECONDS_MAX", STEP_WAITS_MILLISECONDS)
 
 
 @pytest.mark.parametrize("seed", range(3))

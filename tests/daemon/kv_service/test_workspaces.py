@@ -57,7 +57,7 @@ def test_only_commands_on_locked_keys_wait_for_the_commit() -> None:
     assert bench.settle() == {"free": 1}
     bench.prepare(DECIDE)
     assert bench.settle() == {"step": OK, "locked": 7}
-    assert bench.service.held_keys.is_idle
+    assert bench.service.locked_keys.is_idle
     bench.check_follower()
 
 
@@ -186,7 +186,7 @@ def test_a_dropped_prepare_frees_the_keys(step: str) -> None:
     bench.node.transfer_leadership(3)
     bench.prepare(step)
     assert bench.settle() == {"step": ReplyStatus.NOT_LEADER}
-    assert bench.service.held_keys.is_idle
+    assert bench.service.locked_keys.is_idle
 
 
 @pytest.mark.parametrize("commits", [False, True])

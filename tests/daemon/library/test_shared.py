@@ -2,7 +2,7 @@ import os
 
 import pytest
 
-from rafterd.library.counters import Counter, GroupState, GroupWord, PeerWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState, PeerCounter
 from rafterd.library.placement import shard_of_group
 from rafterd.library.shared import SharedState
 
@@ -14,7 +14,7 @@ def test_words_start_at_zero_and_do_not_overlap() -> None:
             assert shared.get(shard, counter) == 0
             shared.set_counter(shard, counter, 1000 * (shard + 1) + counter)
     for group in range(6):
-        for word in GroupWord:
+        for word in GroupCounter:
             assert shared.get_group(group, word) == 0
             shared.set_group(group, word, 100_000 * (group + 1) + word)
     assert all(
@@ -25,7 +25,7 @@ def test_words_start_at_zero_and_do_not_overlap() -> None:
     assert all(
         shared.get_group(group, word) == 100_000 * (group + 1) + word
         for group in range(6)
-        for word in GroupWord
+        for word in GroupCounter
     )
 
 
@@ -83,9 +83,9 @@ def test_total_is_the_sum_over_shards() -> None:
 def test_views_are_the_words_themselves() -> None:
     shared = SharedState(2, 2)
     shared.counter_words(1)[Counter.COMMANDS_TOTAL] += 5
-    shared.group_words(2)[GroupWord.COMMIT] = 8
+    shared.group_words(2)[GroupCounter.COMMIT] = 8
     assert shared.get(1, Counter.COMMANDS_TOTAL) == 5
-    assert shared.get_group(2, GroupWord.COMMIT) == 8
+    assert shared.get_group(2, GroupCounter.COMMIT) == 8
 
 
 def test_clearing_a_dead_shard_leaves_the_others_alone() -> None:
@@ -94,7 +94,7 @@ def test_clearing_a_dead_shard_leaves_the_others_alone() -> None:
         shared.set_counter(shard, Counter.CLIENTS, 3)
     for group in range(1, 5):
         shared.set_route(group, 1, 2)
-        shared.set_group(group, GroupWord.STATE, GroupState.SERVING)
+        shared.set_group(group, GroupCounter.STATE, GroupState.SERVING)
     shared.clear_shard(1)
     assert [shared.get(shard, Counter.CLIENTS) for shard in range(2)] == [3, 0]
     for group in range(1, 5):
@@ -112,7 +112,7 @@ def test_the_newer_of_two_routes_counts_and_any_leader_more_than_none() -> None:
     shared.set_route(1, 0, 8)
     shared.set_heard_route(1, 3, 8)
     assert shared.newest_route(1) == (3, 8)
-    assert shared.of_groups(GroupWord.ROUTE) == [0, 8]
+    assert shared.of_groups(GroupCounter.ROUTE) == [0, 8]
 
 
 def test_what_other_nodes_tell_goes_with_shard_0_which_heard_it() -> None:
@@ -132,15 +132,17 @@ def test_each_shard_has_words_of_its_own_for_each_node_that_was_foreseen() -> No
             words = shared.peer_words(shard, node)
             assert words is not None
             assert not any(words), "no other's words"
-            words[PeerWord.LINKS_UP] = words[PeerWord.ROUND_TRIP_MICROSECONDS] = 10 * shard + node
+            words[PeerCounter.LINKS_UP] = words[PeerCounter.ROUND_TRIP_MICROSECONDS] = (
+                10 * shard + node
+            )
     shared.clear_shard(0)
     for node in (1, 2, 7):
         cleared, kept = shared.peer_words(0, node), shared.peer_words(1, node)
         assert cleared is not None
         assert kept is not None
         assert not any(cleared)
-        assert kept[PeerWord.LINKS_UP] == 10 + node
-    assert shared.get_group(3, GroupWord.ROUTE) == 0
+        assert kept[PeerCounter.LINKS_UP] == 10 + node
+    assert shared.get_group(3, GroupCounter.ROUTE) == 0
     assert shared.peer_words(0, 3) is None
 
 
@@ -153,7 +155,7 @@ def test_a_shard_outside_the_map_is_refused(shard: int) -> None:
 @pytest.mark.parametrize("group", [-1, 1025])
 def test_a_group_outside_the_map_is_refused(group: int) -> None:
     with pytest.raises(IndexError):
-        SharedState(2, 3).get_group(group, GroupWord.ROUTE)
+        SharedState(2, 3).get_group(group, GroupCounter.ROUTE)
 
 
 @pytest.mark.parametrize(("shards", "groups"), [(0, 1), (1, 0)])
@@ -171,11 +173,11 @@ def test_a_closed_map_is_gone() -> None:
 
 def test_only_groups_that_exist_are_listed_and_their_number_never_shrinks() -> None:
     shared = SharedState(1, 1)
-    shared.set_group(3, GroupWord.KEYS, 7)
-    assert shared.of_groups(GroupWord.KEYS) == [0, 0]
+    shared.set_group(3, GroupCounter.KEYS, 7)
+    assert shared.of_groups(GroupCounter.KEYS) == [0, 0]
     shared.add_groups(3)
     shared.add_groups(2)
-    assert shared.of_groups(GroupWord.KEYS) == [0, 0, 0, 7]
+    assert shared.of_groups(GroupCounter.KEYS) == [0, 0, 0, 7]
     shared.add_groups(shared.capacity)
     shared.clear_shard(0)
     assert shared.groups == 1024

@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from rafterd.library.counters import GroupWord
+from rafterd.library.counters import GroupCounter
 from tests.daemon.migration.kit import LOWER, UPPER, Shard, on_shard
 
 
@@ -60,8 +60,8 @@ def test_the_source_publishes_its_progress_until_the_migration_ends(tmp_path: Pa
     async def test(shard: Shard) -> None:
         migration, words = shard.plan(UPPER, 1), shard.shared.group_words(2)
         await shard.until(migration, lambda: shard.reports and shard.reports[-1].percent)
-        assert words[GroupWord.MIGRATION_PERCENT] == shard.reports[-1].percent
+        assert words[GroupCounter.MIGRATION_PERCENT] == shard.reports[-1].percent
         await shard.finish(migration)
-        assert words[GroupWord.MIGRATION_PERCENT] == 0
+        assert words[GroupCounter.MIGRATION_PERCENT] == 0
 
     on_shard(tmp_path, test)

@@ -3,7 +3,7 @@
 import pytest
 
 from rafter_kv.front_end.client_tracking import ClientTracking
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from tests.daemon.pubsub.kit import NODES, Listener, Shard, World
 
 FORGET_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
@@ -67,10 +67,10 @@ def test_nothing_is_remembered_for_long_while_a_group_is_not_served(state: Group
     world = World(NODES)
     client = cache(world.shards[1, 0], b"a")
     for group in range(1, world.shared[1].groups + 1):
-        world.shared[1].set_group(group, GroupWord.STATE, GroupState.SERVING)
+        world.shared[1].set_group(group, GroupCounter.STATE, GroupState.SERVING)
     world.shards[1, 0].hub.housekeep()
     assert client.pushed == []
-    world.shared[1].set_group(1, GroupWord.STATE, state)
+    world.shared[1].set_group(1, GroupCounter.STATE, state)
     for _ in range(2):
         world.shards[1, 0].hub.housekeep()
     assert client.pushed == [FORGET_ALL] * 2

@@ -8,14 +8,14 @@ from functools import cache
 from rafter_core.entries import Entry, EntryKind
 from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.salvage import EditedLog, Salvaged, absent
 from rafterd.recovery.holdings import Holding, read_holding
 from tests.kv.cli.logged_cluster import LoggedCluster
 
 KEYS = [b"key%d" % number for number in range(24)]
-FOUNDING = founding_table(1)
+FOUNDING = initial_table(1)
 MOVES = ((range(8192, 16384), 2), (range(12288, 16384), 3), (range(8192, 12288), 1))
 
 Logs = dict[int, tuple[bytes, ...]]

@@ -5,10 +5,10 @@ import pytest
 from rafter_core.entries import Entry, EntryKind
 from rafter_core.sessions.batch import (
     Batch,
-    pack_behind_pieces,
+    pack_after_chunks,
+    pack_chunk,
     pack_commands,
     pack_payload,
-    pack_piece,
     unpack_payload,
     with_expiry,
 )
@@ -58,10 +58,10 @@ def test_a_skipped_commit_unlocks_its_keys() -> None:
 def test_a_large_batch_is_skipped_at_the_entry_after_its_chunks() -> None:
     batch = Batch(1, 7, 1, 1, [(b"FATAL", b"k")])
     blob = pack_commands(batch.commands)
-    chunks = pack_piece(1, 0, blob[:4]), pack_piece(1, 4, blob[4:])
+    chunks = pack_chunk(1, 0, blob[:4]), pack_chunk(1, 4, blob[4:])
     with pytest.raises(CannotSkip, match="after its last chunk"):
         skip_last(*chunks)
-    skipped, dropped = skip_last(*chunks, pack_behind_pieces(1, batch))
+    skipped, dropped = skip_last(*chunks, pack_after_chunks(1, batch))
     assert dropped[0].startswith("FATAL k")
     assert replay(*chunks, skipped, payload(2, b"SET b 1")).key_count == 1
 

@@ -16,7 +16,7 @@ from rafterd.cluster_map.layout import LayoutRecord, Placement
 from rafterd.cluster_map.messages import Publication
 from rafterd.cluster_map.records import NodeRecord
 from rafterd.config.schema import Config
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.placement import replica_id
 from tests.daemon.engine_bench import run, until
 from tests.daemon.shard_kit import INCARNATION, RunningServices, make_config, write_log
@@ -63,7 +63,7 @@ async def settle(running: RunningServices, is_done: object) -> None:
 
 
 def state_of(running: RunningServices) -> int:
-    return running.shared.get_group(1, GroupWord.STATE)
+    return running.shared.get_group(1, GroupCounter.STATE)
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ def test_a_replica_goes_with_its_data_and_never_comes_back(config: Config) -> No
             await settle(running, lambda: 1 not in store.groups())
             await settle(running, lambda: running.services._keeper._task is None)
             assert state_of(running) == GroupState.ABSENT
-            assert running.shared.get_group(1, GroupWord.KEYS) == 0
+            assert running.shared.get_group(1, GroupCounter.KEYS) == 0
         # The map that the next start finds is older.
         async with shard_1(config, version=4) as again:
             await settle(again, lambda: again.services._keeper._task is None)

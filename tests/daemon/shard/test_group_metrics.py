@@ -6,7 +6,7 @@ from pathlib import Path
 
 from rafter_core.sessions.batch import Batch
 from rafter_storage.errors import CorruptionError, Damage
-from rafterd.library.counters import Counter, GroupWord
+from rafterd.library.counters import Counter, GroupCounter
 from rafterd.library.routing.requests import Request
 from tests.daemon.engine_bench import run, until
 from tests.daemon.shard_kit import RunningServices, make_config
@@ -24,7 +24,10 @@ def test_keys_and_sessions_are_counted_until_the_group_is_out_of_service(tmp_pat
             services.publish()
             assert counters[Counter.SESSIONS] == 2
             assert counters[Counter.PROPOSALS_PENDING] == 0
-            assert [running.shared.get_group(group, GroupWord.KEYS) for group in (1, 2)] == [1, 1]
+            assert [running.shared.get_group(group, GroupCounter.KEYS) for group in (1, 2)] == [
+                1,
+                1,
+            ]
             damage = CorruptionError(Damage(tmp_path, 0, "bad checksum"), 1)
             services.engine.condemn(services.engine.replicas[1], damage)
             services.publish()

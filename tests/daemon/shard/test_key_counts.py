@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from rafterd.library.counters import GroupWord
+from rafterd.library.counters import GroupCounter
 from rafterd.library.shared import SharedState
 from rafterd.shard.key_counts import COUNTS_MAX, PERIOD_SECONDS, KeyCounts
 
@@ -43,9 +43,9 @@ def test_a_changed_group_is_counted_at_most_once_in_each_period() -> None:
     assert counts.outdated == {1}
     look(counts, [group], 100.0)
     assert counts.outdated == set()
-    assert shared.get_group(1, GroupWord.KEYS) == group.keys + 1 == 201
-    assert shared.get_group(1, GroupWord.EXPIRES) == 100
-    of_database = [shared.group_words(1)[GroupWord.KEYS_OF_DATABASE + n] for n in range(5)]
+    assert shared.get_group(1, GroupCounter.KEYS) == group.keys + 1 == 201
+    assert shared.get_group(1, GroupCounter.EXPIRES) == 100
+    of_database = [shared.group_words(1)[GroupCounter.KEYS_OF_DATABASE + n] for n in range(5)]
     assert of_database == [200, 0, 0, 1, 0]
     look(counts, [group], 200.0)
     assert group.counts == 11

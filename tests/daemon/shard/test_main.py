@@ -20,7 +20,7 @@ from rafter_core import Membership
 from rafter_kv.slots import group_by_slot, slot_of
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.boot import ShardBoot
-from rafterd.library.counters import Counter, GroupState, GroupWord, ShardState
+from rafterd.library.counters import Counter, GroupCounter, GroupState, ShardState
 from rafterd.library.shared import COUNTER_WORDS, SharedState
 from rafterd.shard import main as shard_module
 from rafterd.shard.control import send_control
@@ -148,7 +148,7 @@ def test_a_shard_says_that_it_serves_once_its_listeners_accept(start: StartShard
     assert client.ask(b"GET", b"k") == b"v"
     assert shard.get(Counter.PID) == shard.pid
     assert shard.get(Counter.STATE) == ShardState.SERVING
-    assert shard.shared.get_group(1, GroupWord.STATE) == GroupState.SERVING
+    assert shard.shared.get_group(1, GroupCounter.STATE) == GroupState.SERVING
 
 
 def test_the_heartbeat_goes_on_and_the_process_is_measured(start: StartShard) -> None:
@@ -174,7 +174,7 @@ def test_what_was_acknowledged_is_there_when_a_killed_shard_serves_again(
     commits = {group: committed(shard, group) for group in (1, 2)}
     again = start(config=shard.config)
     again.wait_serving()
-    applied = {group: again.shared.get_group(group, GroupWord.APPLIED) for group in (1, 2)}
+    applied = {group: again.shared.get_group(group, GroupCounter.APPLIED) for group in (1, 2)}
     assert all(applied[group] >= commits[group] > 10 for group in (1, 2))
     client = again.client()
     for number in range(100):
@@ -200,7 +200,7 @@ def test_a_shard_with_a_damaged_group_serves_its_others(
     capfd.readouterr()
     again = start(config=shard.config)
     again.wait_serving()
-    states = [again.shared.get_group(group, GroupWord.STATE) for group in (1, 2)]
+    states = [again.shared.get_group(group, GroupCounter.STATE) for group in (1, 2)]
     assert states == [GroupState.SERVING, GroupState.DAMAGED]
     client = again.client()
     assert client.ask(b"GET", keys[1]) == b"payload-of-group-1"

@@ -1,7 +1,7 @@
 """Tests of rafterd.shard.peer_status."""
 
 from rafter_transport import Channel
-from rafterd.library.counters import PeerWord
+from rafterd.library.counters import PeerCounter
 from rafterd.library.shared import SharedState
 from rafterd.shard.peer_status import publish_peers
 from tests.transport.support import Peer, addresses, make_hello, run
@@ -20,8 +20,8 @@ def test_the_words_of_a_node_are_what_the_exchanger_tells_of_it() -> None:
             publish_peers(SharedState(1, 1), 0, first.exchanger)
         words = shared.peer_words(0, 2)
         assert words is not None
-        assert words[PeerWord.FRAMES_SENT_TOTAL] == words[PeerWord.LINKS_UP] == 1
-        assert words[PeerWord.BYTES_SENT_TOTAL] > 500
-        assert words[PeerWord.ROUND_TRIP_MICROSECONDS] > 0
+        assert words[PeerCounter.FRAMES_SENT_TOTAL] == words[PeerCounter.LINKS_UP] == 1
+        assert words[PeerCounter.BYTES_SENT_TOTAL] > 500
+        assert words[PeerCounter.ROUND_TRIP_MICROSECONDS] > 0
 
     run("uvloop", main())

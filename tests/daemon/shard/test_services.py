@@ -8,7 +8,7 @@ import pytest
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_transport import Channel
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.routing.requests import Request
 from rafterd.library.shared import SharedState
 from tests.daemon.engine_bench import run, until
@@ -39,9 +39,9 @@ def test_a_damaged_group_is_not_served_and_the_others_are(
             await running.lead()
             assert running.services.is_replayed()
             running.services.publish()
-            states = [running.shared.get_group(group, GroupWord.STATE) for group in (1, 2, 3)]
+            states = [running.shared.get_group(group, GroupCounter.STATE) for group in (1, 2, 3)]
             assert states == [GroupState.SERVING, GroupState.DAMAGED, GroupState.SERVING]
-            assert running.shared.get_group(1, GroupWord.KEYS) == 1
+            assert running.shared.get_group(1, GroupCounter.KEYS) == 1
             (text,) = [
                 text for text in caplog.messages if "out of service" in text and "its log" in text
             ]
@@ -63,7 +63,7 @@ def test_a_group_whose_log_is_cut_and_that_has_no_snapshot_is_not_served(
             await running.lead()
             assert running.services.is_replayed()
             running.services.publish()
-            states = [running.shared.get_group(group, GroupWord.STATE) for group in (1, 2)]
+            states = [running.shared.get_group(group, GroupCounter.STATE) for group in (1, 2)]
             assert states == [GroupState.DAMAGED, GroupState.SERVING]
             assert 'group out of service group=1 error="its log begins at index 2' in caplog.text
 
@@ -121,7 +121,7 @@ def test_a_shard_that_starts_again_over_an_emptied_log_serves_none_of_its_groups
         async with RunningServices(config) as running:
             assert not running.services.engine.replicas
             running.services.publish()
-            states = [running.shared.get_group(group, GroupWord.STATE) for group in (1, 2)]
+            states = [running.shared.get_group(group, GroupCounter.STATE) for group in (1, 2)]
             assert states == [GroupState.DAMAGED, GroupState.DAMAGED]
         assert any("has no segment left" in text for text in caplog.messages)
 

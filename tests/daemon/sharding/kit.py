@@ -8,7 +8,7 @@ from typing import Any
 from rafter_kv.connection.sampled_commands import sample_command
 from rafter_kv.front_end.key_sampler import KeySampler
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.config.schema import Config, NodeSection, ShardingSection
 from rafterd.library.engine.environment import Environment
@@ -73,7 +73,7 @@ class World:
     def __init__(self) -> None:
         self.seconds = 0.0
         self.sent = 0
-        self.table = founding_table(1)
+        self.table = initial_table(1)
         self.nodes = {number: Node(number, self) for number in (1, 2)}
 
     def run(self, seconds: int, *command: bytes, leader: int = 1) -> list[Move]:

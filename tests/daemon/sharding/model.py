@@ -9,7 +9,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import SLOT_COUNT
 from rafterd.config.schema import ShardingSection
 from rafterd.sharding.moves import Move, slot_counts
@@ -59,7 +59,7 @@ class Model:
         """What other programs leave of each machine."""
         self.places = [(node, shard) for node in self.shards for shard in range(cores)]
         self.zones = dict.fromkeys(self.shards, "")
-        self.table = founding_table(1)
+        self.table = initial_table(1)
         self.members = {1: tuple(self.shards)[:3]}
         self.data_bytes = 1 << 20
         self.maxmemory = 1 << 40

@@ -1,6 +1,6 @@
 """What a shard measures."""
 
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import slot_of
 from rafterd.library.counters import Counter
 from rafterd.sharding.reports import History
@@ -28,7 +28,7 @@ def test_a_report_has_rates_sizes_and_room() -> None:
 def test_the_rate_of_cross_group_commands_is_published_without_questions() -> None:
     world = World()
     node = world.nodes[2]
-    node.front.table = founding_table(2)
+    node.front.table = initial_table(2)
     node.serve()
     node.serve(b"MGET", b"a", b"b")
     for expected in ([200, 100], [0, 0]):

@@ -2,12 +2,12 @@
 
 import pytest
 
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafterd.sharding.moves import Move, even_moves, is_even
 from rafterd.sharding.room import NoRoomError, Room, fitted_plan
 
 MIB = 1 << 20
-ONE, SIZES = founding_table(1), {1: 1024 * MIB}
+ONE, SIZES = initial_table(1), {1: 1024 * MIB}
 
 
 def halved(room: Room, large: dict[int, int] | None = None) -> list[Move]:

@@ -1,6 +1,6 @@
 """The load of groups over time."""
 
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafterd.config.schema import ShardingSection
 from rafterd.sharding.reports import Figures, Report, Use
 from rafterd.sharding.trends import SPLIT_ROUNDS, Trend, follow
@@ -10,7 +10,7 @@ def followed(uses: list[Use], cpus: list[float]) -> dict[int, Trend]:
     trends: dict[int, Trend] = {}
     for cpu in cpus:
         figures = Figures({(1, 0): Report(cpu, 1, uses, [(1, 0, True), (2, 0, True)])}, {1: 1})
-        follow(trends, founding_table(2), figures, ShardingSection(), 5)
+        follow(trends, initial_table(2), figures, ShardingSection(), 5)
     return trends
 
 

@@ -12,7 +12,7 @@ from rafter_storage.identity import Identity
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
 from rafterd.library.api.config import NodeConfig
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.shared import SharedState
 from rafterd.main import main
 from rafterd.supervisor import founding
@@ -91,7 +91,7 @@ def test_peers_are_asked_only_before_the_first_election(
     monkeypatch.setattr(founding, "_fork_probe", fork)
     monkeypatch.setattr(founding, "PROBE_SECONDS", 0)
     config, shared = make_config(tmp_path, nodes=3, groups=0), SharedState(1, 1)
-    shared.set_group(0, GroupWord.STATE, state)
-    shared.set_group(0, GroupWord.TERM, term)
+    shared.set_group(0, GroupCounter.STATE, state)
+    shared.set_group(0, GroupCounter.TERM, term)
     FoundingWatch(config, shared, NodeTls(config)).poll()
     assert fork.called is is_asked

@@ -2,7 +2,7 @@ from http import HTTPStatus
 
 import pytest
 
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.health import (
     HealthCheck,
@@ -23,7 +23,7 @@ def health_of(shard: int, **changes: bool) -> ShardHealth:
 def shared() -> SharedState:
     shared = SharedState(2, 3)
     for group in (1, 3):
-        shared.set_group(group, GroupWord.STATE, GroupState.SERVING)
+        shared.set_group(group, GroupCounter.STATE, GroupState.SERVING)
         shared.set_route(group, 2, 5)
     return shared
 
@@ -60,7 +60,7 @@ def test_a_group_without_a_known_leader_is_not_ready(shared: SharedState) -> Non
 def test_a_group_that_does_not_serve_is_not_ready(
     shared: SharedState, state: GroupState, problem: str
 ) -> None:
-    shared.set_group(1, GroupWord.STATE, state)
+    shared.set_group(1, GroupCounter.STATE, state)
     assert problems(ready(shared)) == {"group_1": problem}
 
 

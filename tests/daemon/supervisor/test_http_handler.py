@@ -6,7 +6,7 @@ from http import HTTPStatus
 import pytest
 
 from rafterd.config.loading import load_config
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.http_handler import make_http_handler
@@ -29,7 +29,7 @@ Handle = Callable[..., HttpResponse]
 def handle() -> Handle:
     config = load_config(overrides={"node.shards": "1", "cluster.groups": "1"}).config
     shared = SharedState(1, 1)
-    shared.set_group(1, GroupWord.STATE, GroupState.SERVING)
+    shared.set_group(1, GroupCounter.STATE, GroupState.SERVING)
     shared.set_route(1, 1, 1)
     handler = make_http_handler(config, shared, FakeSupervisor())
 

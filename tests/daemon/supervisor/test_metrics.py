@@ -9,7 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families as parse_tex
 from rafter_kv.compilation import is_compiled
 from rafterd import __version__
 from rafterd.config.loading import load_config
-from rafterd.library.counters import Counter, GroupState, GroupWord, PeerWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState, PeerCounter
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.metric_tables import (
@@ -31,15 +31,15 @@ def shared() -> SharedState:
         for node in (1, 2):
             words = shared.peer_words(shard, node)
             assert words is not None
-            for place in PeerWord:
+            for place in PeerCounter:
                 words[place] = 1000 * shard + 100 * node + place
     for shard in range(2):
         for counter in Counter:
             shared.set_counter(shard, counter, 1_000_000 * (shard + 1) + counter)
     for group in range(4):
-        for word in GroupWord:
+        for word in GroupCounter:
             shared.set_group(group, word, 100 * group + word)
-        shared.set_group(group, GroupWord.STATE, GroupState.SERVING)
+        shared.set_group(group, GroupCounter.STATE, GroupState.SERVING)
         shared.set_route(group, max(group - 1, 0), 7)
     return shared
 
@@ -97,9 +97,9 @@ def test_groups_carry_their_words_and_who_leads(exposition: Exposition) -> None:
     found = samples(exposition)
     assert [found["rafter_raft_has_leader", str(g)] for g in range(4)] == [0, 0, 1, 1]
     assert [found["rafter_raft_is_leader", str(g)] for g in range(4)] == [0, 0, 1, 0]
-    assert found["rafter_raft_term", "0"] == GroupWord.TERM, "the system group's too"
-    assert found["rafter_raft_commit_index", "3"] == 300 + GroupWord.COMMIT
-    assert found["rafter_keys", "2"] == 200 + GroupWord.KEYS
+    assert found["rafter_raft_term", "0"] == GroupCounter.TERM, "the system group's too"
+    assert found["rafter_raft_commit_index", "3"] == 300 + GroupCounter.COMMIT
+    assert found["rafter_keys", "2"] == 200 + GroupCounter.KEYS
     assert found["rafter_raft_state", "1"] == GroupState.SERVING
 
 

@@ -1,7 +1,7 @@
 from rafter_kv.compilation import describe
 from rafterd.config.loading import load_config
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.example_commands import example_commands
 from rafterd.supervisor.status import banner, status_line
@@ -15,12 +15,12 @@ def load(**settings: str) -> Config:
 def test_the_status_line_counts_shards_groups_and_leaders() -> None:
     config, shared = load(), SharedState(2, 8)
     for group in range(1, 9):
-        shared.set_group(group, GroupWord.STATE, GroupState.STARTING)
+        shared.set_group(group, GroupCounter.STATE, GroupState.STARTING)
     for group in range(1, 6):
-        shared.set_group(group, GroupWord.STATE, GroupState.SERVING)
+        shared.set_group(group, GroupCounter.STATE, GroupState.SERVING)
         shared.set_route(group, 1 if group < 4 else 2, 1)
-    shared.set_group(2, GroupWord.COMMIT, 10)
-    shared.set_group(2, GroupWord.APPLIED, 7)
+    shared.set_group(2, GroupCounter.COMMIT, 10)
+    shared.set_group(2, GroupCounter.APPLIED, 7)
     line = status_line(config, shared, 1)
     assert line == "shards 1/2, groups 5/8, leaders 3, applied lag 3"
     shared.counter_words(1)[Counter.WAL_IS_DISK_FULL] = 1

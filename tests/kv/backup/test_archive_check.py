@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.backup.archive_check import ArchiveCheck, open_moment
+from rafter_kv.backup.archive_check import ArchiveCheck, open_restore_point
 from rafter_kv.backup.blocks import BackupError
 from tests.kv.backup.test_archiver import HOUR_MS, archiving, names_of_marks, restored
 from tests.kv.cli.logged_cluster import LoggedCluster, opened
@@ -60,7 +60,7 @@ def test_what_a_piece_leads_to_is_lost_up_to_the_next_copies(
         damage(directory / second)
         assert lost(directory) == [(1, False), (2, True), (3, False)]
         with pytest.raises(BackupError, match=rf"{second}: bytes .* does not match its checksum"):
-            open_moment(opened(directory), second_ms)
+            open_restore_point(opened(directory), second_ms)
 
 
 def test_older_copies_serve_when_the_newest_are_damaged(
@@ -73,13 +73,13 @@ def test_older_copies_serve_when_the_newest_are_damaged(
     damage(directory / folder.copies[next(iter(folder.copies))][1])
     assert lost(directory) == [(6, True)]
     with pytest.raises(BackupError, match=r"-2\.copy: bytes"):
-        open_moment(opened(directory), None)
+        open_restore_point(opened(directory), None)
 
 
 def test_moments_that_there_are_not_are_told(
     directory: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     with pytest.raises(BackupError, match=r"the archive begins at 2023-11-14 22:13:20.002 UTC"):
-        open_moment(opened(directory), 5)
+        open_restore_point(opened(directory), 5)
     with pytest.raises(BackupError, match="the archive is missing"):
-        open_moment(opened(tmp_path_factory.mktemp("empty")), None)
+        open_restore_point(opened(tmp_path_factory.mktemp("empty")), None)

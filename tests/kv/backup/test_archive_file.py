@@ -11,16 +11,16 @@ from rafter_kv.backup.archive_file import (
     FORMAT,
     ArchiveReader,
     ArchiveWriter,
+    ChunkHeader,
     CopyHeader,
     GroupEnd,
-    PieceHeader,
     Position,
     read_entries,
 )
 from rafter_kv.backup.blocks import BackupError, unpacked
 
 COPY = CopyHeader(1_700_000_000_123, "history", ["aa", "bb"], 3, Position(7, 2), "0.1.0")
-PIECE = PieceHeader(1_700_000_000_456, "history", ["aa", "bb"], b"mark", 2, "0.1.0")
+PIECE = ChunkHeader(1_700_000_000_456, "history", ["aa", "bb"], b"mark", 2, "0.1.0")
 ENDS = {1: GroupEnd(Position(9, 2), 0), 2: GroupEnd(Position(5, 3), 70_000, has_more=True)}
 ENTRIES = msgpack.packb(2) + msgpack.packb(b"one") + msgpack.packb(3) + msgpack.packb(b"")
 
@@ -47,7 +47,7 @@ COPY_FORMAT_1 = (
 )
 
 
-def written(header: CopyHeader | PieceHeader) -> bytes:
+def written(header: CopyHeader | ChunkHeader) -> bytes:
     file = io.BytesIO()
     writer = ArchiveWriter(file, header)
     writer.begin(1, Position(7, 2))
@@ -60,7 +60,7 @@ def written(header: CopyHeader | PieceHeader) -> bytes:
 
 @pytest.mark.parametrize("data", [written(PIECE), bytes.fromhex(PIECE_FORMAT_1)])
 def test_a_piece_is_read_as_it_was_written(data: bytes) -> None:
-    reader = ArchiveReader(io.BytesIO(data), PieceHeader)
+    reader = ArchiveReader(io.BytesIO(data), ChunkHeader)
     assert reader.header == PIECE
     found = {
         section.group: [*read_entries(section.since, unpacked(section.parts))]
@@ -74,9 +74,9 @@ def test_the_kinds_of_files_are_not_taken_for_each_other() -> None:
     for data in (written(COPY), bytes.fromhex(COPY_FORMAT_1)):
         assert ArchiveReader(io.BytesIO(data), CopyHeader).header == COPY
     with pytest.raises(BackupError, match="malformed"):
-        ArchiveReader(io.BytesIO(written(COPY)), PieceHeader)
+        ArchiveReader(io.BytesIO(written(COPY)), ChunkHeader)
     with pytest.raises(BackupError, match="not a rafter archive"):
-        ArchiveReader(io.BytesIO(b"rafter backup\n..."), PieceHeader)
+        ArchiveReader(io.BytesIO(b"rafter backup\n..."), ChunkHeader)
 
 
 def test_a_later_format_is_refused_with_the_version_that_reads_it() -> None:

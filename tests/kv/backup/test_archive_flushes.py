@@ -2,10 +2,10 @@
 
 from rafter_core.sessions.batch import (
     Batch,
-    pack_behind_pieces,
+    pack_after_chunks,
+    pack_chunk,
     pack_commands,
     pack_payload,
-    pack_piece,
 )
 from rafter_kv.backup.archive_flushes import find_flushes
 from rafter_kv.machine.effects import pack_effects
@@ -20,14 +20,14 @@ def test_flushes_are_found_in_batches_scripts_and_chunks_but_not_in_values() -> 
     blob = pack_commands(large)
     log = [
         b"",
-        pack_piece(1, 70, b"the log begins within a large batch"),
+        pack_chunk(1, 70, b"the log begins within a large batch"),
         entry(2, b"SET", b"FLUSHALL", b"FLUSHDB"),
         entry(3, b"FLUSHALL"),
         entry(4, b"FLUSHALL"),
         entry(5, *pack_effects(5, None, None, [pack_commands([[b"FLUSHDB"]])])),
-        pack_piece(6, 0, blob[:-4]),
-        pack_piece(6, len(blob) - 4, blob[-4:]),
-        pack_behind_pieces(7, Batch(1, 1, 1, 1, [*large])),
+        pack_chunk(6, 0, blob[:-4]),
+        pack_chunk(6, len(blob) - 4, blob[-4:]),
+        pack_after_chunks(7, Batch(1, 1, 1, 1, [*large])),
     ]
     assert find_flushes(log) == {
         "FLUSHALL": 3,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.backup.archive_folder import copy_name, is_archive_name, piece_name
+from rafter_kv.backup.archive_folder import chunk_name, copy_name, is_archive_name
 from rafter_kv.backup.retention import remove_unfinished
 from tests.kv.cli.logged_cluster import opened
 
@@ -17,7 +17,7 @@ PIECES_MS = (2_000, 3_000, 5_000, 8_000)
 @pytest.fixture
 def directory(tmp_path: Path) -> Path:
     for moment_ms in PIECES_MS:
-        (tmp_path / piece_name(moment_ms)).touch()
+        (tmp_path / chunk_name(moment_ms)).touch()
     for moment_ms in COPIES_MS:
         for group in (1, 12):
             (tmp_path / copy_name(moment_ms, group)).touch()
@@ -25,7 +25,7 @@ def directory(tmp_path: Path) -> Path:
 
 
 def test_names_tell_the_moment_and_the_group() -> None:
-    assert piece_name(1_797_777_000_007) == "rafter-20261220T143000.007Z.log"
+    assert chunk_name(1_797_777_000_007) == "rafter-20261220T143000.007Z.log"
     assert copy_name(1_797_777_000_120, 12) == "rafter-20261220T143000.120Z-12.copy"
 
 
@@ -33,14 +33,14 @@ def test_a_moment_is_restored_from_copies_before_it_and_the_pieces_between(direc
     for name in ("rafter-20261220T030000Z.backup", "rafter-20269920T143000.007Z.log", "other"):
         (directory / name).touch()
     folder = opened(directory)
-    assert (folder.newest_copies_ms, folder.newest_piece_ms, folder.last_ms) == (
+    assert (folder.newest_copies_ms, folder.newest_chunk_ms, folder.last_ms) == (
         7_000,
         8_000,
         8_000,
     )
     assert folder.copies[7_000] == {1: copy_name(7_000, 1), 12: copy_name(7_000, 12)}
     assert folder.copies_before(5_000) == [4_000, 1_000]
-    assert folder.pieces_between(1_000, 5_000) == [*map(piece_name, (2_000, 3_000, 5_000))]
+    assert folder.chunks_between(1_000, 5_000) == [*map(chunk_name, (2_000, 3_000, 5_000))]
 
 
 def test_what_is_old_is_removed_from_its_end_so_that_the_rest_can_be_restored(
@@ -50,13 +50,13 @@ def test_what_is_old_is_removed_from_its_end_so_that_the_rest_can_be_restored(
     removed: list[str] = []
     monkeypatch.setattr(folder.store, "remove", removed.append)
     folder.remove(1_000)
-    assert removed[:2] == [piece_name(3_000), piece_name(2_000)]
+    assert removed[:2] == [chunk_name(3_000), chunk_name(2_000)]
     assert {*removed[2:]} == {copy_name(1_000, 1), copy_name(1_000, 12)}
     assert folder.points() == {4_000: [5_000], 7_000: [8_000]}
 
 
 def test_what_a_killed_archiver_has_left_is_removed(directory: Path) -> None:
-    left, others = directory / f"{piece_name(9_000)}.partial", directory / "rafter-x.partial"
+    left, others = directory / f"{chunk_name(9_000)}.partial", directory / "rafter-x.partial"
     left.touch()
     others.touch()
     remove_unfinished(opened(directory).store, is_archive_name)

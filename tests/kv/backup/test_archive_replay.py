@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.backup.archive_check import open_moment
-from rafter_kv.backup.archive_file import ArchiveReader, ArchiveWriter, PieceHeader
+from rafter_kv.backup.archive_check import open_restore_point
+from rafter_kv.backup.archive_file import ArchiveReader, ArchiveWriter, ChunkHeader
 from rafter_kv.backup.archive_folder import copy_name
 from rafter_kv.backup.blocks import BackupError, unpacked
 from tests.kv.backup.test_archiver import archiving, restored
@@ -26,14 +26,14 @@ def directory(cluster: LoggedCluster, tmp_path: Path) -> Path:
 def rewrite(path: Path, **changes: object) -> None:
     """Write a piece again with another header."""
     with path.open("rb") as file:
-        reader = ArchiveReader(file, PieceHeader)
+        reader = ArchiveReader(file, ChunkHeader)
         sections = [
             (section.group, section.since, [*unpacked(section.parts)])
             for section in reader.sections()
         ]
     fields = {name: getattr(reader.header, name) for name in reader.header.__struct_fields__}
     with path.open("wb") as file:
-        writer = ArchiveWriter(file, PieceHeader(**{**fields, **changes}))
+        writer = ArchiveWriter(file, ChunkHeader(**{**fields, **changes}))
         for group, since, chunks in sections:
             writer.begin(group, since)
             for chunk in chunks:
@@ -62,7 +62,7 @@ def test_a_copy_with_the_name_of_another_group_is_refused(directory: Path) -> No
     moment_ms = folder.newest_copies_ms
     (directory / copy_name(moment_ms, 1)).rename(directory / copy_name(moment_ms, 2))
     with pytest.raises(BackupError, match="it is the copy of group 1"):
-        open_moment(opened(directory), None)
+        open_restore_point(opened(directory), None)
 
 
 def test_a_missing_piece_is_named_by_what_is_missing(directory: Path) -> None:

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from rafter_kv.backup import archive_source
-from rafter_kv.backup.archive_check import ArchiveCheck, open_moment
+from rafter_kv.backup.archive_check import ArchiveCheck, open_restore_point
 from rafter_kv.backup.archive_source import ArchiveSource
 from rafter_kv.backup.archiver import Archiver
-from rafter_kv.backup.backup_entries import image_content
+from rafter_kv.backup.backup_entries import snapshot_content
 from rafter_kv.backup.blocks import BackupError
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Unavailable
@@ -53,7 +53,7 @@ def names_of_marks(cluster: LoggedCluster) -> list[bytes]:
 
 
 def restored(directory: Path, to_ms: int | None = None) -> dict[int, int]:
-    with open_moment(opened(directory), to_ms) as moment:
+    with open_restore_point(opened(directory), to_ms) as moment:
         return digests([*moment.groups()])
 
 
@@ -152,7 +152,7 @@ def test_another_cluster_is_not_joined_to_the_one_before(
             archiver.step()
         (warning,) = told
         assert warning.startswith("the cluster has changed: starting a new full copy")
-        newest_ms = opened(tmp_path).newest_piece_ms
+        newest_ms = opened(tmp_path).newest_chunk_ms
         assert restored(tmp_path, newest_ms) == other.expected(names_of_marks(other)[-1])
     with pytest.raises(BackupError, match=r"restore points of 2 clusters .* choose one with --to"):
         restored(tmp_path)
@@ -218,7 +218,7 @@ def test_damage_at_the_end_of_an_archive_makes_full_copies_begin_anew(
     with archiving(cluster, tmp_path) as archiver:
         archiver.step()
     folder = opened(tmp_path)
-    name = folder.pieces[folder.newest_piece_ms]
+    name = folder.pieces[folder.newest_chunk_ms]
     if not is_piece:
         (tmp_path / name).unlink()
         name = folder.copies[folder.newest_copies_ms][1]
@@ -265,8 +265,8 @@ def test_every_restore_point_during_migrations_has_each_key_once(
         with archiving(cluster, tmp_path) as archiver:
             assert archiver.step() is None
     for point_ms, value in points.items():
-        with open_moment(opened(tmp_path), point_ms) as point:
-            found = [each for image in point.groups() for each in image_content(image.chunks, 0)]
+        with open_restore_point(opened(tmp_path), point_ms) as point:
+            found = [each for image in point.groups() for each in snapshot_content(image.chunks, 0)]
         pairs = [(each.key, each.value) for each in found if not isinstance(each, list)]
         assert sorted(pairs) == [(key, value) for key in keys]
     folder = opened(tmp_path)
@@ -299,7 +299,7 @@ def test_each_moment_has_its_users_and_only_changes_take_space(
     cluster.users = []
     step()
     for moment_ms, users in moments.items():
-        with open_moment(opened(tmp_path), moment_ms) as moment:
+        with open_restore_point(opened(tmp_path), moment_ms) as moment:
             assert moment.users == users
     assert sum(b"alice" in path.read_bytes() for path in tmp_path.glob("*.log")) == 2
 
@@ -314,5 +314,5 @@ def test_without_the_right_to_list_users_keys_are_archived_with_one_warning(
         assert archiver.step() is not None
         assert archiver.step() is None
     assert ["+acl|list" in line for line in told] == [True]
-    with open_moment(opened(tmp_path), None) as moment:
+    with open_restore_point(opened(tmp_path), None) as moment:
         assert moment.users is None

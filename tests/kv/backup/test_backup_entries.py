@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from rafter_core.sessions.session import Sessions
-from rafter_kv.backup.backup_entries import ImageCounts, image_content
+from rafter_kv.backup.backup_entries import SnapshotCounts, snapshot_content
 from rafter_kv.backup.blocks import BackupError
 from rafter_kv.data_commands.plain_values import plain_value
 from rafter_kv.machine.machine import KeyValueMachine
@@ -85,7 +85,7 @@ def test_keys_come_with_their_values_in_parts_and_deadlines_by_the_time_of_day()
     }
     found: dict[tuple[int, bytes], Value] = {}
     counts: list[int] = []
-    for entry in image_content(image(databases), ahead_ms=1000):
+    for entry in snapshot_content(image(databases), ahead_ms=1000):
         if not isinstance(entry, Entry):
             continue
         parts = [entry.value, *entry.more]
@@ -97,12 +97,12 @@ def test_keys_come_with_their_values_in_parts_and_deadlines_by_the_time_of_day()
 
 
 def test_parts_that_nobody_takes_are_passed_over() -> None:
-    entries = [entry for entry in image_content(image(filled()), 0) if isinstance(entry, Entry)]
+    entries = [entry for entry in snapshot_content(image(filled()), 0) if isinstance(entry, Entry)]
     assert len(entries) == 12
 
 
 def test_scripts_and_functions_come_as_the_commands_that_load_them() -> None:
-    commands = [each for each in image_content(image(filled()), 0) if isinstance(each, list)]
+    commands = [each for each in snapshot_content(image(filled()), 0) if isinstance(each, list)]
     assert commands == [
         [(b"SCRIPT", b"LOAD", b"return 1")],
         [(b"FUNCTION", b"LOAD", b"REPLACE", b"#!lua name=lib")],
@@ -110,7 +110,7 @@ def test_scripts_and_functions_come_as_the_commands_that_load_them() -> None:
 
 
 def test_images_are_counted_by_database_and_type() -> None:
-    counts = ImageCounts()
+    counts = SnapshotCounts()
     counts.take(image(filled()))
     counts.take(image(filled()))
     assert counts.keys == 24
@@ -123,6 +123,6 @@ def test_an_image_that_is_not_whole_is_refused() -> None:
     machine = KeyValueMachine()
     chunks = b"".join(machine.save_snapshot(machine.prepare_image()))
     with pytest.raises(BackupError, match="the snapshot data of a group cannot be read"):
-        ImageCounts().take([chunks[:-1]])
+        SnapshotCounts().take([chunks[:-1]])
     with pytest.raises(BackupError, match="the snapshot data of a group cannot be read"):
-        list(image_content([chunks[:-1]], 0))
+        list(snapshot_content([chunks[:-1]], 0))

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import click
 import pytest
 
-from rafter_kv.backup.timestamps import Moment, exact_text, moment_text
+from rafter_kv.backup.timestamps import Timestamp, exact_text, timestamp_text
 
 HALF_PAST_TWO_MS = 1_797_777_000_000
 
@@ -37,14 +37,14 @@ def _in_vienna(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     ],
 )
 def test_local_times_those_with_an_offset_and_unix_times_are_understood(text: str) -> None:
-    assert Moment().convert(text, None, None) == HALF_PAST_TWO_MS
-    assert moment_text(HALF_PAST_TWO_MS) == "2026-12-20 14:30:00 UTC"
+    assert Timestamp().convert(text, None, None) == HALF_PAST_TWO_MS
+    assert timestamp_text(HALF_PAST_TWO_MS) == "2026-12-20 14:30:00 UTC"
 
 
 def test_parts_of_a_second_and_days_count() -> None:
-    assert Moment().convert("1797777000.25", None, None) == HALF_PAST_TWO_MS + 250
-    day_ms = Moment().convert("2026-12-20", None, None)
-    assert day_ms == Moment().convert("20261220", None, None) == 1_797_721_200_000
+    assert Timestamp().convert("1797777000.25", None, None) == HALF_PAST_TWO_MS + 250
+    day_ms = Timestamp().convert("2026-12-20", None, None)
+    assert day_ms == Timestamp().convert("20261220", None, None) == 1_797_721_200_000
 
 
 @pytest.mark.parametrize(
@@ -52,11 +52,11 @@ def test_parts_of_a_second_and_days_count() -> None:
 )
 def test_what_is_no_time_is_refused_with_examples(text: str) -> None:
     with pytest.raises(click.BadParameter, match="is not a valid time: use 2026-12-20T14:30:00"):
-        Moment().convert(text, None, None)
+        Timestamp().convert(text, None, None)
 
 
 def test_every_printed_time_is_accepted_and_includes_its_restore_point() -> None:
     point_ms = HALF_PAST_TWO_MS + 7
-    assert Moment().convert(exact_text(point_ms), None, None) == point_ms
-    assert Moment().convert("20261220T143000.007Z", None, None) == point_ms
-    assert Moment().convert(moment_text(point_ms), None, None) == HALF_PAST_TWO_MS + 999
+    assert Timestamp().convert(exact_text(point_ms), None, None) == point_ms
+    assert Timestamp().convert("20261220T143000.007Z", None, None) == point_ms
+    assert Timestamp().convert(timestamp_text(point_ms), None, None) == HALF_PAST_TWO_MS + 999

@@ -11,13 +11,13 @@ import msgpack
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
 from rafter_kv.backup.archive_folder import ArchiveFolder
-from rafter_kv.backup.backup_file import GroupImage
+from rafter_kv.backup.backup_file import GroupSnapshot
 from rafter_kv.backup.file_store import file_store
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, MIGRATE, TOGETHER
 from rafter_kv.migration.commands import COPY, EXPORT, HANDOVER, IMPORT, LAST_ATTEMPT, SWEEP
 from rafter_kv.migration.export import Export
-from rafter_kv.slot_table import SlotTable, founding_table
+from rafter_kv.slot_table import SlotTable, initial_table
 from rafter_kv.slots import slot_of
 from tests.kv.resp_server import RespServer, encode
 
@@ -32,7 +32,7 @@ class LoggedGroup:
     def __init__(self, group: int, groups: int) -> None:
         self.group = group
         self.machine = KeyValueMachine()
-        self.machine.scripts.owns_slot = founding_table(groups).owner_test(group)
+        self.machine.scripts.owns_slot = initial_table(groups).owner_test(group)
         self.machine.mark_with(self._mark)
         self.entries: list[tuple[int, bytes]] = [(1, b"")]
         self.cut = 0
@@ -83,7 +83,7 @@ class LoggedCluster(RespServer):
     def __init__(self, groups: int = 2) -> None:
         super().__init__()
         self.groups = {group: LoggedGroup(group, groups) for group in range(1, groups + 1)}
-        self.table = founding_table(groups)
+        self.table = initial_table(groups)
         self.stale_table: SlotTable | None = None
         """What the status shows instead."""
         self.now_ms = START_MS
@@ -123,7 +123,7 @@ class LoggedCluster(RespServer):
         """Move slots of one group to another; yield the phases in which clients are served."""
         source, number = self.table.group_by_slot[slots[0]], self.table.epoch + 1
         after = self.table.with_moved(number, slots, target)
-        mask = founding_table(1).with_moved(1, slots, 2).mask_of(2)
+        mask = initial_table(1).with_moved(1, slots, 2).mask_of(2)
         self.groups.setdefault(target, LoggedGroup(target, 1))
         for group, name in ((target, IMPORT), (source, EXPORT)):
             self.step(group, (MIGRATE, 1), (SWEEP, number, 1), (name, number, 1, mask))
@@ -216,6 +216,6 @@ def opened(directory: Path) -> ArchiveFolder:
     return ArchiveFolder(file_store(str(directory)))
 
 
-def digests(images: list[GroupImage]) -> dict[int, int]:
+def digests(images: list[GroupSnapshot]) -> dict[int, int]:
     """Return the digests of images, by group."""
     return {image.group: digest(b"".join(image.chunks)) for image in images}

@@ -22,7 +22,7 @@ def test_once_archives_what_has_changed_and_tells_the_moment(
     assert again.stdout == b"nothing has changed since 2023-11-14 22:13:20.002 UTC\n"
     cluster.write(2, b"SET b 1")
     done = run(cluster, "archive", str(tmp_path), "--once", "-o", "json")
-    assert json.loads(done.stdout)["moment_ms"] == opened(tmp_path).newest_piece_ms
+    assert json.loads(done.stdout)["moment_ms"] == opened(tmp_path).newest_chunk_ms
     assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.backup.timestamps import Moment
+from rafter_kv.backup.timestamps import Timestamp
 from tests.kv.backup.test_archive_check import damage
 from tests.kv.backup.test_archiver import archiving, names_of_marks, restored
 from tests.kv.cli.logged_cluster import LoggedCluster, opened
@@ -75,5 +75,5 @@ def test_a_flush_is_listed_once_with_the_time_that_undoes_it(
         archiver.step()
     _, line = run(NOWHERE, "backup", "verify", str(tmp_path)).stdout.decode().splitlines()
     assert line.startswith("FLUSHALL at 2023-11-14 ")
-    to_ms = Moment().convert(line.split("'")[1], None, None)
+    to_ms = Timestamp().convert(line.split("'")[1], None, None)
     assert restored(tmp_path, to_ms) == cluster.expected(names_of_marks(cluster)[0])

@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.backup.backup_entries import image_content
+from rafter_kv.backup.backup_entries import snapshot_content
 from rafter_kv.data_commands.newer_payloads import NEWER
-from rafter_kv.machine.wall_times import in_group_time, with_times_of_day
+from rafter_kv.machine.wall_times import in_group_time, with_wall_times
 from rafter_kv.rdb.payload import load
 from tests.kv.migration.kit import Group
 
@@ -15,7 +15,7 @@ AHEAD_MS = 7000
 
 def ask(group: Group, line: str, *more: bytes) -> Any:
     command = [*line.encode().split(), *more]
-    return with_times_of_day([command], [group.run(in_group_time(command, AHEAD_MS))], AHEAD_MS)[0]
+    return with_wall_times([command], [group.run(in_group_time(command, AHEAD_MS))], AHEAD_MS)[0]
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,7 @@ def test_dumps_and_backups_hold_wall_clock_times(count: int) -> None:
     assert (len(dumped.fields), dumped.deadlines) == (count, deadlines)
     assert ask(group, "RESTORE h 0", payload, b"REPLACE", NEWER) == "+OK"
     assert group.run("HPEXPIRETIME h FIELDS 2 0 1") == [3_007_000, 2_007_000]
-    entries = image_content(group.machine.save_snapshot(group.machine.prepare_image()), AHEAD_MS)
+    entries = snapshot_content(group.machine.save_snapshot(group.machine.prepare_image()), AHEAD_MS)
     entry: Any = next(entries)
     parts = [entry.value, *entry.more]
     assert {field: ms for part in parts for field, ms in part.deadlines.items()} == deadlines

@@ -6,7 +6,7 @@ from rafter_core.sessions.batch import Batch, unpack_commands
 from rafter_kv.data_commands.arguments import INTEGER_MAX
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.steps import DECIDE, OTHER, TOGETHER
-from rafter_kv.machine.wall_times import with_group_times, with_times_of_day
+from rafter_kv.machine.wall_times import with_group_times, with_wall_times
 
 AHEAD = 3_600_500
 
@@ -94,7 +94,7 @@ def test_clients_are_told_times_of_day() -> None:
         [b"EXPIRETIME", b"l"],
     ]
     results = [1_700_003_600_500, 1_700_003_601, 5, -1]
-    assert with_times_of_day(commands, results, AHEAD) == [1_700_000_000_000, 1_700_000_000, 5, -1]
+    assert with_wall_times(commands, results, AHEAD) == [1_700_000_000_000, 1_700_000_000, 5, -1]
 
 
 def test_every_command_that_names_a_time_of_day_is_known_here() -> None:

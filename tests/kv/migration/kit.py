@@ -9,7 +9,7 @@ from rafter_kv.machine.steps import MIGRATE, TOGETHER
 from rafter_kv.migration.commands import COPY, EXPORT, HANDOVER, IMPORT, LAST_ATTEMPT, SWEEP
 from rafter_kv.migration.export import Export
 from rafter_kv.results import LongResult
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafter_kv.state.snapshots import collection_digest
 
 HALF = range(0, 16384, 2)
@@ -62,7 +62,7 @@ class Move:
 
     def __init__(self, slots: range = range(16384)) -> None:
         self.source, self.target = Group(), Group()
-        self.table = founding_table(1).with_moved(1, slots, 2)
+        self.table = initial_table(1).with_moved(1, slots, 2)
         self.sent_bytes = self._chunks = 0
 
     def begin(self, *, follows_all: bool = False) -> None:

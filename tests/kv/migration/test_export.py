@@ -4,7 +4,7 @@ import pytest
 
 from rafter_core.sessions.batch import pack_commands
 from rafter_kv.machine.effects import SEEDED, pack_effects
-from rafter_kv.state.databases import with_mark
+from rafter_kv.state.databases import with_database
 from tests.kv.migration.kit import HALF, Move
 from tests.kv.random_commands import name_of, random_lists
 
@@ -27,7 +27,7 @@ def test_the_target_gets_exactly_what_random_commands_leave_during_the_copy(
                 database = chance.randrange(2)
             elif name not in (b"FLUSHDB", b"FLUSHALL", b"SWAPDB", b"MEMORY|USAGE"):
                 move.source.now_ms = move.target.now_ms = move.source.now_ms + chance.randrange(500)
-                move.source.run(with_mark(database, [name, *command[1:]]))
+                move.source.run(with_database(database, [name, *command[1:]]))
             if at >= begin and chance.random() < 0.3:
                 assert move.send() == []
         move.finish()

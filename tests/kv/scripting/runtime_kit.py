@@ -15,7 +15,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.script_requests import RUN
 from rafter_kv.scripting.runtime import Program, ScriptCalls, ScriptStopped, load_script, run_script
-from rafter_kv.state.databases import MARKS, Databases
+from rafter_kv.state.databases import DATABASE_PREFIXES, Databases
 from tests.kv.differential import Pair, canonical_name
 from tests.kv.fake_front_end import FakeFrontEnd
 from tests.kv.fibers import run_in
@@ -75,7 +75,10 @@ class RuntimePair(Pair):
     """A `Pair` that evaluates scripting commands as a leader does, and applies their effects."""
 
     def ours(self, command: Sequence[bytes]) -> Result:
-        if command[0] in MARKS or DATA_COMMANDS[canonical_name(command)].group != "scripting":
+        if (
+            command[0] in DATABASE_PREFIXES
+            or DATA_COMMANDS[canonical_name(command)].group != "scripting"
+        ):
             return super().ours(command)
         evaluator = evaluator_above(self.machine.databases, self.now_ms)
         batch = [[RUN, b"", canonical_name(command), *command[1:]]]

@@ -4,14 +4,14 @@ import weakref
 
 import pytest
 
-from rafter_kv.state.databases import DATABASES, MARKS, Databases, without_mark
+from rafter_kv.state.databases import DATABASE_PREFIXES, DATABASES, Databases, split_database
 
 
 def test_a_command_of_database_0_has_no_mark() -> None:
     command = [b"GET", b"@3"]
-    assert without_mark(command) == (0, command)
-    assert without_mark([MARKS[15], *command]) == (15, command)
-    assert without_mark([b"@0", b"GET"]) == (0, [b"@0", b"GET"])
+    assert split_database(command) == (0, command)
+    assert split_database([DATABASE_PREFIXES[15], *command]) == (15, command)
+    assert split_database([b"@0", b"GET"]) == (0, [b"@0", b"GET"])
 
 
 def test_a_key_space_is_made_when_it_is_opened_and_not_when_it_is_read() -> None:

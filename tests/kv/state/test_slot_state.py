@@ -1,4 +1,4 @@
-from rafter_kv.slot_table import founding_table
+from rafter_kv.slot_table import initial_table
 from rafter_kv.state.slot_state import STRING_KIND, MovingSlots, SlotState
 
 
@@ -8,7 +8,7 @@ def test_a_group_that_saw_no_migration_stores_nothing_about_its_slots() -> None:
 
 def test_half_a_value_survives_a_snapshot() -> None:
     state, restored = SlotState(), SlotState()
-    state.number, state.table = 4, founding_table(2).with_moved(3, [0], 2)
+    state.number, state.table = 4, initial_table(2).with_moved(3, [0], 2)
     state.moving = MovingSlots(state.table.mask_of(1), True, 1024)
     state.add_part(STRING_KIND, b"ha")
     for record in state.records():

@@ -9,7 +9,7 @@ from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.transactions.copied_values import TOO_LARGE, CopiedValues
-from rafterd.library.routing.reply_sender import NO_ROOM
+from rafterd.library.routing.reply_sender import NO_SPACE
 from tests.kv.evaluation.kit import Loop
 from tests.kv.transactions.kit import Client, connected
 
@@ -40,7 +40,7 @@ def test_a_value_that_is_too_large_to_travel_is_refused(
 
 def test_a_value_that_is_too_large_for_the_link_is_not_taken_for_none() -> None:
     with pytest.raises(ScriptStopped, match="too large to travel"):
-        CopiedValues(TransactionLanes(), Fiber(Loop().slices)).add(0, b"a", NO_ROOM, -1)
+        CopiedValues(TransactionLanes(), Fiber(Loop().slices)).add(0, b"a", NO_SPACE, -1)
 
 
 @pytest.mark.parametrize("line", ["RENAME a b", "BITOP NOT b a"])

@@ -10,7 +10,7 @@ import msgpack
 import pytest
 import redis
 
-from rafter_kv.state.databases import with_mark
+from rafter_kv.state.databases import with_database
 from rafter_kv.transactions import cross_group as dispatch
 from tests.differential.everything import Command
 from tests.differential.replies import are_alike_together
@@ -153,7 +153,7 @@ def data_of(client: Client) -> dict[tuple[int, bytes], object]:
     client.run("PING")
     return {
         (number, key): (
-            client.front.execute(group, with_mark(number, [b"DUMP", key]), 0),
+            client.front.execute(group, with_database(number, [b"DUMP", key]), 0),
             keyspace.deadline_ms(key),
         )
         for group, databases in client.front.databases.items()

@@ -11,7 +11,7 @@ from rafter_core import (
     HardState,
     MessageKind,
 )
-from rafterd.library.counters import GroupWord
+from rafterd.library.counters import GroupCounter
 from tests.daemon.engine_bench import (
     ELECTION_TIMEOUT_TICKS,
     EngineBench,
@@ -229,7 +229,7 @@ def test_ticks_alone_elect_a_single_voter(tmp_path: Path) -> None:
         assert bench.routes[-1] == (1, 1, 1)
         bench.replica().publish()
         words = bench.shared.group_words(1)
-        assert (words[GroupWord.COMMIT], words[GroupWord.APPLIED]) == (1, 1)
+        assert (words[GroupCounter.COMMIT], words[GroupCounter.APPLIED]) == (1, 1)
         bench.close()
 
     run(main())

@@ -14,7 +14,7 @@ from rafter_core import (
     MessageKind,
 )
 from rafter_storage.errors import CorruptionError, Damage, Poisoned
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.engine.replica import Replica
 from tests.daemon.engine_bench import (
     ELECTION_TIMEOUT_TICKS,
@@ -154,7 +154,7 @@ def test_a_log_that_forgot_what_was_synced_stops_its_group_alone(tmp_path: Path)
         await bench.settle()
         bench.forget()
         bench.hear(2, HEARTBEAT, commit=9)
-        assert words[GroupWord.STATE] == GroupState.DAMAGED
+        assert words[GroupCounter.STATE] == GroupState.DAMAGED
         assert [*bench.owner.condemned] == [1]
         assert "commit index 9 is beyond the last index 1" in str(bench.owner.condemned[1])
         # It would hear of no other leader, so routers are to ask the other members.
@@ -203,7 +203,7 @@ def test_a_log_that_proves_damaged_when_it_is_read_takes_its_group_out_alone(
         assert [*bench.owner.condemned] == [1]
         assert damaged.is_condemned
         assert 1 not in bench.engine.replicas
-        assert bench.shared.group_words(1)[GroupWord.STATE] == GroupState.DAMAGED
+        assert bench.shared.group_words(1)[GroupCounter.STATE] == GroupState.DAMAGED
         assert str(sealed) in str(bench.store.damage_of(1))
         assert [u.payload for u in bench.machines[2].updates] == [b"early"]
         bench.propose("later", 2)

@@ -22,7 +22,7 @@ from rafter_core import (
 )
 from rafter_core.conf_change import encode
 from rafter_core.messages import Message
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.engine.replica import LOG_START, LogPosition, Replica
 from rafterd.library.shared import SharedState
 from tests.daemon.engine_bench import Journal, Listener, Waiter, entry
@@ -290,12 +290,17 @@ def test_the_words_of_the_group_follow_each_ready(bench: ReplicaBench) -> None:
     bench.propose("a")
     bench.pump()
     words = bench.words
-    published = (GroupWord.TERM, GroupWord.COMMIT, GroupWord.APPLIED, GroupWord.LAST_INDEX)
+    published = (
+        GroupCounter.TERM,
+        GroupCounter.COMMIT,
+        GroupCounter.APPLIED,
+        GroupCounter.LAST_INDEX,
+    )
     assert [words[word] for word in published] == [1, 1, 1, 2]
     bench.commit()
     assert [words[word] for word in published] == [1, 2, 2, 2]
-    assert words[GroupWord.STATE] == GroupState.SERVING
-    assert words[GroupWord.KEYS] == 0
+    assert words[GroupCounter.STATE] == GroupState.SERVING
+    assert words[GroupCounter.KEYS] == 0
 
 
 def test_a_route_is_told_once_for_each_change(bench: ReplicaBench) -> None:

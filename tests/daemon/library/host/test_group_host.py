@@ -10,7 +10,7 @@ from rafter_core import Message, MessageKind
 from rafter_core.messages import CAMPAIGN_TRANSFER
 from rafter_core.sessions.batch import Batch
 from rafter_transport import Channel
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.routing.requests import ReplyStatus, Request, decode_reply
 from tests.daemon.engine_bench import run, until
 from tests.daemon.shard_kit import (
@@ -112,7 +112,7 @@ def test_a_leader_that_knows_more_of_a_log_than_is_there_stops_this_group_alone(
             beyond = Message(kind=MessageKind.HEARTBEAT, to=1, sender=2, term=1, commit=50)
             send_raft(peer, 1, beyond)
             words = [running.shared.group_words(group) for group in (1, 2)]
-            await until(lambda: words[0][GroupWord.STATE] == GroupState.DAMAGED)
+            await until(lambda: words[0][GroupCounter.STATE] == GroupState.DAMAGED)
             assert [*running.services.engine.replicas] == [0, 2]
             assert not running.fatal
 

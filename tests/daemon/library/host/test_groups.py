@@ -14,7 +14,7 @@ from rafter_core.conf_change import ChangeKind
 from rafter_core.sessions.batch import Batch
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_storage.errors import CorruptionError, Damage
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.engine.member_changes import propose_member_change
 from rafterd.library.engine.replica import Replica
 from rafterd.library.host.events import (
@@ -117,7 +117,7 @@ def test_a_group_of_the_server_can_be_left_and_opened_again_while_others_are_ser
             groups = running.services.host.groups
             await looking(running, groups.close(1))
             assert [*running.services.engine.replicas] == [0, 2]
-            assert running.shared.get_group(1, GroupWord.STATE) == GroupState.ABSENT
+            assert running.shared.get_group(1, GroupCounter.STATE) == GroupState.ABSENT
             opened = await looking(running, groups.open_beside(1, KeyValueMachine, FOUNDING))
             with pytest.raises(ValueError, match="group 1 is open already"):
                 await groups.open_beside(1, KeyValueMachine, FOUNDING)
@@ -141,6 +141,6 @@ def test_a_damaged_group_is_refused_and_the_owner_hears_why(
             with pytest.raises(Unservable, match="its log is damaged"):
                 await groups.open_beside(1, KeyValueMachine, FOUNDING)
             assert "group out of service group=1" in caplog.text
-            assert running.shared.get_group(1, GroupWord.STATE) == GroupState.DAMAGED
+            assert running.shared.get_group(1, GroupCounter.STATE) == GroupState.DAMAGED
 
     run(main())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from rafterd.library.counters import GroupState, GroupWord
+from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.routing.requests import ReplyStatus
 from tests.daemon.router_bench import (
     GROUP,
@@ -79,6 +79,6 @@ def test_news_that_have_proved_wrong_are_not_believed_again() -> None:
 @pytest.mark.parametrize("state", [GroupState.DAMAGED, GroupState.STARTING, GroupState.ABSENT])
 def test_a_replica_that_does_not_run_here_leaves_the_others_to_be_asked(state: GroupState) -> None:
     bench = RouterBench()
-    bench.shared.set_group(GROUP, GroupWord.STATE, state)
+    bench.shared.set_group(GROUP, GroupCounter.STATE, state)
     bench.send("SET k 1")
     assert only(bench.taken()).to[0] in {2, 3}

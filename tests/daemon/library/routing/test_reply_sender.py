@@ -3,7 +3,7 @@ from typing import Any
 
 from rafter_core.sessions.batch import Batch
 from rafter_transport.payload import Channel
-from rafterd.library.routing.reply_sender import NO_ROOM, WAITING_MAX, ReplySender
+from rafterd.library.routing.reply_sender import NO_SPACE, WAITING_MAX, ReplySender
 from rafterd.library.routing.requests import (
     RESULTS_BYTES_PER_ITEM,
     Reply,
@@ -112,7 +112,7 @@ def test_a_result_that_no_frame_can_hold_becomes_an_error_in_its_place() -> None
     answers.write(REQUEST, _reply(7, [b"before", large, b"after"]))
     assert [answers.send_waiting() for _ in range(3)] == [True, True, False]
     results = [result for _, _, reply in links.posted for result in reply.results]
-    assert results == [b"before", NO_ROOM, b"after"]
+    assert results == [b"before", NO_SPACE, b"after"]
     assert [reply.is_last for _, _, reply in links.posted] == [False, False, True]
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.routing.batch_forming import BATCH_BYTES_MAX
 from rafterd.library.routing.requests import ReplyStatus
 from rafterd.library.routing.router import (
@@ -193,7 +193,7 @@ def test_after_a_timeout_the_group_goes_on_under_a_new_session() -> None:
 
 def test_commands_of_a_damaged_group_without_other_replicas_fail_at_once() -> None:
     bench = RouterBench((1,))
-    bench.shared.set_group(GROUP, GroupWord.STATE, GroupState.DAMAGED)
+    bench.shared.set_group(GROUP, GroupCounter.STATE, GroupState.DAMAGED)
     slot = bench.send("SET k 1")
     bench.tick()
     assert slot.replies == [DAMAGED]

@@ -8,7 +8,7 @@ import pytest
 
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.results import PAGE, SET
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.routing.requests import ReplyStatus
 from rafterd.library.routing.router import (
     DISK_FULL,
@@ -378,7 +378,7 @@ def test_a_reply_is_not_asked_for_again_while_its_pieces_come() -> None:
 
 
 def _send_to_other_group(bench: RouterBench) -> ReplySlot:
-    bench.shared.set_group(2, GroupWord.STATE, GroupState.SERVING)
+    bench.shared.set_group(2, GroupCounter.STATE, GroupState.SERVING)
     bench.shared.set_route(2, 2, 5)
     slot = bench.connection.slot(1)
     bench.router.submit(2, [b"SET", b"k", b"1"], True, slot, 0)

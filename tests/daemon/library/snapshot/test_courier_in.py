@@ -19,7 +19,7 @@ from rafter_storage.snapshot_manifest import encode_manifest
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_transport.express.snapshot_io import SinkError
 from rafter_transport.payload import pack_item
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from tests.daemon.engine_bench import entry, run, turns, until
 from tests.daemon.snapshot_bench import SnapshotBench, message_of
 
@@ -333,7 +333,7 @@ def spoil(info: SnapshotInfo) -> None:
 
 async def other_group_goes_on(bench: SnapshotBench) -> None:
     """Group 1 is out of service, and group 2 is not."""
-    assert bench.shared.group_words(1)[GroupWord.STATE] == GroupState.DAMAGED
+    assert bench.shared.group_words(1)[GroupCounter.STATE] == GroupState.DAMAGED
     assert list(bench.engine.replicas) == [2]
     await bench.commit("on", group=2)
     assert bench.heard[-1] == "on applied 2"

@@ -20,11 +20,11 @@ from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_receiver import SnapshotReceiver
 from rafter_storage.snapshot_store import SnapshotStore
 from rafter_transport.payload import pack_item
-from rafterd.library.counters import Counter, GroupWord
+from rafterd.library.counters import Counter, GroupCounter
 from rafterd.library.engine.replica import LOG_START
 from rafterd.library.routing.requests import Request
-from rafterd.library.snapshot import courier as snapshot_courier
 from rafterd.library.snapshot import express_files, taker
+from rafterd.library.snapshot import sender as snapshot_courier
 from rafterd.library.snapshot.service import Recovered, open_snapshots, recover
 from rafterd.library.snapshot.taker import IMAGE_NAME
 from tests.daemon.engine_bench import Journal, entry, run, until
@@ -360,7 +360,7 @@ def test_a_shard_that_stops_in_the_middle_of_a_transfer_goes_on_there_when_it_st
             received = Counter.SNAPSHOT_BYTES_RECEIVED_TOTAL
             await nodes.until(lambda: nodes.count(3, received) > 10_000)
             assert nodes.count(3, Counter.SNAPSHOT_TRANSFERS) == 1
-            assert 0 < nodes.running[3].shared.get_group(1, GroupWord.SNAPSHOT_PERCENT) < 100
+            assert 0 < nodes.running[3].shared.get_group(1, GroupCounter.SNAPSHOT_PERCENT) < 100
             (name,) = nodes.on_disk(3)
             assert name.endswith(".receiving")
             await nodes.stop(3)
@@ -374,7 +374,7 @@ def test_a_shard_that_stops_in_the_middle_of_a_transfer_goes_on_there_when_it_st
             assert leader is not None
             await nodes.stop(leader.config.node.id)
             words = nodes.running[3].shared.group_words(1)
-            await nodes.until(lambda: not words[GroupWord.SNAPSHOT_PERCENT])
+            await nodes.until(lambda: not words[GroupCounter.SNAPSHOT_PERCENT])
             assert [record for record in caplog.records if record.levelno >= logging.ERROR] == []
 
     run(main())

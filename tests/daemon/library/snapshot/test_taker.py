@@ -17,7 +17,7 @@ from rafter_kv.state.removed import free
 from rafter_storage.errors import CorruptionError, Damage
 from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_storage.snapshot_writer import SnapshotDraft
-from rafterd.library.counters import Counter, GroupState, GroupWord
+from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.settings import SnapshotSection
 from rafterd.library.snapshot import taker as snapshot_taker
 from rafterd.library.snapshot.taker import PAUSE_SECONDS_MAX, RETRY_SECONDS, WORK_SECONDS
@@ -545,7 +545,7 @@ def test_the_snapshot_of_a_group_that_goes_out_of_service_stops_nothing_else(
         assert machine.saved_chunks == 2
         await bench.commit("c", group=2)
         assert bench.heard[-1] == "c applied 2"
-        assert bench.shared.group_words(1)[GroupWord.STATE] == GroupState.DAMAGED
+        assert bench.shared.group_words(1)[GroupCounter.STATE] == GroupState.DAMAGED
         assert not bench.fatal
         await bench.stop()
 

@@ -18,7 +18,7 @@ from rafter_storage.errors import Damage
 from rafter_transport.express.send_machine import Ending, Outcome
 from rafter_transport.payload import unpack
 from rafterd.library.counters import Counter
-from rafterd.library.snapshot.courier import RETRY_SECONDS
+from rafterd.library.snapshot.sender import RETRY_SECONDS
 from tests.daemon.engine_bench import run, turns, until
 from tests.daemon.snapshot_bench import SnapshotBench
 
@@ -266,7 +266,7 @@ def test_why_a_node_does_not_get_its_snapshot_is_told_once(
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         await lead_with_cut_log(bench)
-        caplog.set_level("INFO", "rafter.rafterd.library.snapshot.courier")
+        caplog.set_level("INFO", "rafter.rafterd.library.snapshot.sender")
 
         async def transfer(outcome: Outcome) -> list[str]:
             """Return what is told of one transfer."""

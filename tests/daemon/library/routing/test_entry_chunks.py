@@ -5,15 +5,15 @@ from typing import Any
 
 import pytest
 
-from rafter_core.sessions.batch import Batch, PayloadError, pack_behind_pieces, pack_piece
+from rafter_core.sessions.batch import Batch, PayloadError, pack_after_chunks, pack_chunk
 from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import KeyValueMachine
-from rafterd.library.routing.entry_pieces import ENTRY_PIECE_BYTES, PIECES_IN_FLIGHT_MAX
+from rafterd.library.routing.entry_chunks import CHUNKS_IN_FLIGHT_MAX, ENTRY_CHUNK_BYTES
 from rafterd.library.routing.requests import ReplyStatus, Request
 from tests.daemon.library.routing.test_group_service import DONE, A, B, Bench
 from tests.kv.machine.test_machine import restored
 
-VALUE = random.Random(1).randbytes(48 * ENTRY_PIECE_BYTES)
+VALUE = random.Random(1).randbytes(48 * ENTRY_CHUNK_BYTES)
 SET = [b"SET", b"k", VALUE]
 
 
@@ -47,15 +47,15 @@ def test_no_entry_is_longer_than_a_piece_and_the_order_of_requests_is_kept() -> 
     assert answers == {
         "before": [None], "long": ["+OK"], "behind": [VALUE], "other": [len(VALUE), "+OK"]
     }  # fmt: skip
-    assert max(len(update.payload) for update in log_of(bench)) < ENTRY_PIECE_BYTES + 100
+    assert max(len(update.payload) for update in log_of(bench)) < ENTRY_CHUNK_BYTES + 100
 
 
 def test_few_pieces_are_in_flight_and_the_router_hears_of_each() -> None:
     bench = leader()
     bench.put("long", [SET], [0])
     bench.turn()
-    assert len(log_of(bench)) == PIECES_IN_FLIGHT_MAX
-    assert [reply.is_last for _, reply in bench.answers] == [False] * PIECES_IN_FLIGHT_MAX
+    assert len(log_of(bench)) == CHUNKS_IN_FLIGHT_MAX
+    assert [reply.is_last for _, reply in bench.answers] == [False] * CHUNKS_IN_FLIGHT_MAX
 
 
 @pytest.mark.parametrize("in_slices", [False, True])
@@ -108,7 +108,7 @@ def test_a_batch_that_is_sent_again_meanwhile_or_afterwards_is_executed_once() -
 
 
 def test_a_piece_that_raft_has_no_room_for_is_proposed_later() -> None:
-    bench = leader(uncommitted_bytes_max=2 * ENTRY_PIECE_BYTES, message_bytes_max=ENTRY_PIECE_BYTES)
+    bench = leader(uncommitted_bytes_max=2 * ENTRY_CHUNK_BYTES, message_bytes_max=ENTRY_CHUNK_BYTES)
     bench.put("long", [SET], [0])
     assert settle(bench) == [("long", DONE, ["+OK"])]
     follower = KeyValueMachine()
@@ -126,10 +126,10 @@ def test_a_leader_that_hands_over_turns_a_long_batch_away() -> None:
 @pytest.mark.parametrize(
     "payloads",
     [
-        [pack_piece(1, 3, b"abc")],
-        [pack_piece(1, 0, b"abc"), pack_piece(1, 4, b"abc")],
-        [pack_behind_pieces(1, Batch(1, 1, 1, 1, [SET[:2]]))],
-        [pack_piece(1, 0, b"\x91"), pack_behind_pieces(1, Batch(1, 1, 1, 1, [SET[:2]]))],
+        [pack_chunk(1, 3, b"abc")],
+        [pack_chunk(1, 0, b"abc"), pack_chunk(1, 4, b"abc")],
+        [pack_after_chunks(1, Batch(1, 1, 1, 1, [SET[:2]]))],
+        [pack_chunk(1, 0, b"\x91"), pack_after_chunks(1, Batch(1, 1, 1, 1, [SET[:2]]))],
     ],
 )
 def test_a_log_in_which_pieces_are_missing_stops_the_replica(payloads: list[bytes]) -> None:

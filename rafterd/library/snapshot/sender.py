@@ -71,7 +71,7 @@ class TransferService(Protocol):
         """Return what is in progress or waiting."""
 
 
-class SnapshotCourier(SnapshotHandler):
+class SnapshotSender(SnapshotHandler):
     """Sends and installs snapshots for the engine, receives them from express. On the loop."""
 
     def __init__(
@@ -292,7 +292,7 @@ class SnapshotCourier(SnapshotHandler):
     async def _recover(self, replica: Replica, reader: SnapshotReader) -> bool:
         """Let a state machine recover; return False if it has not, and the group is dealt with."""
         info, machine = reader.info, replica.machine
-        chunks = self._checking(paced_image(reader))
+        chunks = self._checking(paced_snapshot(reader))
         started_seconds = self._now_seconds()
         try:
             await self._run(lambda: machine.recover_from_snapshot(chunks))
@@ -353,7 +353,7 @@ def set_aside(store: SnapshotStore, info: SnapshotInfo) -> None:
     store.mark_damaged(info, Damage(info.path, 0, "it was received and did not become the log"))
 
 
-def paced_image(reader: SnapshotReader) -> Iterator[bytes]:
+def paced_snapshot(reader: SnapshotReader) -> Iterator[bytes]:
     """Return a snapshot in short chunks, so that a thread beside the event loop rests often."""
     return paced(
         chunk[begin : begin + PIECE_BYTES]

@@ -6,27 +6,27 @@ One entry would be copied whole many times on its way to the replicas, each time
 from typing import Final
 
 from rafter_core.long_bytes import PieceReader, pieces_of
-from rafter_core.sessions.batch import Batch, pack_piece
+from rafter_core.sessions.batch import Batch, pack_chunk
 
-ENTRY_PIECE_BYTES: Final = 64 << 10
+ENTRY_CHUNK_BYTES: Final = 64 << 10
 """A leader copies a chunk several times for each follower, in the round that proposes it."""
-PIECES_IN_FLIGHT_MAX: Final = 32
+CHUNKS_IN_FLIGHT_MAX: Final = 32
 """Together they are as long as the full entries that may be in flight."""
 
 
-class EntryPieces:
+class EntryChunks:
     """How far a leader is with the chunks of one batch.
 
     `asked` is the batch of the request, and `batch` what the leader proposes for it.
     """
 
-    __slots__ = ("_offset", "_piece_bytes", "_reader", "asked", "batch")
+    __slots__ = ("_chunk_bytes", "_offset", "_reader", "asked", "batch")
 
-    def __init__(self, asked: Batch, batch: Batch, piece_bytes: int) -> None:
+    def __init__(self, asked: Batch, batch: Batch, chunk_bytes: int) -> None:
         self.asked = asked
         self.batch = batch
         self._reader = PieceReader(pieces_of(batch.blob))
-        self._piece_bytes = piece_bytes
+        self._chunk_bytes = chunk_bytes
         self._offset = 0
 
     @property
@@ -36,9 +36,9 @@ class EntryPieces:
 
     def payload(self, stamp_ms: int) -> bytes:
         """Return the payload of the entry with the next chunk."""
-        return pack_piece(stamp_ms, self._offset, self._reader.peek(self._piece_bytes))
+        return pack_chunk(stamp_ms, self._offset, self._reader.peek(self._chunk_bytes))
 
     def advance(self) -> None:
         """Record that this entry was proposed."""
-        self._reader.take(self._piece_bytes)
-        self._offset += self._piece_bytes
+        self._reader.take(self._chunk_bytes)
+        self._offset += self._chunk_bytes
