@@ -21,7 +21,7 @@ from rafterd.library.settings import (
 NODE_ID_MAX = 65535
 
 
-class _Settings(HostConfig, frozen=True):
+class _Settings(HostConfig, frozen=True, kw_only=True):
     node: HostNode
     cluster: HostCluster
     client: HostClient = HostClient()
@@ -48,8 +48,8 @@ class NodeConfig:
     beyond loopback needs `tls`, or `insecure=True`, which says that the network is trusted.
 
     Nodes notice after 12 to 24 `tick_seconds` that a leader is gone. A group saves its state, and
-    cuts its log, after `snapshot_after_bytes` of commands. Commands that wait take `pending_bytes`
-    at most; further calls wait for space.
+    compacts its log after `snapshot_after_bytes` of commands. Commands that wait take
+    `pending_bytes` at most; further calls wait for space.
     """
 
     node_id: int
