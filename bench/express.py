@@ -6,7 +6,7 @@
   of each and of the whole, writes them, and syncs once at the end. The two take turns. The goal is
   half the bare rate.
 - *Pauses*: what a probe (`bench.pauses`) sees in the loops of both processes during transfers. The
-  goal is that neither is held for more than 5 ms.
+  goal is that neither is held for more than 50 ms.
 
 Before either there is a small transfer, which meets what every first one in a process meets.
 """

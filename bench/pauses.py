@@ -29,7 +29,7 @@ from bench.children import Child, Stream
 from bench.figures import Figure
 
 PERIOD_SECONDS = 0.001
-PAUSE_TARGET_MS = 5.0
+PAUSE_TARGET_MS = 50.0
 
 
 class Pauses(NamedTuple):

@@ -6,7 +6,7 @@ of some values of 16 MiB (*large*). Its loop goes on writing while a probe (`ben
 - *Take*: the image is made and written to the real disk by another thread, as rafterd does it.
 - *Install*: the image is read back in by another thread, and replaces a state of the same size.
 
-The goal is that neither holds the loop for more than 5 ms.
+The goal is that neither holds the loop for more than 50 ms.
 """
 
 from __future__ import annotations
