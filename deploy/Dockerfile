@@ -1,5 +1,5 @@
 # From the root of the repository: docker build -f deploy/Dockerfile -t rafter:0.1.0 .
-ARG BASE=docker.io/library/debian:bookworm-slim
+ARG BASE=debian:bookworm-slim
 
 FROM ${BASE} AS runtime
 RUN apt-get update \
