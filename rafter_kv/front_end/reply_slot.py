@@ -302,3 +302,23 @@ def combine_ok(results: list[Result]) -> Result:
     """Every group said +OK, since an error does not come here: FLUSHALL."""
     assert all(type(result) is str for result in results)
     return OK
+
+
+class Answers(Replies):
+    """Results of reads that are not rerouted. `take` gets them, with MOVED if slots have moved."""
+
+    __slots__ = ("_take",)
+
+    def __init__(
+        self, source: CommandSource, count: int, take: Callable[[list[Result]], None]
+    ) -> None:
+        super().__init__(source, count)
+        self._take = take
+
+    def replans(self) -> bool:
+        """See `Replies`."""
+        return True
+
+    def complete(self) -> None:
+        """See `Replies`."""
+        self._take(self.replies)

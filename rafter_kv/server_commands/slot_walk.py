@@ -11,33 +11,13 @@ from typing import TYPE_CHECKING
 
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.data_commands.slot_scan import Round
-from rafter_kv.front_end.reply_slot import CommandSource, Replies, joined_error
+from rafter_kv.front_end.reply_slot import Answers, CommandSource, joined_error
 from rafter_kv.results import Result
 from rafter_kv.slot_table import MOVED
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
     from rafter_kv.front_end.scan_walks import Slots
-
-
-class _Pages(Replies):
-    """The replies to one round."""
-
-    __slots__ = ("_take",)
-
-    def __init__(
-        self, source: CommandSource, count: int, take: Callable[[list[Result]], None]
-    ) -> None:
-        super().__init__(source, count)
-        self._take = take
-
-    def replans(self) -> bool:
-        """See `Replies`."""
-        return True
-
-    def complete(self) -> None:
-        """See `Replies`."""
-        self._take(self.replies)
 
 
 class Rounds:
@@ -50,7 +30,7 @@ class Rounds:
     def ask(self) -> None:
         """Plan the next round by the current table, and submit it."""
         planned = self._plan()
-        pages = _Pages(self._source, len(planned.groups), partial(self._answered, planned))
+        pages = Answers(self._source, len(planned.groups), partial(self._answered, planned))
         for part, group in enumerate(planned.groups):
             self._front_end.submit(group, planned.command.copy(), False, pages, part)
 

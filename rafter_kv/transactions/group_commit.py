@@ -14,14 +14,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.slices import Work
-from rafter_kv.front_end.reply_slot import joined_error
+from rafter_kv.front_end.reply_slot import Answers, joined_error
 from rafter_kv.machine.steps import WATCH, keys_of
 from rafter_kv.results import CHANGED, OK, Result
 from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.slot_table import MOVED
 from rafter_kv.state.databases import with_database
 from rafter_kv.transactions.two_phase_commit import End, GroupPart, execute_across, is_unknown
-from rafter_kv.transactions.versioned_reads import Answers, VersionedRead
+from rafter_kv.transactions.versioned_reads import VersionedRead
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection, FrontEnd

@@ -7,12 +7,12 @@ rounds wait for locked keys, so a transaction is never seen in part.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.slices import Work
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.reply_slot import Answers, CommandSource
 from rafter_kv.machine.steps import VERSION, keys_of
 from rafter_kv.results import CHANGED, OK, Result, is_error
 from rafter_kv.slot_table import MOVED
@@ -24,26 +24,6 @@ if TYPE_CHECKING:
 
 _PAGE_ARGUMENTS: Final = 250
 """A page ends with the command that brings it to so many arguments; also the keys of a VERSION."""
-
-
-class Answers(Replies):
-    """Results of reads that are not rerouted. `take` gets them, with MOVED if slots have moved."""
-
-    __slots__ = ("_take",)
-
-    def __init__(
-        self, source: CommandSource, count: int, take: Callable[[list[Result]], None]
-    ) -> None:
-        super().__init__(source, count)
-        self._take = take
-
-    def replans(self) -> bool:
-        """See `Replies`."""
-        return True
-
-    def complete(self) -> None:
-        """See `Replies`."""
-        self._take(self.replies)
 
 
 class VersionedRead:
