@@ -209,7 +209,7 @@ def test_the_image_runs_a_compiled_single_node(network: Network) -> None:
     mounts = {"/data": network.volume("data", 10001, 10001)}
     node = Container(network, Spec("3f2a9c", command, {}, mounts, config["User"]))
     wait_for(lambda: node.answers(9379, "/readyz"), "the node is ready", WAIT_SECONDS)
-    assert node.cli("set", "greeting", "hello") == "OK"
+    assert node.cli("put", "greeting", "hello") == "OK"
     assert "\ncompiled" in node.execute("rafterd", "--version").stdout
 
 
