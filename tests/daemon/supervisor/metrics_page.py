@@ -8,7 +8,7 @@ from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.metrics import NodeCollector
 
 PAGE = Path(__file__).parents[3] / "docs" / "reference" / "metrics.md"
-COMMAND = "python -m tests.daemon.supervisor.metrics_page"
+COMMAND = "make docs"
 HEAD = f"""\
 # Metrics
 
