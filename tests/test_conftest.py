@@ -24,6 +24,7 @@ def test_only_ci_requires_all_programs(tmp_path: Path, ci: str, summary: str) ->
     options = ["-p", "tests.conftest", "--continue-on-collection-errors", "--color=no"]
     done = subprocess.run(
         [sys.executable, "-m", "pytest", *options], cwd=tmp_path, capture_output=True, text=True,
-        env=os.environ | {"CI": ci, "PYTHONPATH": str(Path(__file__).parents[1])},
+        env=os.environ | {"PYTEST_ADDOPTS": "", "PYTEST_PLUGINS": ""}
+        | {"CI": ci, "PYTHONPATH": str(Path(__file__).parents[1])},
     )  # fmt: skip
     assert summary in done.stdout, done.stdout + done.stderr

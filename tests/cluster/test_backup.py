@@ -24,10 +24,11 @@ from tests import warm
 from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
 from tests.cluster.states import stop_and_compare
 from tests.cluster.workload import connect
+from tests.scale import scaled
 
 ACCOUNTS = 12
 START = 100
-BACKUPS = 3
+BACKUPS = scaled(1, 3)
 
 
 def cli(

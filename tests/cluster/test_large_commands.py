@@ -10,6 +10,7 @@ from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.states import stop_and_compare
 from tests.cluster.test_archive import Archive
 from tests.cluster.workload import connect
+from tests.scale import scaled
 
 COUNT = 20_000
 KEYS = [f"key:{number}" for number in range(COUNT)]
@@ -26,7 +27,7 @@ def terms(cluster: Cluster) -> list[int]:
 def test_commands_of_many_keys_are_right_on_every_node_and_cost_no_leader(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, groups=4) as cluster:
         before = terms(cluster)
-        for node in cluster:
+        for node in [*cluster][: scaled(1, 3)]:
             with connect(node.client_port) as client:
                 with client.pipeline(transaction=False) as pipeline:
                     for key in KEYS[::2]:

@@ -86,6 +86,7 @@ def test_exports_under_load_are_complete_and_consistent(
             assert ask(loaded, "FCALL", "moved", 0) == 7
 
 
+@pytest.mark.long
 def test_a_client_that_abandons_sync_does_not_block_the_next_export(
     nodes: Cluster, rafter: RealRedis, tmp_path: Path
 ) -> None:

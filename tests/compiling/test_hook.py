@@ -64,6 +64,13 @@ def test_a_build_that_must_compile_fails_without_a_compiler(project: Project) ->
     assert "there is no C compiler" in caught.value.stderr
 
 
+def test_what_was_compiled_is_neither_compiled_nor_checked_again(project: Project) -> None:
+    project.compile()
+    said = project.compile()
+    compiler.check(project.root, said.append)
+    assert said == ["all 2 modules are compiled"] * 2
+
+
 def test_an_editable_install_never_runs_a_stale_module(project: Project, tmp_path: Path) -> None:
     wheel, _ = project.build("build_editable", RAFTER_COMPILE="1")
     site = unpacked(wheel, tmp_path)
@@ -82,10 +89,3 @@ def test_an_editable_install_never_runs_a_stale_module(project: Project, tmp_pat
     )
     assert said[-1].startswith("compiled ")
     limits.write_text(before)
-
-
-def test_what_was_compiled_is_neither_compiled_nor_checked_again(project: Project) -> None:
-    project.compile()
-    said = project.compile()
-    compiler.check(project.root, said.append)
-    assert said == ["all 2 modules are compiled"] * 2

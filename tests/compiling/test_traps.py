@@ -115,7 +115,10 @@ def impossible_bases(source: str, closed: dict[str, set[str]]) -> list[str]:
 
     Nothing is said when such a class is defined: `TypeError` comes with its first object.
     """
-    if not re.search(r"class \w+\(", source):
+    # Most files cannot have such a class, and parsing them all takes seconds.
+    mentioned = re.findall(r"class \w+\([^:]*|\w+ as ", source)
+    words = {*re.findall(r"\w+", " ".join(mentioned))}
+    if all(map(words.isdisjoint, closed.values())):
         return []
     nodes = [*ast.walk(ast.parse(source))]
     names = {
@@ -161,6 +164,8 @@ def test_a_base_that_is_compiled_and_closed_is_found() -> None:
     source = "from package.module import Base as B\nclass Derived(B):\n    pass"
     closed = {"package.module": closed_classes(module.format(""))}
     assert impossible_bases(source, closed) == ["line 2: Derived(B)"]
+    source = "from package.module import Base\nclass Derived(\n    Other, Base\n): pass"
+    assert impossible_bases(source, closed) == ["line 2: Derived(Base)"]
     decorator = "@mypyc_attr(allow_interpreted_subclasses=True)\n"
     assert closed_classes(module.format(decorator)) == set()
 

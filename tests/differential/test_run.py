@@ -13,8 +13,9 @@ from tests.kv.redis_comparison import MISSING, MISSING_REASON
 from tests.scale import scaled
 
 
+@pytest.mark.timeout(300)
 @pytest.mark.skipif(MISSING, reason=MISSING_REASON)
-@pytest.mark.parametrize(("groups", "commands"), [(1, scaled(700, 3500)), (8, scaled(500, 1500))])
+@pytest.mark.parametrize(("groups", "commands"), scaled([(1, 1500)], [(1, 3500), (8, 1500)]))
 def test_any_commands_are_answered_as_redis_does(groups: int, commands: int) -> None:
     # A process of its own: what a seed draws depends on the modules that are loaded.
     program = [sys.executable, "-m", "tests.differential", "--seed", "1"]
@@ -33,7 +34,7 @@ def test_sort_is_compared_without_the_error_that_another_command_left_in_redis(
 
 
 @pytest.mark.skipif(MISSING, reason=MISSING_REASON)
-@pytest.mark.parametrize("groups", [1, 8])
+@pytest.mark.parametrize("groups", scaled([1], [1, 8]))
 def test_a_score_of_minus_zero_stays_where_it_does_in_redis(tmp_path: Path, groups: int) -> None:
     lines = (
         b"ZADD z -0 new|ZADD z 0 new|ZADD z -0 1|ZADD z -0 0|ZINCRBY z -0 next|ZSCORE z new",

@@ -6,12 +6,13 @@ import dataclasses
 
 import pytest
 
+from tests.scale import scaled
 from tests.sim.faults import KINDS
 from tests.sim.plans import Plan
 from tests.sim.simulation import Simulation
 
 
-@pytest.mark.parametrize("kind", sorted(KINDS))
+@pytest.mark.parametrize("kind", sorted(KINDS)[:: scaled(4, 1)])
 def test_a_cluster_survives_a_fault_of_one_kind_alone(kind: str) -> None:
     def small(plan: Plan) -> Plan:
         return dataclasses.replace(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from rafterd.library.leaders.leadership import PAUSE_SECONDS, SETTLED_SECONDS
 from rafterd.library.placement import group_members
 from tests.sim.idle import GROUPS, kill, leaders, replicas, running, sleeping
@@ -50,6 +52,7 @@ def test_groups_stay_with_whom_they_have_unless_they_are_to_spread() -> None:
             assert leaders(cluster) == before
 
 
+@pytest.mark.long
 def test_groups_follow_a_node_that_keeps_failing_less_and_less() -> None:
     """Each return costs them their leader once more."""
     with running(3) as cluster:

@@ -57,7 +57,9 @@ def write_for_a_day(cluster: Cluster) -> None:
     assert world.tally["operations ok"] > HOURS * OPERATIONS_PER_HOUR
 
 
-@pytest.mark.parametrize(("nodes", "kept"), [(3, GROUPS), (4, 0)])
+@pytest.mark.parametrize(
+    ("nodes", "kept"), [(3, GROUPS), pytest.param(4, 0, marks=pytest.mark.long)]
+)
 def test_a_node_that_was_away_for_a_day_of_writes_has_its_share_and_the_same_states(
     nodes: int, kept: int
 ) -> None:

@@ -8,6 +8,7 @@ from itertools import cycle
 import pytest
 
 from rafterd.library.counters import GroupCounter
+from tests.scale import scaled
 from tests.sim.idle import (
     GROUPS,
     TICK_SECONDS,
@@ -84,7 +85,7 @@ def test_the_groups_of_a_node_that_is_gone_have_another_leader_within_two_timeou
     assert split <= count // 6
 
 
-@pytest.mark.parametrize("strike", [stand_still, kill, lose_power, unplug])
+@pytest.mark.parametrize("strike", [stand_still, kill, *scaled([], [lose_power, unplug])])
 @pytest.mark.parametrize("sleeps", [True, False])
 def test_all_groups_accept_writes_within_three_seconds_of_a_node_failure(
     strike: Callable[[Cluster, SimNode], None], sleeps: bool

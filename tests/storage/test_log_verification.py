@@ -17,6 +17,7 @@ from rafter_storage.index_dump import dump_path, encode_dump, load_dump
 from rafter_storage.log_verification import LogReport, verify_log
 from rafter_storage.record import PREFIX_BYTES, RecordKind, RecordPrefix, align
 from rafter_storage.segment import HEADER_BYTES, encode_header
+from tests.scale import scaled
 from tests.storage.histories import STEPS, History, Step
 from tests.storage.support import (
     abandon,
@@ -95,7 +96,7 @@ def test_any_valid_history_is_sound_and_means_what_recovery_makes_of_it(steps: l
 
 
 @pytest.mark.parametrize("is_direct", [False, True])
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(scaled(3, 12)))
 def test_what_a_manager_writes_is_sound_whenever_it_is_looked_at(
     tmp_path: Path, seed: int, *, is_direct: bool
 ) -> None:

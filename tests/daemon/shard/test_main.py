@@ -242,9 +242,11 @@ def test_a_process_without_descriptors_keeps_its_heartbeat(start: StartShard) ->
     """The tick opened a file each second: without a free descriptor it failed, for good."""
 
     def run_with_few_descriptors(boot: ShardBoot) -> int:
-        code = os.open("/dev/null", os.O_RDONLY)
-        os.close(code)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (code + 48, code + 48))
+        # Leave 48 free, whichever numbers the descriptors of earlier tests occupy.
+        free = [os.open("/dev/null", os.O_RDONLY) for _ in range(48)]
+        for descriptor in free:
+            os.close(descriptor)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (free[-1] + 1, free[-1] + 1))
         return run_shard(boot)
 
     shard = start(entry_point=run_with_few_descriptors)

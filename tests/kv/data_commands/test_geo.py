@@ -13,6 +13,7 @@ from rafter_kv.machine.steps import TOGETHER
 from tests.differential.geo import COMMAND, MEMBERS, PLACE, nearly
 from tests.kv.differential import Pair
 from tests.kv.scripting.kit import Group
+from tests.scale import scaled
 
 
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -93,7 +94,7 @@ def test_a_search_that_all_replicas_execute_does_not_depend_on_the_sines_of_the_
 
 
 @pytest.mark.parametrize("size", [6, 7, 8, 40, 41, 300, 5000])
-@pytest.mark.parametrize("places", [1, 3, 20])
+@pytest.mark.parametrize("places", scaled([3], [1, 3, 20]))
 def test_a_count_takes_the_members_that_redis_takes_among_equally_near_ones(
     pair: Pair, size: int, places: int
 ) -> None:

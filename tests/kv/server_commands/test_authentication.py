@@ -9,6 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from rafter_kv.connection.routes import find_route_before_login
 from rafter_kv.password import Password
@@ -176,7 +178,8 @@ def test_a_client_of_redis_py_gets_in_by_url(server: FakeServer) -> None:
         url = f"redis://:s3cret%20%C3%A9@127.0.0.1:{server.port}/0?protocol={protocol}"
         with redis.Redis.from_url(url) as connected:
             assert connected.ping()
-    with redis.Redis(port=server.port) as stranger, pytest.raises(redis.AuthenticationError):
+    stranger = redis.Redis(port=server.port, retry=Retry(NoBackoff(), 0))
+    with stranger, pytest.raises(redis.AuthenticationError):
         stranger.ping()
 
 

@@ -18,6 +18,7 @@ from rafter_kv.state.removed import RemovedBuckets, RemovedKeys, dropped, free
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.set_value import SetValue
+from tests.scale import scaled
 
 MEMBERS = 22_000
 STEPS_MAX = 2 * 1024
@@ -74,7 +75,10 @@ def test_a_large_value_is_freed_in_small_steps(kind: str, removal: str) -> None:
 
 @pytest.mark.parametrize(
     ("kind", "removal"),
-    [*((kind, "DEL k") for kind in FILLING), ("stream", "XGROUP|DESTROY DESTROY k g")],
+    scaled(
+        [("hash", "DEL k"), ("list", "DEL k")],
+        [*((kind, "DEL k") for kind in FILLING), ("stream", "XGROUP|DESTROY DESTROY k g")],
+    ),
 )
 def test_no_part_holds_the_members_of_others_until_its_own_end(kind: str, removal: str) -> None:
     state = Machine(*FILLING[kind])

@@ -11,6 +11,7 @@ from rafter_transport.express.snapshot_io import Run, SinkError, SinkState
 from rafter_transport.handshake import Lane, decode_answer, encode_hello
 from rafter_transport.registry import NodeInfo
 from tests.ports import free_ports
+from tests.scale import scaled
 from tests.transport.express_support import (
     CHUNK_BYTES,
     QUICK_EXPRESS,
@@ -158,7 +159,7 @@ def test_a_transfer_follows_a_receiver_that_restarts_on_another_address(loop_kin
 
 
 @every_loop
-@pytest.mark.parametrize("tenth", range(10))
+@pytest.mark.parametrize("tenth", range(0, 10, scaled(4, 1)))
 @pytest.mark.parametrize("killed", ["receiver", "sender", "link"])
 def test_a_transfer_goes_on_where_it_was_when_an_end_or_the_link_is_lost(
     loop_kind: str, killed: str, tenth: int
