@@ -31,11 +31,18 @@ class Redundancy(NamedTuple):
     system: Replicas
     groups: list[Replicas]
     serving: set[int]
+    voters: Collection[Replicas] = ()
+    """All groups again, without the replicas that have no vote yet."""
+
+    def failures_tolerated(self) -> int:
+        """Return how many more nodes may fail; negative without a quorum."""
+        return min(len(each.healthy) - len(each.members) // 2 - 1 for each in self.voters)
 
     def replace_risk(self, node: int) -> str:
         """Check that no group needs the data of a node for its quorum."""
         # The map refuses to give up an only replica, forced or not.
-        shared = [each for each in (self.system, *self.groups) if {node} < each.members]
+        groups = (self.system, *self.groups, *self.voters)
+        shared = [each for each in groups if {node} < each.members]
         return _reason(f"without node {node}", (each for each in shared if each.lacks_quorum(node)))
 
     def leave_risk(self, node: int, *, is_removed: bool) -> str:
@@ -76,4 +83,4 @@ def _reason(change: str, found: Iterable[Replicas]) -> str:
         return ""
     failed = {node for each in groups for node in each.members - each.healthy}
     cause = f" (down or damaged: node {listed(failed)})" if failed else ""
-    return f"{change}, group {listed([each.group for each in groups])} may have no quorum{cause}"
+    return f"{change}, group {listed({each.group for each in groups})} may have no quorum{cause}"

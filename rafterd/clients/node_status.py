@@ -6,7 +6,7 @@ unreachable.
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any
 
@@ -20,11 +20,11 @@ from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import Registry
 from rafterd.clients.status_report import (
     MapView,
-    failures_tolerated,
     is_valid_report,
     local_report,
     redundancy_of,
     status_reply,
+    with_voters,
 )
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
@@ -79,8 +79,7 @@ class StatusGatherer:
         """Find the healthy replicas; None on a removed node. Make one such request at a time."""
 
         def judge(reports: dict[int, list[Any]]) -> Work:
-            layout = self._cluster_map.layout
-            found = yield from redundancy_of(self._registry, layout, self._places, reports)
+            found = yield from self._redundancy(reports)
             finish(None if self._shared.is_removed else found)
             self._schedule()
 
@@ -97,12 +96,16 @@ class StatusGatherer:
         reply = yield from status_reply(
             self._config, registry, cluster_map, places, reports, self._shared
         )
-        found = yield from redundancy_of(registry, cluster_map.layout, places, reports)
-        tolerance = failures_tolerated(found, places.unsettled, cluster_map.replacements())
+        tolerance = (yield from self._redundancy(reports)).failures_tolerated()
         if (migration := cluster_map.sharding.migration) is not None:
             reply[b"migration"] = {"source": migration.source, "target": migration.target}
         self._shared.status.write(msgspec.msgpack.encode([time.monotonic(), tolerance, reply]))
         self._is_publishing = False
+
+    def _redundancy(self, reports: Answers) -> Generator[int, None, Redundancy]:
+        cluster_map, places = self._cluster_map, self._places
+        found = yield from redundancy_of(self._registry, cluster_map.layout, places, reports)
+        return with_voters(found, places.unsettled, cluster_map.replacements())
 
     def _gather(self, finish: Callable[[dict[int, list[Any]]], Work]) -> None:
         own = self._config.node.id

@@ -197,10 +197,10 @@ def redundancy_of(
     return Redundancy(groups[0], groups[1:], up - leaving)
 
 
-def failures_tolerated(
+def with_voters(
     redundancy: Redundancy, unsettled: Sequence[Placement], replacements: Sequence[Replacement]
-) -> int:
-    """Return how many more nodes may fail; negative without a quorum.
+) -> Redundancy:
+    """Return `redundancy` with its `voters` filled in.
 
     A replica that is being added or rebuilt has no vote. One that moves keeps its old vote.
     """
@@ -212,11 +212,12 @@ def failures_tolerated(
     for replacement in replacements:
         for group in replacement.pending:
             learners.setdefault(group, set()).add(replacement.node)
-    return min(
-        len(healthy & voters) - len(voters) // 2 - 1
+    voters = [
+        Replicas(group, nodes, healthy & nodes)
         for group, members, healthy in (redundancy.system, *redundancy.groups)
-        if (voters := members.difference(learners.get(group, ())) or members)
-    )
+        if (nodes := members.difference(learners.get(group, ())) or members)
+    ]
+    return redundancy._replace(voters=voters)
 
 
 def _count_replicas(places: Places) -> Generator[int, None, Counts[int]]:

@@ -205,11 +205,11 @@ def test_saves_take_snapshots_on_all_shards(nodes: Cluster, rafter: RealRedis) -
 
 def test_info_counts_the_changes_since_the_last_save(rafter: RealRedis) -> None:
     def changes() -> int:
-        return int(ask(rafter, "INFO persistence").split(b"since_last_save:")[1].split()[0])
+        return int(ask(rafter, "INFO", "persistence").split(b"since_last_save:")[1].split()[0])
 
     ask(rafter, "SAVE")
     for _ in range(50):
-        ask(rafter, "INCR changes")
+        ask(rafter, "INCR", "changes")
     wait_for(lambda: changes() >= 50, "the writes are counted")
     ask(rafter, "SAVE")
     assert changes() < 50

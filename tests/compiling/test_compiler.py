@@ -11,7 +11,7 @@ from compiling import compiler
 from compiling.compiler import NotCompiled
 from tests.compiling.project import ROOT, Project
 
-NEEDED_BY_NO_COMMAND = {"__init__", "log_event", "memory_storage", "trace"}
+NEEDED_BY_NO_COMMAND = {"__init__", "log_event", "memory_storage", "trace", "sessions.__init__"}
 
 
 def test_a_missing_compiler_is_a_reason(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -37,7 +37,8 @@ def test_all_that_is_to_be_compiled_exists() -> None:
 
 
 def test_the_core_is_compiled_but_for_what_no_command_needs() -> None:
-    modules = {path.stem for path in (ROOT / "rafter_core").glob("*.py")}
+    core = ROOT / "rafter_core"
+    modules = {".".join(path.relative_to(core).parts)[:-3] for path in core.rglob("*.py")}
     assert set(compiler.chosen_modules(ROOT)["rafter_core"]) == modules - NEEDED_BY_NO_COMMAND
 
 

@@ -13,10 +13,10 @@ from rafter_kv.results import finish
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport import NodeInfo, Registry
 from rafterd.clients.status_report import (
-    failures_tolerated,
     is_valid_report,
     local_report,
     status_reply,
+    with_voters,
 )
 from rafterd.cluster_map.layout import AS_FOUNDED, Layout, Placement
 from rafterd.cluster_map.places import Places
@@ -207,7 +207,25 @@ def test_a_replica_that_is_being_rebuilt_adds_no_tolerance(
 ) -> None:
     found = Redundancy(Replicas(0, {1, 2, 3}, up), [Replicas(1, {1, 2, 3}, up)], up)
     replicas = [1, 2, replica_id(3, 9)]
-    assert failures_tolerated(found, [], []) == settled
-    assert failures_tolerated(found, [Placement(1, 9, replicas, [4], False)], []) == settled
-    assert failures_tolerated(found, [Placement(1, 9, replicas, [], False)], []) == rebuilding
-    assert failures_tolerated(found, [], [Replacement(3, 5, Phase.JOINING, [1])]) == rebuilding
+    assert with_voters(found, [], []).failures_tolerated() == settled
+    assert (
+        with_voters(found, [Placement(1, 9, replicas, [4], False)], []).failures_tolerated()
+        == settled
+    )
+    assert (
+        with_voters(found, [Placement(1, 9, replicas, [], False)], []).failures_tolerated()
+        == rebuilding
+    )
+    assert (
+        with_voters(found, [], [Replacement(3, 5, Phase.JOINING, [1])]).failures_tolerated()
+        == rebuilding
+    )
+
+
+def test_a_node_is_not_replaced_while_another_replica_of_its_group_is_rebuilt() -> None:
+    nodes = {1, 2, 3}
+    found = Redundancy(Replicas(0, nodes, nodes), [Replicas(1, nodes, nodes)], nodes)
+    assert not with_voters(found, [], []).replace_risk(2)
+    rebuilding = with_voters(found, [Placement(1, 9, [1, 2, replica_id(3, 9)], [], False)], [])
+    assert "group 1 may have no quorum" in rebuilding.replace_risk(2)
+    assert not rebuilding.replace_risk(3)

@@ -132,7 +132,7 @@ def test_all_wrong_keys_are_reported_at_once_with_their_lines(write: Write) -> N
         (
             f"{path}:4: node.foo: unknown key; known: id, data_dir, shards, zone, maxmemory, "
             "maxmemory_policy, maxmemory_samples, lfu_log_factor, lfu_decay_time, "
-            "shard_links, drain_seconds, watchdog_seconds, start_seconds_max"
+            "idle_time_keys_max, shard_links, drain_seconds, watchdog_seconds, start_seconds_max"
         ),
         f'{path}:8: log.level: found "loud"; allowed: "debug" or "error" or "info" or "warning"',
         (

@@ -154,6 +154,5 @@ def test_every_word_of_a_shard_that_counts_is_exported() -> None:
     }
     internal |= {Counter.FORMER_PEER, Counter.HAS_JOINED}
     information |= {Counter.SAVING, Counter.SAVE_FAILED, Counter.SAVED_SECONDS}  # of BGSAVE
-    information |= {Counter.UNSAVED_ENTRIES}
     cluster = {Counter.NODES_DOWN, Counter.GROUPS_UNDERREPLICATED, Counter.LAST_BACKUP_MS}
     assert exported | cluster | summary | internal | information == set(Counter)
