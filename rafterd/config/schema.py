@@ -109,7 +109,7 @@ class NodeSection(HostNode, frozen=True):
     """Higher values make LFU counters grow more slowly."""
     lfu_decay_time: Annotated[int, Meta(ge=0, le=(1 << 31) - 1), Redis("lfu-decay-time")] = 1
     """Idle minutes per decrement of an LFU counter; 0 disables decay."""
-    idle_time_keys_max: Annotated[int, Meta(ge=0)] = 100_000
+    idle_time_keys_max: Annotated[int, Meta(ge=0, le=1_000_000_000)] = 100_000
     """Under `noeviction`, groups of up to this many keys support `OBJECT IDLETIME`, at 64 bytes
     per key. The other policies always do."""
     shard_links: Literal["auto", "ring", "socket"] = "auto"

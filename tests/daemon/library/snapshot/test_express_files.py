@@ -167,7 +167,7 @@ def test_a_part_is_kept_for_the_same_manifest_and_makes_way_for_another(tmp_path
         first = files.sink(GROUP, manifest)
         assert await first.begin(on_thread) == (0, 4, 16)
         await on_thread(lambda: first.write_chunk(0, data["state"][:16]))
-        with pytest.raises(SinkError, match="received chunk 2 .* expected"):
+        with pytest.raises(SinkError, match=r"received chunk 2 .* expected"):
             first.write_chunk(2, data["state"][32:])
         first.suspend()
         assert files.parked_groups == [GROUP]
