@@ -32,6 +32,15 @@ _CHECKED_AT_ONCE: Final = 16
 """Commands between two yields, and arguments in a step."""
 
 
+Encode = Callable[[object], bytes]
+"""A msgpack encoder. Hot paths pass a faster one than the core has."""
+
+
+def _encode(value: object) -> bytes:
+    packed: bytes = msgpack.Packer(buf_size=4096).pack(value)  # the default is slow to allocate
+    return packed
+
+
 class CommandRules(NamedTuple):
     """What a state machine accepts from other processes."""
 
@@ -113,13 +122,13 @@ class Batch:
             return self.commands
         return [self.commands[position] for position in self.write_positions]
 
-    def to_wire(self) -> list[object]:
+    def to_wire(self, encode: Encode = _encode) -> list[object]:
         """Return the batch as values for a link; the blob goes as it is."""
         positions = self.write_positions
         reads = b""
         if positions is not None:
             writes = set(positions)
-            reads = pack_commands(
+            reads = encode(
                 [command for at, command in enumerate(self.commands) if at not in writes]
             )
         return [
@@ -191,24 +200,19 @@ def _checked(blob: object, is_write: bool, rules: CommandRules) -> Generator[int
     return commands
 
 
-def _encode(value: object) -> bytes:
-    packed: bytes = msgpack.Packer(buf_size=4096).pack(value)  # the default is slow to allocate
-    return packed
-
-
 def pack_commands(commands: Sequence[Sequence[bytes]]) -> bytes:
     """Pack commands into a blob."""
     return _encode(commands)
 
 
-def blob_of(commands: list[Any]) -> bytes | LongBytes:
+def blob_of(commands: list[Any], encode: Encode = _encode) -> bytes | LongBytes:
     """Pack the commands of a batch, without a copy of long arguments."""
     for command in commands:
         if isinstance(command, list):  # as clients send them; lists are looked through fastest
             for argument in command:
                 if len(argument) >= LONG_BYTES_MIN:
-                    return pack_array(commands, _encode)
-    return _encode(commands)
+                    return pack_array(commands, encode)
+    return encode(commands)
 
 
 def unpack_commands(blob: object) -> list[tuple[bytes, ...]]:
@@ -240,7 +244,7 @@ def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
     return list(commands)
 
 
-def pack_payload(stamp_ms: int, batches: Sequence[Batch]) -> bytes:
+def pack_payload(stamp_ms: int, batches: Sequence[Batch], encode: Encode = _encode) -> bytes:
     """Make the payload of one entry, on the leader."""
     items: list[int | bytes | LongBytes] = []
     has_long = False
@@ -249,8 +253,8 @@ def pack_payload(stamp_ms: int, batches: Sequence[Batch]) -> bytes:
         has_long = has_long or isinstance(blob, LongBytes)
         items += (batch.session, batch.sequence, batch.acknowledged_below, blob)
     if has_long:
-        return pack_array([stamp_ms, items], _encode).whole()
-    return _encode([stamp_ms, items])
+        return pack_array([stamp_ms, items], encode).whole()
+    return encode([stamp_ms, items])
 
 
 def pack_chunk(stamp_ms: int, offset: int, chunk: bytes) -> bytes:

@@ -28,14 +28,20 @@ Change: TypeAlias = Callable[[Any, Arguments, int, int], int]
 
 def run_inline(work: Incremental[Result]) -> Result:
     """Return the result of work or, if the budget does not suffice, the rest as a `LongCommand`."""
-    cost = 0
-    while cost < INLINE_BUDGET:
-        try:
-            cost += next(work)
-        except StopIteration as end:
-            result: Result = end.value
-            return result
-    return LongCommand(work)
+    results: list[Result] = []
+    rest, cost = _keeping_result(work, results), 0
+    for spent in rest:
+        cost += spent
+        if cost >= INLINE_BUDGET:
+            return LongCommand(rest)
+    return results[0]
+
+
+def _keeping_result(work: Incremental[Result], results: list[Result]) -> Incremental[Result]:
+    """Also append the result to a list: catching StopIteration would build a traceback."""
+    result = yield from work
+    results.append(result)
+    return result
 
 
 def incremental(handler: Callable[[KeySpace, Arguments, int], Incremental[Result]]) -> Operation:

@@ -116,11 +116,10 @@ class KeyValueMachine(MachineState):
         """
         results: list[object] = []
         for update in updates:
-            work = self._apply(update, False)
-            try:
-                next(work)
-            except StopIteration as end:
-                results.append(end.value)
+            outcomes: list[BatchOutcome] = []
+            work = self._apply(update, False, outcomes)
+            if next(work, None) is None:  # catching StopIteration would build a traceback
+                results.append(outcomes)
                 continue
             if self.may_stop:
                 self._suspended = work
@@ -135,11 +134,12 @@ class KeyValueMachine(MachineState):
         snapshot, before the end.
         """
         work, self._suspended = self._suspended, None
-        return self._apply(update, True) if work is None else work
+        return self._apply(update, True, []) if work is None else work
 
-    def _apply(self, update: Update, is_large: bool) -> Incremental[list[BatchOutcome]]:
+    def _apply(
+        self, update: Update, is_large: bool, outcomes: list[BatchOutcome]
+    ) -> Incremental[list[BatchOutcome]]:
         """Apply an entry. Unless it `is_large`, only a long command or the clock makes it yield."""
-        outcomes: list[BatchOutcome] = []
         if not update.payload:
             return outcomes
         batches = update.context

@@ -111,7 +111,7 @@ class NodeSection(HostNode, frozen=True):
     """Idle minutes per decrement of an LFU counter; 0 disables decay."""
     idle_time_keys_max: Annotated[int, Meta(ge=0, le=1_000_000_000)] = 100_000
     """Under `noeviction`, groups of up to this many keys support `OBJECT IDLETIME`, at 64 bytes
-    per key. The other policies always do."""
+    per key on the leader. The other policies always do."""
     shard_links: Literal["auto", "ring", "socket"] = "auto"
     """Transport between shards: shared-memory rings (preferred; x86-64 only) or Unix sockets."""
     drain_seconds: Annotated[float, Meta(ge=0, le=3600)] = 10.0

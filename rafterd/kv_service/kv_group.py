@@ -32,8 +32,7 @@ from rafterd.kv_service.locked_keys import LockedKeys, refuse
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.kv_service.waiting_list import CallWaiter, WaiterId, WaitingList
 from rafterd.library.counters import Counter
-from rafterd.library.engine.environment import Buggify, never
-from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.engine.interfaces import Buggify, RoundScheduler, never
 from rafterd.library.engine.replica import Replica
 from rafterd.library.routing.clock import Clock
 from rafterd.library.routing.group_service import STATUS_OF_OUTCOME, GroupService, ProposedEntry

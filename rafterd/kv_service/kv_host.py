@@ -117,7 +117,7 @@ class KvHost(GroupHost):
     def begin_round(self) -> None:
         """Install a new slot table before the router forms its batches."""
         self.rerouter.advance()
-        super().begin_round()
+        GroupHost.begin_round(self)  # cheaper than super()
 
     def _link_changed(self, node: int, shard: int, is_up: bool) -> None:
         super()._link_changed(node, shard, is_up)

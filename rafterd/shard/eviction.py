@@ -97,12 +97,22 @@ class Evictor:
         rules.configure(policy, *[int(settings[name]) for name in _TUNING])
         rules.set_time(int(now_seconds * 1000))
         for replica in engine.active if was_on == self.is_on else engine.replicas.values():
-            if isinstance(replica.machine, KeyValueMachine):
-                is_tracked = self.is_on or replica.machine.key_count <= self._idle_time_keys_max
-                replica.machine.databases.track_usage(rules if is_tracked else None)
+            self._track(replica, is_leader=replica.is_leader)
         for group, pressed in [*self._pressed.items()]:
             if not self._leads(pressed) or pressed.asked_ms + FORGET_MILLISECONDS < rules.now_ms:
                 del self._pressed[group]
+
+    def elected(self, group: int, now_seconds: float) -> None:
+        """Track the use of keys from the first command of a new leadership on."""
+        if (replica := self._host.engine.replicas.get(group)) is not None:
+            self.rules.set_time(int(now_seconds * 1000))
+            self._track(replica, is_leader=True)
+
+    def _track(self, replica: Replica, *, is_leader: bool) -> None:
+        machine = replica.machine
+        if isinstance(machine, KeyValueMachine):
+            is_tracked = self.is_on or (is_leader and machine.key_count <= self._idle_time_keys_max)
+            machine.databases.track_usage(self.rules if is_tracked else None)
 
     def makes_room(self, group: int) -> bool:
         """Tell whether a group may grow on a full node, since eviction keeps up."""

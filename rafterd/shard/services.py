@@ -469,6 +469,8 @@ class ShardServices:
         """
         if isinstance(event, LeaderChanged) and event.leader is None:
             self._messages.caches.forget(None)
+        if isinstance(event, LeaderChanged) and event.leader == self._config.node.id:
+            self._evictor.elected(event.group, self._loop.time())
         if not isinstance(event, GroupStopped):
             return
         group = event.group

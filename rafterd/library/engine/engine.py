@@ -45,10 +45,16 @@ from rafter_storage.errors import CorruptionError
 from rafter_storage.group_state import GroupChange
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.library.counters import Counter
-from rafterd.library.engine.environment import Buggify, MakeFlusher, elapsed_seconds, never
+from rafterd.library.engine.environment import MakeFlusher, elapsed_seconds
 from rafterd.library.engine.farewells import Farewells
 from rafterd.library.engine.flusher import Job, make_flusher
-from rafterd.library.engine.interfaces import EngineOwner, RoundScheduler, SnapshotHandler
+from rafterd.library.engine.interfaces import (
+    Buggify,
+    EngineOwner,
+    RoundScheduler,
+    SnapshotHandler,
+    never,
+)
 from rafterd.library.engine.log_writer import LogWriter, PendingReady, must_be_written
 from rafterd.library.engine.raft_sender import RaftLinks, RaftSender, ShardCounts, decode_items
 from rafterd.library.engine.replica import LogPosition, Replica

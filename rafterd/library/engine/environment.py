@@ -13,6 +13,7 @@ from typing import Protocol
 
 from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
 from rafterd.library.engine.flusher import Flusher, OnDone, make_flusher
+from rafterd.library.engine.interfaces import Buggify, never
 from rafterd.library.engine.resources import Resources, read_resources
 
 
@@ -21,16 +22,6 @@ class MakeFlusher(Protocol):
 
     def __call__(self, mode: str, loop: asyncio.AbstractEventLoop, on_done: OnDone, /) -> Flusher:
         """Return a flusher that announces what it has done on `loop`."""
-
-
-Buggify = Callable[[str], bool]
-"""Tells, at a named point of the code, whether to take a path that is correct but rare: a small
-batch, a late write, a refusal. A simulation draws it (after FoundationDB's macro of that name)."""
-
-
-def never(_point: str) -> bool:
-    """Take the usual way everywhere, as production does."""
-    return False
 
 
 elapsed_seconds: Callable[[], float] = functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)

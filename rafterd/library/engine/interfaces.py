@@ -75,3 +75,13 @@ class SnapshotHandler(Protocol):
 
         `Engine.snapshot_installed` is called when it has, and never from within this call.
         """
+
+
+Buggify = Callable[[str], bool]
+"""Tells, at a named point of the code, whether to take a path that is correct but rare: a small
+batch, a late write, a refusal. A simulation draws it (after FoundationDB's macro of that name)."""
+
+
+def never(_point: str) -> bool:
+    """Take the usual way everywhere, as production does."""
+    return False

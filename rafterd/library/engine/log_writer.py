@@ -18,9 +18,9 @@ from rafter_storage.group_state import GroupChange, GroupWrite
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.write_job import WriteJob
 from rafterd.library.counters import Counter
-from rafterd.library.engine.environment import Buggify, MakeFlusher
+from rafterd.library.engine.environment import MakeFlusher
 from rafterd.library.engine.flusher import Flusher, Job, OnDone
-from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.engine.interfaces import Buggify, RoundScheduler
 from rafterd.library.engine.replica import Replica
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")

@@ -6,6 +6,7 @@ from typing import Final
 
 from rafter_core.long_bytes import PIECE_BYTES, LongBytes, array_header, pieces_of
 from rafter_core.sessions.batch import Batch, blob_of, pack_commands
+from rafter_transport.payload import pack_item
 from rafterd.library.routing.outbound import OutboundBatch, Route
 
 BATCH_COMMANDS_MAX: Final = 4096
@@ -36,7 +37,7 @@ def pack_unit(route: Route) -> bool:
             size_bytes += len(argument) + _ARGUMENT_BYTES
         end += 1
     if end - begin < count:
-        head, *rest = pieces_of(blob_of(route.commands[begin:end]))
+        head, *rest = pieces_of(blob_of(route.commands[begin:end], pack_item))
         route.packed += (head[len(array_header(end - begin)) :], *rest)
         route.packed_count = end
     return end == count
@@ -66,7 +67,9 @@ def form_batch(
             write_positions = None
             is_packed = route.packed_count == count
             blob = (
-                LongBytes([array_header(count), *route.packed]) if is_packed else blob_of(commands)
+                LongBytes([array_header(count), *route.packed])
+                if is_packed
+                else blob_of(commands, pack_item)
             )
             size_bytes = len(blob)
         else:
@@ -75,7 +78,7 @@ def form_batch(
                 blob = NO_WRITES
             else:
                 write_positions = [index for index, is_write in enumerate(flags) if is_write]
-                blob = blob_of([commands[index] for index in write_positions])
+                blob = blob_of([commands[index] for index in write_positions], pack_item)
             size_bytes = len(blob)
             if count > READS_UNWEIGHED_MAX and not is_unit:
                 size_bytes = sum(map(len, chain.from_iterable(commands)))

@@ -35,9 +35,9 @@ from rafter_core.entries import new_tuple
 from rafter_core.sessions.batch import Batch, pack_after_chunks, pack_payload
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_core.sessions.session import BatchStatus
+from rafter_transport.payload import pack_item
 from rafterd.library.counters import Counter, GroupCounter
-from rafterd.library.engine.environment import Buggify, never
-from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.engine.interfaces import Buggify, RoundScheduler, never
 from rafterd.library.engine.replica import Proposal, Replica, ReplicaListener
 from rafterd.library.routing.clock import Clock
 from rafterd.library.routing.entry_chunks import (
@@ -420,7 +420,7 @@ class GroupService(ReplicaListener):
         else:
             if self.time.ahead_ms:
                 entry.batches = [self._in_group_time(request) for request in writes]
-            payload = pack_payload(now_ms, entry.batches)
+            payload = pack_payload(now_ms, entry.batches, pack_item)
         if not self._append(payload, entry, now_ms):
             return False
         self._chunks = None

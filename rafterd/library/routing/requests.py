@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from mypy_extensions import mypyc_attr
 
 from rafter_core.sessions.batch import Batch, BatchError, CommandRules, read_batch_incrementally
-from rafter_transport.payload import PayloadError
+from rafter_transport.payload import PayloadError, pack_item
 from rafterd.library.placement import node_of
 
 REQUEST_FIELDS: Final = 2
@@ -169,7 +169,7 @@ def not_executed(request: Request, status: ReplyStatus, leader: int, term: int) 
 
 def encode_request(request: Request) -> list[Any]:
     """Return the REQUEST item: ticket, attempt, batch, and any epoch, detour or confirmation."""
-    item = [request.ticket, request.attempt, *request.batch.to_wire()]
+    item = [request.ticket, request.attempt, *request.batch.to_wire(pack_item)]
     if request.detour:
         item += [request.epoch, request.detour]
     elif request.confirmation is not None:

@@ -38,8 +38,7 @@ from rafter_core.sessions.completion import Completion, deliver
 from rafter_core.slices import look_through_new_objects
 from rafter_transport.payload import Channel
 from rafterd.library.counters import Counter
-from rafterd.library.engine.environment import Buggify, never
-from rafterd.library.engine.interfaces import RoundScheduler
+from rafterd.library.engine.interfaces import Buggify, RoundScheduler, never
 from rafterd.library.engine.raft_sender import PeerLinks, ShardCounts
 from rafterd.library.placement import shard_of_group
 from rafterd.library.routing.batch_forming import (

@@ -31,8 +31,7 @@ from rafter_transport.express.snapshot_io import Run, Sink, SinkError, Source
 from rafter_transport.payload import PayloadError, pack_item, unpack
 from rafterd.library.counters import Counter
 from rafterd.library.engine.engine import Engine
-from rafterd.library.engine.environment import Buggify, never
-from rafterd.library.engine.interfaces import SnapshotHandler
+from rafterd.library.engine.interfaces import Buggify, SnapshotHandler, never
 from rafterd.library.engine.raft_sender import ShardCounts
 from rafterd.library.engine.replica import LogPosition, Replica
 from rafterd.library.placement import node_of, shard_of_group

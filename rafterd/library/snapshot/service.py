@@ -25,7 +25,7 @@ from rafter_transport.registry import Registry
 from rafter_transport.tls import PeerTls
 from rafterd.library.counters import Counter, GroupCounter
 from rafterd.library.engine.engine import Engine
-from rafterd.library.engine.environment import Buggify, never
+from rafterd.library.engine.interfaces import Buggify, never
 from rafterd.library.engine.replica import LOG_START, LogPosition
 from rafterd.library.snapshot.express_files import ExpressFiles
 from rafterd.library.snapshot.sender import SnapshotSender, log_position, set_aside

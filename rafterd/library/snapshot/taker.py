@@ -28,7 +28,7 @@ from rafter_transport.express.snapshot_io import Run
 from rafter_transport.worker import Worker
 from rafterd.library.counters import Counter
 from rafterd.library.engine.engine import Engine
-from rafterd.library.engine.environment import Buggify, never
+from rafterd.library.engine.interfaces import Buggify, never
 from rafterd.library.engine.replica import LogPosition, Replica
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
