@@ -70,7 +70,8 @@ def frequency(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 @command(b"OBJECT|IDLETIME", 3, READ, "2.2.3", "Returns the time since the last access to a key.",
          positions=_SUBCOMMAND, tips=VARIES, access=Access.METADATA,
          differs="Refused in a transaction that writes, and under `noeviction` in a group "
-                 "with more than `node.idle_time_keys_max` keys.")  # fmt: skip
+                 "with more than `node.idle_time_keys_max` keys. "
+                 "Under `noeviction` it restarts when the leader changes.")  # fmt: skip
 def idle_time(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """OBJECT IDLETIME key: seconds."""
     key, usage = arguments[2], _usage(keyspace)
