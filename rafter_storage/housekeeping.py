@@ -86,7 +86,7 @@ class Housekeeper:
         """Plan to retire a segment, which a durable MARK has excluded and which nothing reads."""
         self._retired.append((sequence, segment_bytes))
         if self._sealed:
-            kept = (sealed for sealed in self._sealed if sealed.header.sequence != sequence)
+            kept = [sealed for sealed in self._sealed if sealed.header.sequence != sequence]
             self._sealed = deque(kept)
 
     def seal(self, sealed: SealedIndex) -> None:
