@@ -1,6 +1,7 @@
 """A dialled link: connects to one shard of another node, and again whenever it is lost."""
 
 import asyncio
+import contextlib
 import logging
 import random
 from collections.abc import Callable
@@ -40,8 +41,8 @@ class PeerLink:
     """
 
     __slots__ = ("_backoff", "_counters", "_failures", "_hello", "_limits", "_liveness", "_log",
-                     "_loop", "_on_down", "_on_hello", "_on_up", "_registry", "_tls", "has_tried",
-                     "node", "refusal", "shard", "socket_link")  # fmt: skip
+                 "_loop", "_on_down", "_on_hello", "_on_up", "_peer_seen", "_registry", "_tls",
+                 "has_tried", "node", "refusal", "shard", "socket_link")  # fmt: skip
 
     def __init__(
         self,
@@ -76,6 +77,7 @@ class PeerLink:
         self._on_hello = on_hello
         self._loop = loop
         self._liveness: Liveness | None = None
+        self._peer_seen = asyncio.Event()
         self._log = PeerLog(logger)
         self._backoff = Backoff(
             limits.reconnect_base_seconds,
@@ -101,10 +103,15 @@ class PeerLink:
         if self.socket_link is not None:
             self.socket_link.abort()
 
+    def retry_now(self) -> None:
+        """End the delay before the next attempt, because the peer has connected to this shard."""
+        if self.socket_link is None:
+            self._peer_seen.set()
+
     async def run(self) -> None:
         """Keep the link up until cancelled. A cancelled run leaves no socket open."""
         while True:
-            link = await retry(self._connect, self._backoff, failures=FAILURES)
+            link = await retry(self._connect, self._backoff, self._delay, failures=FAILURES)
             up_since_seconds = self._loop.time()
             try:
                 # Shielded, as the future belongs to the link and not to this wait.
@@ -114,10 +121,18 @@ class PeerLink:
                     link.close()
             if self._loop.time() - up_since_seconds > self._limits.reconnect_cap_seconds:
                 self._backoff.reset()
-            # A peer that accepts and hangs up must not be dialled in a tight loop.
             delay_seconds = self._backoff.next_delay()
             assert delay_seconds is not None
-            await asyncio.sleep(delay_seconds)
+            # A peer that accepts and hangs up must not be dialled in a tight loop.
+            least_seconds = min(delay_seconds, self._limits.reconnect_base_seconds)
+            await asyncio.sleep(least_seconds)
+            await self._delay(delay_seconds - least_seconds)
+
+    async def _delay(self, seconds: float) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._peer_seen.wait()
+        self._peer_seen.clear()
 
     async def _connect(self) -> SocketLink:
         """Connect once, and report the link up. Counts, logs and raises a failure.

@@ -102,6 +102,10 @@ class RemoteLinks:
             address = format_address(remote.peer_host, remote.peer_port)
             logger.info(LogEvent("address of peer changed", peer=remote.node_id, address=address))
             self.redial(remote.node_id)
+        # A restarted node serves clients already, and needs the answers and subscriptions of peers.
+        for (node, _), (peer_link, _) in self._peer_links.items():
+            if node == remote.node_id:
+                peer_link.retry_now()
 
     def nodes_refusing_us(self, code: str) -> set[int]:
         """Return the nodes that have refused the last attempt to connect, for this reason."""

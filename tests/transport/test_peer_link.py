@@ -20,6 +20,7 @@ from tests.transport.support import (
     RawPeer,
     RawServer,
     addresses,
+    eventually,
     every_loop,
     make_hello,
     run,
@@ -84,6 +85,20 @@ def test_a_wrong_answer_ends_the_try_and_the_next_one_may_succeed(
         assert first.exchanger.counters.connect_failures_total >= 3
 
     run(loop_kind, play(check))
+
+
+@every_loop
+def test_a_node_that_connects_is_dialled_without_waiting_for_the_backoff(loop_kind: str) -> None:
+    async def main() -> None:
+        nodes = addresses(1, 2)
+        limits = QUICK._replace(reconnect_base_seconds=3600, reconnect_cap_seconds=3600)
+        async with Peer(make_hello(1), nodes, limits=limits) as first:
+            await eventually(lambda: first.exchanger.counters.connect_failures_total == 1)
+            async with Peer(make_hello(2), nodes):
+                await first.until_up(2)
+                assert first.recorder.states == [(2, 0, True)]
+
+    run(loop_kind, main())
 
 
 @every_loop
