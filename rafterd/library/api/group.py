@@ -110,13 +110,19 @@ class Group:
         """Have the machine answer a query.
 
         The answer is of a state that has all commands whose `propose` had returned when this was
-        called, on any node. With `stale`, it is that of this node as it is, at once.
+        called, on any node. With `stale`, the local replica answers at once, or as soon as it has
+        finished restoring a snapshot.
+
         `question` is a value like a `Result`; ValueError says what is wrong with others. Raises
         NotExecuted when no answer comes in time, and GroupError when the machine raises.
         """
         self._node.check_loop()
         packed = pack_value(question)
         if stale:
+            if self._node.replica_of(self.number).is_installing:
+                async with _in_time(timeout, NotExecuted("the replica is restoring a snapshot")):
+                    while self._node.replica_of(self.number).is_installing:
+                        await self._node.next_look()
             result: Result = value_of(self._node.machine_of(self.number).answer(packed))
         else:
             result = await self._call([QUERY, packed], timeout, is_write=False)

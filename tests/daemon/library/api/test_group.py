@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +37,38 @@ def test_without_a_majority_a_call_says_what_is_known(tmp_path: Path) -> None:
             with pytest.raises((NotExecuted, OutcomeUnknown)):
                 await group.propose(b"1", timeout=0.2)
             assert await group.read("value", stale=True) == 0
+
+    asyncio.run(main())
+
+
+def test_a_stale_read_never_sees_a_partly_restored_snapshot(tmp_path: Path) -> None:
+    restoring, proceed = threading.Event(), threading.Event()
+
+    class Slow(Counter):
+        def restore(self, chunks: Iterable[bytes]) -> None:
+            self.value = -1
+            restoring.set()
+            assert proceed.wait(30)
+            super().restore(chunks)
+
+    async def main() -> None:
+        both = configs(tmp_path, 2)
+        async with Node(both[1]) as first, Node(both[2]) as second:
+            group = await first.open_group(1, Counter, members=[1])
+            for _ in range(3):
+                await group.propose(b"5")
+                await group.snapshot()
+            added = await second.open_group(1, Slow, members=[1])
+            adding = asyncio.ensure_future(group.add(2, both[2].peers[2]))
+            try:
+                await until(restoring.is_set)
+                reading = asyncio.ensure_future(added.read("value", stale=True, timeout=30))
+                with pytest.raises(NotExecuted, match="restoring a snapshot"):
+                    await added.read("value", stale=True, timeout=0.05)
+            finally:
+                proceed.set()
+            assert await reading == 15
+            await adding
 
     asyncio.run(main())
 
