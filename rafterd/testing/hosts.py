@@ -49,9 +49,9 @@ def host_of(node: int) -> str:
 class _Config(NodeConfig):
     """The configuration of a node with tiny limits."""
 
-    def as_server(self) -> HostConfig:
+    def host_config(self) -> HostConfig:
         """Return the configuration with the limits."""
-        config = super().as_server()
+        config = super().host_config()
         replace = msgspec.structs.replace
         return replace(
             config,

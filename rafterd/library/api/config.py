@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from importlib import import_module
 from pathlib import Path
+from typing import Any
+
+from msgspec.structs import asdict
 
 from rafterd.library.address import Address
 from rafterd.library.settings import (
@@ -81,7 +85,21 @@ class NodeConfig:
         if not 0.005 <= self.tick_seconds <= 10:
             raise ValueError(f"tick_seconds = {self.tick_seconds}: must be from 0.005 to 10")
 
-    def as_server(self) -> HostConfig:
+    def as_server(self) -> Any:  # noqa: ANN401 - the library does not know the server's types
+        """Return the equivalent server configuration, a `rafterd.config.schema.Config`.
+
+        This loads the server's schema. The library itself never calls it.
+        """
+        schema = import_module("rafterd.config.schema")
+        own = self.host_config()
+        extended = {
+            "node": schema.NodeSection(**asdict(own.node)),
+            "client": schema.ClientSection(),
+            "cluster": schema.ClusterSection(**asdict(own.cluster)),
+        }
+        return schema.Config(**asdict(own) | extended)
+
+    def host_config(self) -> HostConfig:
         """Return the settings of the node, in the sections that the server's configuration has."""
         tls = self.tls
         own = self.peers[self.node_id]

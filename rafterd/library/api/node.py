@@ -60,7 +60,7 @@ class Node:
         """Take the configuration; nothing is opened before `start`."""
         self.config = config
         self.room = Room(config.pending_bytes)
-        self._server_config = config.as_server()
+        self._host_config = config.host_config()
         self._environment = environment or Environment()
         self._notices = Notices(self.check_loop)
         self._calls: set[Call] = set()
@@ -93,7 +93,7 @@ class Node:
         port cannot be had, `rafter_transport.tls.TlsError` for certificates.
         """
         self._loop = loop = asyncio.get_running_loop()
-        config = self._server_config
+        config = self._host_config
         storage = await loop.run_in_executor(None, open_storage, config, self._environment.files)
         try:
             tls = await loop.run_in_executor(None, peer_tls, config)

@@ -5,11 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 
 from rafterd.config.check import check_config
-from rafterd.config.schema import Config
 from rafterd.library.api.config import NodeConfig, Tls
 
 PEERS = {1: "127.0.0.1:5001", 2: "127.0.0.1:5002"}
@@ -22,7 +20,7 @@ def make(**changes: Any) -> NodeConfig:
 def test_the_server_would_take_the_same_configuration() -> None:
     tls = Tls(certificate=Path("a"), key=Path("b"), authority=Path("c"))
     for config in (make(), make(listen="0.0.0.0:5001", tls=tls)):
-        server = msgspec.convert(msgspec.to_builtins(config.as_server()), Config)
+        server = config.as_server()
         assert check_config(server) == []
         assert server.node.id == 1
         assert {node: str(address) for node, address in server.nodes.items()} == PEERS
