@@ -31,7 +31,7 @@ class Redundancy(NamedTuple):
     system: Replicas
     groups: list[Replicas]
     serving: set[int]
-    voters: Collection[Replicas] = ()
+    voters: list[Replicas]
     """All groups again, without the replicas that have no vote yet."""
 
     def failures_tolerated(self) -> int:

@@ -180,7 +180,11 @@ def _keep_password(ctx: click.Context, param: click.Parameter, value: bytes | No
 def common_options(top: bool) -> Callable[[Any], Any]:
     """Add the options of every command; defaults and environment belong to the `top` alone."""
 
-    def option(names: str, text: str, **more: Any) -> Callable[[Any], Any]:  # noqa: ANN401
+    def option(
+        names: str,
+        text: str,
+        **more: Any,  # noqa: ANN401 - passed to click
+    ) -> Callable[[Any], Any]:
         variable = f"RAFTERCLI_{names.split(maxsplit=1)[0][2:].upper()}"
         more = {"callback": _keep, "default": None, **more}
         if not top:

@@ -24,7 +24,6 @@ from rafterd.clients.status_report import (
     local_report,
     redundancy_of,
     status_reply,
-    with_voters,
 )
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
@@ -103,9 +102,7 @@ class StatusGatherer:
         self._is_publishing = False
 
     def _redundancy(self, reports: Answers) -> Generator[int, None, Redundancy]:
-        cluster_map, places = self._cluster_map, self._places
-        found = yield from redundancy_of(self._registry, cluster_map.layout, places, reports)
-        return with_voters(found, places.unsettled, cluster_map.replacements())
+        return redundancy_of(self._registry, self._cluster_map, self._places, reports)
 
     def _gather(self, finish: Callable[[dict[int, list[Any]]], Work]) -> None:
         own = self._config.node.id

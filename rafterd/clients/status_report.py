@@ -174,7 +174,7 @@ def status_reply(
 
 
 def redundancy_of(
-    registry: Registry, layout: LayoutRecord, places: Places, reports: Mapping[int, list[Any]]
+    registry: Registry, cluster_map: MapView, places: Places, reports: Mapping[int, list[Any]]
 ) -> Generator[int, None, Redundancy]:
     """Return which replicas are healthy, in slices. Nodes that were only invited are no members."""
     damaged: dict[int, set[int]] = {}
@@ -193,14 +193,15 @@ def redundancy_of(
         members = up | joined if group == SYSTEM_GROUP else {*places.members(group)}
         groups.append(Replicas(group, members, (members & up).difference(damaged.get(group, ()))))
         yield STEPS_OF_ROW
-    leaving = {plan.node for plan in layout.plans if plan.stage is not Stage.SERVING}
-    return Redundancy(groups[0], groups[1:], up - leaving)
+    leaving = {plan.node for plan in cluster_map.layout.plans if plan.stage is not Stage.SERVING}
+    voters = voters_of(groups, places.unsettled, cluster_map.replacements())
+    return Redundancy(groups[0], groups[1:], up - leaving, voters)
 
 
-def with_voters(
-    redundancy: Redundancy, unsettled: Sequence[Placement], replacements: Sequence[Replacement]
-) -> Redundancy:
-    """Return `redundancy` with its `voters` filled in.
+def voters_of(
+    groups: Sequence[Replicas], unsettled: Sequence[Placement], replacements: Sequence[Replacement]
+) -> list[Replicas]:
+    """Return the groups with only their voting replicas.
 
     A replica that is being added or rebuilt has no vote. One that moves keeps its old vote.
     """
@@ -212,12 +213,11 @@ def with_voters(
     for replacement in replacements:
         for group in replacement.pending:
             learners.setdefault(group, set()).add(replacement.node)
-    voters = [
+    return [
         Replicas(group, nodes, healthy & nodes)
-        for group, members, healthy in (redundancy.system, *redundancy.groups)
+        for group, members, healthy in groups
         if (nodes := members.difference(learners.get(group, ())) or members)
     ]
-    return redundancy._replace(voters=voters)
 
 
 def _count_replicas(places: Places) -> Generator[int, None, Counts[int]]:

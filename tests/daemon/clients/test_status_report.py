@@ -16,7 +16,7 @@ from rafterd.clients.status_report import (
     is_valid_report,
     local_report,
     status_reply,
-    with_voters,
+    voters_of,
 )
 from rafterd.cluster_map.layout import AS_FOUNDED, Layout, Placement
 from rafterd.cluster_map.places import Places
@@ -199,33 +199,37 @@ def test_the_reply_has_the_table_all_groups_and_the_cross_group_rate(
     assert (reply[b"keyed_per_second"], reply[b"cross_group_per_second"]) == (80, 20)
 
 
+def three_nodes(
+    up: set[int], unsettled: list[Placement], replacements: list[Replacement]
+) -> Redundancy:
+    groups = [Replicas(group, {1, 2, 3}, up) for group in (0, 1)]
+    return Redundancy(groups[0], groups[1:], up, voters_of(groups, unsettled, replacements))
+
+
 @pytest.mark.parametrize(
     ("up", "settled", "rebuilding"), [({1, 2, 3}, 1, 0), ({1, 2}, 0, 0), ({1, 3}, 0, -1)]
 )
 def test_a_replica_that_is_being_rebuilt_adds_no_tolerance(
     up: set[int], settled: int, rebuilding: int
 ) -> None:
-    found = Redundancy(Replicas(0, {1, 2, 3}, up), [Replicas(1, {1, 2, 3}, up)], up)
     replicas = [1, 2, replica_id(3, 9)]
-    assert with_voters(found, [], []).failures_tolerated() == settled
+    assert three_nodes(up, [], []).failures_tolerated() == settled
     assert (
-        with_voters(found, [Placement(1, 9, replicas, [4], False)], []).failures_tolerated()
-        == settled
+        three_nodes(up, [Placement(1, 9, replicas, [4], False)], []).failures_tolerated() == settled
     )
     assert (
-        with_voters(found, [Placement(1, 9, replicas, [], False)], []).failures_tolerated()
+        three_nodes(up, [Placement(1, 9, replicas, [], False)], []).failures_tolerated()
         == rebuilding
     )
     assert (
-        with_voters(found, [], [Replacement(3, 5, Phase.JOINING, [1])]).failures_tolerated()
+        three_nodes(up, [], [Replacement(3, 5, Phase.JOINING, [1])]).failures_tolerated()
         == rebuilding
     )
 
 
 def test_a_node_is_not_replaced_while_another_replica_of_its_group_is_rebuilt() -> None:
-    nodes = {1, 2, 3}
-    found = Redundancy(Replicas(0, nodes, nodes), [Replicas(1, nodes, nodes)], nodes)
-    assert not with_voters(found, [], []).replace_risk(2)
-    rebuilding = with_voters(found, [Placement(1, 9, [1, 2, replica_id(3, 9)], [], False)], [])
+    up = {1, 2, 3}
+    assert not three_nodes(up, [], []).replace_risk(2)
+    rebuilding = three_nodes(up, [Placement(1, 9, [1, 2, replica_id(3, 9)], [], False)], [])
     assert "group 1 may have no quorum" in rebuilding.replace_risk(2)
     assert not rebuilding.replace_risk(3)

@@ -6,7 +6,8 @@ from rafter_kv.balancing.quorum_risks import Redundancy, Replicas
 def cluster(count: int, *down: int, damaged: int = 0) -> Redundancy:
     nodes, members = {*range(1, count + 1)}, {1, 2, 3}
     up = nodes - {*down}
-    return Redundancy(Replicas(0, nodes, up), [Replicas(1, members, members & up - {damaged})], up)
+    system, data = Replicas(0, nodes, up), Replicas(1, members, members & up - {damaged})
+    return Redundancy(system, [data], up, [system, data])
 
 
 def test_a_replacement_needs_a_healthy_majority_of_other_nodes() -> None:
