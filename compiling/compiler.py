@@ -1,12 +1,10 @@
-"""Compile the hot path of the packages: mypyc makes C of the modules, the C compiler the rest.
+"""Compile the hot path: mypyc translates the modules to C, and the C compiler builds one library.
 
-    python -m compiling.compiler        compile into build/compiled, and say how far it is
+    python -m compiling.compiler        compile into build/compiled, and report progress
 
-mypyc makes one C file of each module; as many compilers as there are processors work on them.
-They read the headers, which are long, from one precompiled file. Their objects are kept by what
-went into them. mypyc also wants an extension module for each
-module, which hands its import on to the one large library; those of a package are one library here,
-with an entry for each module.
+Each module becomes one C file. The files are compiled in parallel, with a precompiled header, and
+their objects are cached by content. mypyc also needs a small extension module for each module,
+which forwards its import to the library; those of a package are linked into one file.
 """
 
 from __future__ import annotations
@@ -53,17 +51,22 @@ C_OPTIONS = (
     "-fno-plt",  # most of the code is calls into Python: each saves a jump
 )
 LINES_OF_AN_ERROR = 30
-SAID_EACH = 5
-"""How many files are compiled between two lines on it."""
+FILES_PER_PROGRESS_LINE = 25
 TRANSLATE = """
-import json, sys
+import gc, json, os, sys
+gc.disable()
+gc.enable = gc.disable
 from mypyc.build import mypycify
 target, group, *arguments = sys.argv[1:]
 library, *_ = mypycify(arguments, target_dir=target, group_name=group, multi_file=True)
 with open(target + "/files.json", "w") as file:
     json.dump([library.sources, library.include_dirs], file)
+os._exit(0)
 """
-"""Makes C of modules, and names the files of the library."""
+"""Translates modules to C, and lists the files of the library.
+
+Garbage collection, which mypy would turn on again, takes a third of the time and frees little.
+"""
 
 Say = Callable[[str], None]
 
@@ -94,7 +97,7 @@ def missing_tool() -> str:
     if not shutil.which(compiler):
         return f"there is no C compiler '{compiler}'"
     if not Path(sysconfig.get_path("include"), "Python.h").is_file():
-        return "the headers of Python are not installed"
+        return "the Python headers are not installed"
     return ""
 
 
@@ -166,7 +169,7 @@ def translate(root: Path, say: Say) -> None:
     if importlib.util.find_spec("mypyc") is None:
         raise NotCompiled("the package mypy is not installed")
     modules = _paths(chosen_modules(root))
-    say(f"mypyc makes C of {len(modules)} modules")
+    say(f"translating {len(modules)} modules to C")
     target = root / OUTPUT / "c"
     target.mkdir(parents=True, exist_ok=True)
     command: list[str | Path] = [sys.executable, "-c", TRANSLATE, target, GROUP]
@@ -242,7 +245,7 @@ def _compile_files(c_files: Path, kept: Path, say: Say) -> list[Path]:
             for future in as_completed(futures):
                 future.result()
                 done += 1
-                if done % SAID_EACH == 0 or done == len(texts):
+                if done % FILES_PER_PROGRESS_LINE == 0 or done == len(texts):
                     say(f"compiled {done} of {len(texts)} files")
         finally:
             pool.shutdown(cancel_futures=True)
@@ -297,10 +300,10 @@ def _run(command: Sequence[str | Path], directory: Path | None = None) -> bytes:
 
 
 def main() -> None:
-    """Compile, and say how far it is."""
+    """Compile, and report progress."""
     parser = argparse.ArgumentParser(prog="python -m compiling.compiler")
     parser.add_argument(
-        "--translate-only", action="store_true", help="see only whether it can be done"
+        "--translate-only", action="store_true", help="only check that mypyc accepts the modules"
     )
     arguments = parser.parse_args()
     began = time.monotonic()
