@@ -11,7 +11,6 @@ THESIS = "tests/paper/test_thesis_6_reads.py::"
 LEASES = "tests/sim/test_leases.py::"
 CORE_LEASES = "tests/core/test_leases.py::"
 REPEATERS = Sim(("reset", "shard crash"))
-DEPOSED = Sim(("partition", "pause"))
 
 MUTANTS = (
     Mutant(
@@ -24,7 +23,7 @@ MUTANTS = (
                 "if False:",
             ),
         ),
-        DEPOSED,
+        Script((THESIS + "test_a_read_waits_for_the_first_commit_of_the_term",)),
     ),
     Mutant(
         "read-of-another-index",
@@ -60,7 +59,7 @@ MUTANTS = (
                 "raft.reads.counter = 1",
             ),
         ),
-        DEPOSED,
+        Script((THESIS + "test_answers_to_earlier_heartbeats_confirm_nothing",)),
     ),
     Mutant(
         "lease-too-long",
