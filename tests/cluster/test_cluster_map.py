@@ -135,7 +135,7 @@ def test_an_emptied_node_is_refused_by_all_until_it_was_replaced(tmp_path: Path)
         first.kill()
         written |= write(third, "with-the-new-one")
         assert missing_writes(emptied.client_port, written) == []
-        assert emptied.metric("rafter_snapshots_installed_total") > 0
+        wait_for(lambda: emptied.metric("rafter_snapshots_installed_total") > 0, "a snapshot came")
 
 
 def test_the_map_is_the_same_on_all_nodes(three_nodes: Cluster) -> None:
@@ -143,4 +143,5 @@ def test_the_map_is_the_same_on_all_nodes(three_nodes: Cluster) -> None:
     wait_for(lambda: status(one) == status(two) == status(three), "all have applied the same map")
     for node in three_nodes:
         assert knows(node, three_nodes[3])
-        assert node.metric('rafter_raft_has_leader{group="0"}') == 1
+    name = 'rafter_raft_has_leader{group="0"}'
+    wait_for(lambda: all(node.metric(name) == 1 for node in three_nodes), "all know its leader")

@@ -91,6 +91,7 @@ def test_a_flipped_byte_refuses_that_group_and_says_where(tmp_path: Path) -> Non
         wait_for(lambda: "group out of service" in node.log(), "the log names the damage")
         line = next(line for line in node.log().splitlines() if "group out of service" in line)
         assert f"{path}, offset {record}" in line
+        wait_for(lambda: "group" in node.http("/readyz?verbose")[1], "the shard has reported")
         status, text = node.http("/readyz?verbose")
         assert status == 503
         assert "group" in text

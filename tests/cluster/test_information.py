@@ -169,8 +169,9 @@ def test_metrics_tell_commands_and_errors_apart(node: Cluster) -> None:
         lambda: 'rafter_command_failed_total{command="decrby"} 1.0' in node[1].http("/metrics")[1],
         "the failed command is in the metrics",
     )
-    text = node[1].http("/metrics")[1]
-    assert re.search(r'rafter_command_duration_seconds_bucket\{command="get",le="\+Inf"\} \d', text)
-    assert re.search(r'rafter_errors_total\{error="ERR"\} \d', text)
-    assert node[1].metric("rafter_client_sent_bytes_total") > 0
-    assert node[1].metric("rafter_keyspace_hits_total") > 0
+    timed = r'rafter_command_duration_seconds_bucket\{command="get",le="\+Inf"\} \d'
+    wait_for(lambda: re.search(timed, node[1].http("/metrics")[1]), "GET is timed")
+    errors = r'rafter_errors_total\{error="ERR"\} \d'
+    wait_for(lambda: re.search(errors, node[1].http("/metrics")[1]), "the error is counted")
+    wait_for(lambda: node[1].metric("rafter_client_sent_bytes_total") > 0, "replies are counted")
+    wait_for(lambda: node[1].metric("rafter_keyspace_hits_total") > 0, "the hit is counted")

@@ -268,7 +268,7 @@ def test_one_node_grows_by_one_command_and_survives_the_loss_of_its_disk(tmp_pat
         wait_for(lambda: ask("health") == (0, "healthy\nlast backup: none recorded\n"), "replicas")
         assert ask("put", "lock", "one")[0] == ask("backup", str(tmp_path / "backup"))[0] == 0
         wait_for(lambda: third.metric("rafter_last_backup_timestamp_seconds"), "it is recorded")
-        assert "s ago" in ask("health")[1]
+        wait_for(lambda: "s ago" in ask("health")[1], "health names the backup")
         first.kill()
         shutil.rmtree(first.data_directory)
         first.start({"RAFTERD_CLIENT__REQUIREPASS": "open-sesame"})
@@ -276,7 +276,8 @@ def test_one_node_grows_by_one_command_and_survives_the_loss_of_its_disk(tmp_pat
         assert first.process.wait(60) == 2
         assert "rafter-cli node replace 1" in first.log()
         wait_for(lambda: second.metric("rafter_groups_underreplicated") == 1, "a replica is missed")
-        assert (second.metric("rafter_nodes_down"), ask("health")[0]) == (1, 1)
+        wait_for(lambda: second.metric("rafter_nodes_down") == 1, "the node counts as down")
+        wait_for(lambda: ask("health")[0] == 1, "the cluster is degraded")
         assert "may have no quorum" in ask("node", "replace", "3")[1]
         first.data_directory.rename(tmp_path / "aside")
         wait_for(lambda: ask("node", "replace", "1")[0] == 0, "it is given up")
@@ -365,10 +366,10 @@ def test_a_new_cluster_is_automatic_with_one_group_and_is_resharded(tmp_path: Pa
     with running_cluster(tmp_path, 1, groups=0) as cluster:
         node = cluster[1]
         wait_for(lambda: node.metric("rafter_sharding_automatic"), "it is automatic")
-        assert node.metric("rafter_groups_with_slots") == 1
+        wait_for(lambda: node.metric("rafter_groups_with_slots") == 1, "one group has slots")
         told = f'rafter-cli() {{ command rafter-cli --endpoints {node.endpoint} "$@"; }}\n'
         shown = run_shell(f"{told}{recipe}\nrafter-cli status", tmp_path)
         assert "OK\nOK\nOK\n" in shown
         assert "Cross-group commands: 0%" in shown
-        assert node.metric("rafter_groups_with_slots") == 3
-        assert node.metric("rafter_migrations_completed_total") == 2
+        wait_for(lambda: node.metric("rafter_groups_with_slots") == 3, "three groups have slots")
+        wait_for(lambda: node.metric("rafter_migrations_completed_total") == 2, "both are counted")

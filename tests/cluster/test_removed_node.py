@@ -16,13 +16,14 @@ from tests.cluster.kit import running_cluster, wait_for
 def test_a_removed_node_says_so_wherever_it_is_asked(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, groups=2) as cluster:
         removed = join(cluster, tmp_path)
-        assert removed.http("/readyz") == (200, "ok\n")
+        # A node is also briefly not ready whenever it gains a replica.
+        wait_for(lambda: removed.http("/readyz") == (200, "ok\n"), "it is ready")
         cli(cluster, "node", "remove", "2", node=2)
-        wait_for(lambda: removed.http("/readyz")[0] == 503, "it is not ready any more")
-        assert removed.http("/readyz")[1] == (
+        reason = (
             "[-]node failed: it was removed from the cluster: stop it, "
             "its data is no longer needed\nreadyz check failed\n"
         )
+        wait_for(lambda: removed.http("/readyz") == (503, reason), "it says that it was removed")
         assert removed.http("/livez")[0] == 200, "a restart would change nothing"
         asked = [sys.executable, "-m", "rafter_kv.cli", "--endpoints", removed.endpoint, "status"]
         done = subprocess.run(asked, capture_output=True, text=True, check=False, timeout=60)

@@ -14,6 +14,7 @@ import socketio
 import uvicorn
 
 HEARD_SECONDS_MAX = 30
+PROBE_SECONDS = 0.05
 
 
 def chat_server(url: str, port: int) -> uvicorn.Server:
@@ -23,6 +24,10 @@ def chat_server(url: str, port: int) -> uvicorn.Server:
     @server.event
     async def say(_browser: str, text: str) -> None:
         await server.emit("said", text)
+
+    @server.event
+    async def probe(_browser: str) -> None:
+        await server.emit("probed")
 
     application = socketio.ASGIApp(server)
     return uvicorn.Server(uvicorn.Config(application, port=port, log_level="warning"))
@@ -37,16 +42,31 @@ async def browser(port: int) -> tuple[Any, asyncio.Queue[str]]:
     return client, heard
 
 
+async def wait_until_subscribed(clients: list[Any]) -> None:
+    """Probe until every browser hears the first one.
+
+    A server subscribes in the background once it has a browser, and misses earlier messages.
+    """
+    reached = [asyncio.Event() for _ in clients]
+    for client, event in zip(clients, reached, strict=True):
+        client.on("probed", event.set)
+    while not all(event.is_set() for event in reached):
+        await clients[0].emit("probe")
+        await asyncio.sleep(PROBE_SECONDS)
+
+
 async def chat(urls: list[str], ports: list[int]) -> None:
     """Run until the input ends."""
     servers = [chat_server(url, port) for url, port in zip(urls, ports, strict=True)]
     serving = [asyncio.create_task(server.serve()) for server in servers]
     browsers = [await browser(port) for port in ports]
+    clients = [client for client, _ in browsers]
+    await asyncio.wait_for(wait_until_subscribed(clients), HEARD_SECONDS_MAX)
     while line := await asyncio.to_thread(sys.stdin.readline):
         await browsers[0][0].emit("say", line.strip())
         for _, heard in browsers:
             print(await asyncio.wait_for(heard.get(), HEARD_SECONDS_MAX), flush=True)  # noqa: T201
-    for client, _ in browsers:
+    for client in clients:
         await client.disconnect()
     for server in servers:
         server.should_exit = True
