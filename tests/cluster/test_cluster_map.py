@@ -75,7 +75,7 @@ def assert_shut_out(emptied: Node, by: Node) -> None:
     name = "rafter_peer_handshakes_refused_total"
     before = by.metric(name)
     wait_for(lambda: by.metric(name) > before + 2, f"node {by.node} refuses it")
-    assert status(by)[emptied.node][b"state"] == b"unreachable"
+    wait_for(lambda: status(by)[emptied.node][b"state"] == b"unreachable", "it is unreachable")
     assert emptied.http("/readyz")[0] == 503
 
 

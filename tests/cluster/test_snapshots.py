@@ -123,7 +123,10 @@ def lead_and_read(cluster: Cluster, groups: int, written: dict[str, str]) -> lis
         node.start()
     for node in nodes:
         node.wait_ready()
-    assert {cluster.leader_of(group) for group in range(1, groups + 1)} == {AWAY}
+    wait_for(
+        lambda: {cluster.leader_of(group) for group in range(1, groups + 1)} == {AWAY},
+        "the node that was away leads every group",
+    )
     return missing_writes(cluster[AWAY].client_port, written)
 
 
