@@ -123,6 +123,9 @@ def test_a_group_that_comes_back_is_another_replica_without_the_old_data(config:
             assert 1 in again.services.engine.replicas, "this node has an old map, or none"
             await settle(again, lambda: again.services._keeper._task is None)
             assert 1 in again.services.engine.replicas
+        async with shard_1(config, Placement(1, 5, [2]), version=8) as again:
+            await settle(again, lambda: again.services._keeper._task is None)
+            assert 1 in again.services.engine.replicas, "the old map has no replica here at all"
             tell(again, 11, Placement(1, 11, [2]))
             await settle(again, lambda: 1 not in again.services.host.store.groups())
 
