@@ -118,7 +118,7 @@ class Config:
         if self.quiesce_after_ticks and not self.check_quorum:
             raise ConfigError(
                 f"quiesce_after_ticks is {self.quiesce_after_ticks}: this needs check_quorum, "
-                "which tells who is there"
+                "which detects live nodes"
             )
         if self.read_mode is ReadMode.LEASE and not self.check_quorum:
             raise ConfigError('read_mode is "lease": this needs check_quorum')

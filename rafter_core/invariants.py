@@ -33,7 +33,7 @@ class Guard:
         self._commit = commit
         if not log.applied <= log.applying <= commit <= log.last_index:
             raise InvariantError(
-                f"log marks out of order: applied {log.applied}, applying {log.applying}, "
+                f"log indexes out of order: applied {log.applied}, applying {log.applying}, "
                 f"committed {commit}, last {log.last_index}"
             )
 

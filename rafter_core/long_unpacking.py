@@ -44,7 +44,7 @@ def unpacking(pieces: Sequence[Piece], *, use_list: bool) -> Generator[int, None
             elif kind:
                 arrays.append(([], length))
             elif not _take_items(reader, length_max + 1, items, len(items) + 1, use_list):
-                raise ValueError("an item is malformed or cut short")
+                raise ValueError("an item is malformed or truncated")
         yield STEPS_PER_SLICE
     if reader.peek(1):
         raise ValueError("something follows the end of the data")

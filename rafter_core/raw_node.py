@@ -431,7 +431,7 @@ class RawNode:
         if index > high:
             return []
         if not log.matches(term, index):
-            raise Compacted(f"the log does not go on behind index {index} of term {term}")
+            raise Compacted(f"the log does not continue after index {index} of term {term}")
         return log.slice(index + 1, high + 1, bytes_max) if index < high else []
 
     @property

@@ -124,4 +124,4 @@ def _after_switch(raft: Raft) -> None:
         for progress in raft.tracker.peers:
             send_append(raft, progress, is_empty_allowed=False)
     if raft.transferee != NO_NODE and not membership.is_voter(raft.transferee):
-        abort_transfer(raft, "it is no voter any more")
+        abort_transfer(raft, "it is no longer a voter")

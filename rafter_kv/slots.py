@@ -96,7 +96,7 @@ def owned_slots(group: int, groups: int) -> Callable[[int], bool] | None:
 def encode_cursor(ordinal: int, position: int) -> int:
     """Join the number of a pass (see `front_end.scan_walks`) and a position into one cursor."""
     if not 0 <= ordinal < GROUPS_MAX:
-        raise ValueError(f"a cursor has room for {GROUPS_MAX} groups, not for ordinal {ordinal}")
+        raise ValueError(f"a cursor has space for {GROUPS_MAX} groups, not for ordinal {ordinal}")
     if not 0 <= position <= _POSITION_MASK:
         raise ValueError(f"position {position} does not fit in {POSITION_BITS} bits")
     return ordinal << POSITION_BITS | position

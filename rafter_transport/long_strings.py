@@ -92,7 +92,9 @@ class ArrivingStrings:
         budget = self._budget
         room = min(self._bytes_max - self._held_bytes, budget.bytes_max - budget.held_bytes)
         if not WHOLE_BYTES_MAX < length <= room:
-            raise PayloadError(f"a string of {length} bytes comes in pieces, with room for {room}")
+            raise PayloadError(
+                f"a string of {length} bytes arrives in chunks, with space for {room}"
+            )
         self._held_bytes += length
         budget.held_bytes += length
         return Assembly(length)

@@ -101,7 +101,7 @@ def unpack_payload(payload: bytes, ext_hook: ExtHook = _refuse_ext) -> list[list
             or type(part[0]) is not int
             or type(part[1]) is not list
         ):
-            raise PayloadError("payload holds something else than [channel, items]")
+            raise PayloadError("payload must hold pairs of [channel, items]")
     return parts
 
 

@@ -323,7 +323,7 @@ class RingConsumer:
             head += (size + 11) & ~7
             frames_max -= 1
         if head > tail:
-            raise RingError(f"ring: a piece ends at {head}, behind tail {tail}")
+            raise RingError(f"ring: a piece ends at {head}, after tail {tail}")
         self._head = self._words[_HEAD] = head
         # Without a fence: if this misses a waiting producer, `prepare_sleep` wakes it.
         _wake(self._words, _PRODUCER_WAITS, self._wake_descriptor)

@@ -305,7 +305,7 @@ def unpack_payload(payload: bytes) -> Payload:
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise PayloadError(f"an entry of {len(payload)} bytes is unreadable: {error}") from error
     if type(stamp_ms) is not int or type(items) is not list or len(items) % 4:
-        raise PayloadError("an entry holds something else than a stamp and batches")
+        raise PayloadError("an entry must hold a timestamp and batches")
     if rest and (len(rest) > 1 or type(rest[0]) is not int):
         raise PayloadError("an entry has unknown fields after its batches")
     return new_tuple(Payload, (stamp_ms, items, rest[0] if rest else _NO_LIMIT))

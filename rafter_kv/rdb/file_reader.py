@@ -29,8 +29,8 @@ MODULE_KEYS: Final = "keys of modules"
 ARRAYS: Final = "arrays"
 EMPTY_KEYS: Final = "keys without members"
 FUNCTIONS: Final = "libraries of functions"
-MODULE_DATA: Final = "data of modules beside the keys"
-COMMANDS: Final = "commands behind the end, as in an append-only file"
+MODULE_DATA: Final = "auxiliary module data"
+COMMANDS: Final = "trailing commands, as in an append-only file"
 
 
 @dataclass

@@ -225,7 +225,7 @@ def read_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
             raise SnapshotError(f"frame {number} is malformed: {error}") from error
         yield frame
     if kind != FrameKind.END:
-        raise SnapshotError("the image ends before its end")
+        raise SnapshotError("the snapshot data is truncated")
 
 
 class ImageReader:
@@ -247,7 +247,7 @@ class ImageReader:
         """Read a whole image. Raises SnapshotError if it is not whole and sound."""
         for body in bodies_in(chunks):
             if self._is_complete:
-                raise SnapshotError("something follows the end of the image")
+                raise SnapshotError("the snapshot data has trailing bytes")
             try:
                 kind, *fields = unpacked(body)
                 self._take(kind, fields)
@@ -255,11 +255,11 @@ class ImageReader:
                 raise SnapshotError(f"frame {self._frames} is malformed: {error}") from error
             self._frames += 1
         if not self._is_complete:
-            raise SnapshotError(f"the image ends after {self._frames} frames, before its end")
+            raise SnapshotError(f"the snapshot data is truncated after {self._frames} frames")
 
     def _take(self, kind: int, fields: list[Any]) -> None:
         if (self._frames == 0) != (kind == FrameKind.HEADER):
-            raise SnapshotError("an image begins with its one header")
+            raise SnapshotError("snapshot data must begin with exactly one header")
         take = _TAKERS.get(kind)
         if take is None:
             raise SnapshotError(f"frame {self._frames} is of an unknown kind {kind!r}")
@@ -279,10 +279,10 @@ class ImageReader:
 
     def _take_header(self, name: str, version: int, *fields: int) -> None:
         if name != FORMAT_NAME:
-            raise SnapshotError(f"this is no image of a key-value group: {name!r}")
+            raise SnapshotError(f"not the snapshot data of a key-value group: {name!r}")
         if version > FORMAT_VERSION:
             raise SnapshotError(
-                f"the image has format {version}, this build reads up to {FORMAT_VERSION}"
+                f"the snapshot data has format {version}, this build reads up to {FORMAT_VERSION}"
             )
         (self.stamp_ms,) = fields
 
@@ -328,7 +328,7 @@ class ImageReader:
 
     def _take_part(self, part: list[Any], is_last: bool) -> None:
         if self._collection is None:
-            raise SnapshotError(f"frame {self._frames} goes on with a value that has not begun")
+            raise SnapshotError(f"frame {self._frames} continues a value that has not begun")
         key, value, deadline_ms = self._collection
         value.take_part(part)
         if is_last:

@@ -149,10 +149,10 @@ def decode(payload: bytes) -> Message:
     except PayloadError as error:
         raise ExpressError(str(error)) from error
     if type(items) is not list or not items or type(items[0]) is not int:
-        raise ExpressError("this is no message of express")
+        raise ExpressError("not a snapshot transfer message")
     found = _SCHEMA.get(items[0])
     if found is None:
-        raise ExpressError(f"express has no message of kind {items[0]}")
+        raise ExpressError(f"unknown snapshot transfer message of kind {items[0]}")
     kind, schema = found
     fields = items[1:]
     if len(fields) != len(schema):

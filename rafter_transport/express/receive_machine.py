@@ -259,7 +259,7 @@ class ReceiveMachine:
 
     def _reject_damaged(self, number: int) -> Message:
         assert self.offer is not None
-        text = f"chunk {number} was damaged on the way"
+        text = f"chunk {number} was damaged in transit"
         self.is_damaged = True
         self._end(Ending.FAILED, text)
         return Done(self.offer.transfer, CHECKSUM, text)

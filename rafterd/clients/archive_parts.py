@@ -59,7 +59,7 @@ class ArchiveParts:
                 else:
                     self._read_log(replica, index, term, last, answer)
             case _:
-                raise PayloadError("a question about a log is malformed")
+                raise PayloadError("a log request is malformed")
 
     def answer_snapshot(self, group: int, question: list[Any], answer: Answer) -> None:
         """Answer [least, chunk] with a part of a snapshot. Raises PayloadError."""
@@ -76,7 +76,7 @@ class ArchiveParts:
                 else:
                     self._read_snapshot(info, chunk, answer)
             case _:
-                raise PayloadError("a question about a snapshot is malformed")
+                raise PayloadError("a snapshot request is malformed")
 
     def _replica(self, group: int) -> Replica | None:
         """Return the replica of a data group. The cluster's map is in no archive."""

@@ -94,7 +94,7 @@ class BackupImages:
             case [bytes(name), int(offset)]:
                 self.read(group, name, offset, answer)
             case _:
-                raise PayloadError("a question about an image is malformed")
+                raise PayloadError("a backup request is malformed")
 
     def read(self, group: int, name: bytes, offset: int, answer: Answer) -> None:
         """Answer a part of an image from `offset` on, which may be empty, or an error.

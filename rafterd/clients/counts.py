@@ -38,7 +38,9 @@ _ERROR_WORDS = 3
 _NAME_BYTES = 2 * WORD_BYTES
 _ERRORS_AT = STATISTICS_WORDS - ERRORS_MAX * _ERROR_WORDS
 _ROW_AT = {name: number * ROW_WORDS for number, name in enumerate(COMMAND_NAMES)}
-assert len(COMMAND_NAMES) * ROW_WORDS <= _ERRORS_AT, "STATISTICS_WORDS has no room for all commands"
+assert len(COMMAND_NAMES) * ROW_WORDS <= _ERRORS_AT, (
+    "STATISTICS_WORDS is too small for all commands"
+)
 
 _RATES = (
     (Counter.COMMANDS_TOTAL, Counter.COMMANDS_PER_SECOND),

@@ -25,7 +25,7 @@ MONITOR_BYTES_MAX = 4 << 20
 
 _LINES = "monitored"
 _LOOK = "look"
-_TOO_MANY = "-BUSY Too many questions about the clients of the node are under way"
+_TOO_MANY = "-BUSY Too many administrative requests in flight; retry later"
 
 
 class NodeWatch(CommandWatch):

@@ -86,7 +86,7 @@ class PartRequests:
                 case ["part-says", int(number), (str() | list()) as answer]:
                     self._requests.answer(number, node, answer)
                 case ["part-asks" | "part-says", *_]:
-                    raise PayloadError("an item about a part is malformed")
+                    raise PayloadError("a chunk message is malformed")
 
     def _read(self, group: int, question: list[Any], answer: Answer) -> None:
         match question:
@@ -95,7 +95,7 @@ class PartRequests:
             case [str(), *_]:  # of a later version
                 answer("-ERR this node runs a version of rafter that has no such parts")
             case _:
-                raise PayloadError("a question about a part is malformed")
+                raise PayloadError("a chunk request is malformed")
 
     def _answering(self, node: int, shard: int, number: int) -> Answer:
         def answer(part: Part | str) -> None:

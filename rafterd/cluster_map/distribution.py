@@ -150,7 +150,7 @@ class MapDistribution:
         own node. Raises PayloadError for any other sender.
         """
         if shard or (node == self._node) is (self._shard == 0):
-            raise PayloadError("only shard 0 sends maps, to its sisters and to shard 0 of others")
+            raise PayloadError("only shard 0 sends maps, to local shards and to shard 0 of peers")
         if node == self._node:
             self._use(publication)
             return

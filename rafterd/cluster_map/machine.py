@@ -117,7 +117,7 @@ def apply_command(state: MapState, command: Command) -> MapState | str:
 
 def _create_map(state: MapState, command: CreateMap) -> MapState | str:
     if state.groups:
-        return "the map has been founded before"
+        return "the map is already bootstrapped"
     nodes = {record.node: record for record in command.nodes}
     groups = {record.group: record for record in command.groups}
     return state._replace(nodes=_sorted_by_id(nodes), groups=_sorted_by_id(groups))

@@ -142,7 +142,7 @@ def message_from_wire(item: object) -> Message:
     try:
         message: Message = msgspec.convert(item, Message)
     except msgspec.ValidationError as error:
-        raise DecodeError(f"this is no message about the cluster's map: {error}") from error
+        raise DecodeError(f"not a cluster map message: {error}") from error
     return message
 
 

@@ -91,7 +91,7 @@ class Checker:
         the state may be "running", or "elsewhere" with the leader if that is known.
         """
         if len(question) != 1:
-            raise PayloadError("a question about a check is malformed")
+            raise PayloadError("a check request is malformed")
         if self._shared.feature_level < LEVEL:
             reply(f"-ERR checks need feature level {LEVEL}: upgrade and start all nodes")
             return
@@ -123,7 +123,7 @@ class Checker:
                     if replica is not None and (replica.leader, replica.node.term) == (node, term):
                         self._conclude(replica, state, detail, faulty)
                 case ["check-asks" | "check-says" | "check-ends", *_]:
-                    raise PayloadError("an item about a check is malformed")
+                    raise PayloadError("a check message is malformed")
 
     async def close(self) -> None:
         """Cancel all work."""

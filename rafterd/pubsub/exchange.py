@@ -195,4 +195,4 @@ class MessageExchange(LocalHub):
             case [Item.FORGET, list(keys)] if all(type(key) is bytes for key in keys):
                 self.caches.told(keys)
             case _:
-                raise PayloadError("this is no item about messages")
+                raise PayloadError("not a Pub/Sub message")

@@ -103,7 +103,7 @@ class Surveys:
         elif type(about) is list and all(type(name) is bytes for name in about):
             self._reply(peer, number, True, self._counts(kind, about))
         else:
-            raise PayloadError("a question about channels has a pattern or names")
+            raise PayloadError("a PUBSUB request must have a pattern or names")
 
     def answer(self, peer: Peer, number: int, is_last: bool, values: list[object]) -> None:
         """Take a page of names, or the counts, from another shard. Raises PayloadError."""
@@ -113,7 +113,7 @@ class Surveys:
         if survey.names:
             counts = [value for value in values if type(value) is int]
             if len(counts) != len(survey.names):
-                raise PayloadError("an answer about channels has a number for each name")
+                raise PayloadError("a PUBSUB reply must have a count for each name")
             self._add(survey, counts)
         else:
             names = [value for value in values if type(value) is bytes]

@@ -90,7 +90,7 @@ def _grouped(
     state: bytes,
 ) -> Finding:
     """Return what is wrong with a machine to which it matters how commands are grouped."""
-    names = ("a machine that got them one at a time", "the nodes")
+    names = ("a machine that applied them one at a time", "the nodes")
     begin = step.position - len(step.commands)
     seen = ledger.states.get(step.position)
     states = (state, state if seen is None else seen.state)
@@ -109,7 +109,7 @@ def _grouped(
     return Finding(
         f"an update is lost when `apply` gets commands {begin + 1} to {step.position} in one call",
         [f"the commands: {shown(step.commands)}", *described(difference)],
-        "`apply` does not let each command see what the one before it has done",
+        "a command in `apply` does not see the effect of the previous one",
     )
 
 
@@ -127,7 +127,7 @@ def _differing_answer(
         lost, details = lost_in_snapshot(make, steps)
         cause = "`query` depends on more than the state, such as a clock or the order of a set"
         if lost:
-            cause = f"{lost} is missing in `snapshot`, or `restore` does not take it back"
+            cause = f"{lost} is missing from `snapshot`, or `restore` does not load it"
         return Finding(
             f"node {operation.node} answered {shown(operation.question)} differently from a "
             "machine with the same commands",

@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 EQUAL_BYTES_SHOWN: Final = 40
 """Of two long states, before the first byte that differs."""
 ORDER_ADVICE: Final = (
-    "the order of a set, or of something else that depends on hashes, is another in every process: "
-    "sort it before it decides anything, and before it is written in `snapshot`"
+    "the order of a set, or of something else that depends on hashes, differs between processes: "
+    "sort it before using it in `apply` or `snapshot`"
 )
 _CLOCK_NAMES: Final = {
     "time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "localtime",
@@ -93,15 +93,15 @@ def _cause(
         if where := _where(calls, "clock"):
             return f"a clock is read{where}: put the time into the command", []
         return (
-            "machines share something that `apply` changes, such as an attribute of the class or a "
-            "variable of the module: make it in `__init__`"
+            "machines share something that `apply` changes, such as a class attribute or a "
+            "module variable: create it in `__init__`"
         ), []
     if _outcome(make, steps, seconds=1e7) != usual:
         where = _where(calls, "clock")
         return f"a clock is read{where}: put the time into the command", []
     if _outcome(make, steps, seed=1) != usual:
         where = _where(calls, "chance")
-        return f"a random number is drawn{where}: draw it before, and put it into the command", []
+        return f"a random number is drawn{where}: draw it first and put it into the command", []
     if difference.begun_at:
         begun_at = difference.begun_at
         lost, details = lost_in_snapshot(
@@ -110,7 +110,7 @@ def _cause(
         if lost:
             return (
                 f"{difference.names[0]} began with the snapshot after command {begun_at}, and "
-                f"{lost} is missing there, or `restore` does not take it back"
+                f"{lost} is missing there, or `restore` does not load it"
             ), details
         return ORDER_ADVICE, []
     if difference.is_elsewhere or _has_same_parts(*difference.states):

@@ -70,8 +70,8 @@ def _compare_elsewhere(
         found = compared_elsewhere(make, runs)
     except NotExecutedElsewhere as error:
         warnings.warn(
-            f"the order of sets was not tested, which takes another process: {error}. Define what "
-            "makes the machine at the top of a module",
+            f"the order of sets was not tested, which needs a second process: {error}. Define "
+            "the machine factory at module level",
             stacklevel=4,
         )
         return
@@ -89,7 +89,7 @@ def _compare_elsewhere(
     )  # fmt: skip
     finding = explained(difference, make, ledger.steps)
     story = [
-        "  The run itself was sound. Then another process executed its commands, with another",
+        "  The run itself passed. Then a second process applied its commands with another",
         "  PYTHONHASHSEED, another time zone, and clocks that are 400 days ahead.",
     ]
     raise SimulationFailed(seeds[found.run], finding, story, ledger.commands)

@@ -104,7 +104,7 @@ class Ledger:
             self._add(machine, Step(end, entry, commands), numbers, results)
             return
         if self.numbers[begin:end] != numbers:
-            self.found(Finding(f"{machine.name} has executed other commands than the others"))
+            self.found(Finding(f"{machine.name} has applied different commands from the others"))
         for at, result in enumerate(results, begin):
             if result != self.results[at]:
                 state = state_of(machine.machine)
@@ -200,8 +200,8 @@ class WatchedMachine:
             self._ledger.found(
                 Finding(
                     f"`query` has changed the state of {self.name}",
-                    [f"the question was {shown(question[0])}"],
-                    "only one node answers a question: what changes the state is a command",
+                    [f"the query was {shown(question[0])}"],
+                    "a query runs on one node only: change the state with a command",
                 )
             )
         return [self.position, unpack_value(pack_value(answer))]
@@ -225,7 +225,7 @@ class WatchedMachine:
         with self._blamed("restore", lambda: f"the snapshot after command {begun_at}"):
             self.machine.restore(chain([header[NUMBER_BYTES:]], rest))
         self.position = self.begun_at = begun_at
-        self._place.tell(f"{self.name} has the state of a snapshot: that after command {begun_at}")
+        self._place.tell(f"{self.name} restores the snapshot taken after command {begun_at}")
         self._ledger.compare(self)
 
     def close(self) -> None:

@@ -106,7 +106,7 @@ class SimulationFailed(AssertionError):
             lines += ["What differs:", *(f"  {line}" for line in finding.details), ""]
         if finding.cause:
             lines += [f"Likely cause: {finding.cause}", ""]
-        lines.append(f"To see the same again: simulate(..., seeds=[{seed}])")
+        lines.append(f"To reproduce: simulate(..., seeds=[{seed}])")
         super().__init__("\n".join(lines))
 
 

@@ -88,7 +88,7 @@ class Run:
                 return self._run(hosts)
             except Violation as error:
                 finding = self._finding or Finding(
-                    str(error), cause="a fault of rafter: please report it, with this text"
+                    str(error), cause="a bug in rafter: please report it with this text"
                 )
             finally:
                 random.setstate(state)
@@ -116,7 +116,7 @@ class Run:
         world.raise_violation()
         if not self._is_settled(hosts):
             done = {host.name: host.machine and host.machine.position for host in hosts}
-            raise Violation(f"long after the last fault not all nodes have all commands: {done}")
+            raise Violation(f"the replicas did not converge after the last fault: {done}")
         self._ask_all(hosts)
         world.raise_violation()
         result = RunResult(self._ledger, self._operations, strikes.tally)

@@ -93,7 +93,7 @@ class Strikes:
 
     def _start(self, host: Host) -> None:
         if host.loop is None:
-            self._tell(f"{host.name} starts again")
+            self._tell(f"{host.name} restarts")
             host.start()
 
     def _lose_power(self, host: Host) -> End:
@@ -116,16 +116,16 @@ class Strikes:
         pairs = [(host.address, other) for other in others if ways != "in"]
         pairs += [(other, host.address) for other in others if ways != "out"]
         told = {
-            "both": "and the others do not hear each other",
-            "in": "does not hear the others",
-            "out": "is not heard by the others",
+            "both": "is partitioned from the others",
+            "in": "receives nothing from the others",
+            "out": "cannot send to the others",
         }
         self._tell(f"{host.name} {told[ways]}")
         for pair in pairs:
             self._network.cut(*pair)
 
         def heal() -> None:
-            self._tell(f"{host.name} and the others hear each other again")
+            self._tell(f"{host.name} is reconnected")
             for pair in pairs:
                 self._network.heal(*pair)
 
@@ -135,12 +135,12 @@ class Strikes:
         loop = host.loop
         if loop is None:
             return _nothing
-        self._tell(f"{host.name} stands still")
+        self._tell(f"{host.name} is paused")
         loop.pause(LENGTH_SECONDS[1])
 
         def go_on() -> None:
             if host.loop is loop:
-                self._tell(f"{host.name} goes on")
+                self._tell(f"{host.name} resumes")
                 loop.resume()
 
         return go_on
@@ -154,7 +154,7 @@ class Strikes:
 
         def crash_and_start() -> None:
             if host.loop is loop:
-                self._tell(f"{host.name} crashes, and starts again at once")
+                self._tell(f"{host.name} crashes and restarts immediately")
                 host.kill()
                 host.start()
 
@@ -162,7 +162,7 @@ class Strikes:
 
     def _jump(self, host: Host) -> End:
         seconds = self._world.draw.uniform(-WALL_SECONDS_MAX, WALL_SECONDS_MAX)
-        self._tell(f"the wall clock of {host.name} is set {seconds:+.0f} s")
+        self._tell(f"the wall clock of {host.name} jumps by {seconds:+.0f} s")
         host.clock.jump(seconds)
         return _nothing
 

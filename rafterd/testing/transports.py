@@ -52,8 +52,8 @@ class FakeSocket:
             self._transport.user_timeout_seconds = value / 1000
 
     def getsockopt(self, _level: int, _option: int, _length: int = 0) -> bytes:
-        """Raise OSError: there is no kernel to be asked."""
-        raise OSError("there is no kernel to be asked")
+        """Raise OSError: not available on a simulated socket."""
+        raise OSError("not available on a simulated socket")
 
     def fileno(self) -> int:
         """Return the number of the transport."""

@@ -53,15 +53,15 @@ def voter() -> Driven:
         (lower_commit, "^commit index went back from 2 to 1$"),
         (
             apply_beyond_commit,
-            "^log marks out of order: applied 3, applying 3, committed 2, last 3$",
+            "^log indexes out of order: applied 3, applying 3, committed 2, last 3$",
         ),
         (
             apply_beyond_applying,
-            "^log marks out of order: applied 1, applying 0, committed 2, last 3$",
+            "^log indexes out of order: applied 1, applying 0, committed 2, last 3$",
         ),
         (
             commit_beyond_log,
-            "^log marks out of order: applied 0, applying 0, committed 99, last 3$",
+            "^log indexes out of order: applied 0, applying 0, committed 99, last 3$",
         ),
     ],
 )

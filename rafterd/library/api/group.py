@@ -201,7 +201,7 @@ class Group:
         if not candidates:
             raise NotExecuted(f"group {self.number} has no other voter that could lead it")
         node = self._node
-        async with _in_time(timeout, NotExecuted("no other node has taken the group over")):
+        async with _in_time(timeout, NotExecuted("no other node has become the leader")):
             while True:
                 for candidate in candidates:
                     node.ask_to_lead(candidate, self.number)
@@ -275,7 +275,7 @@ class Group:
     async def _want(self, node: int, address: str, role: str, timeout: float) -> None:
         check_node_id(node)
         command = [WANT, b"%d" % node, address.encode(), role.encode()]
-        async with _in_time(timeout, OutcomeUnknown(f"node {node} is not yet what it is to be")):
+        async with _in_time(timeout, OutcomeUnknown(f"node {node} does not have its new role yet")):
             await self._call(command, timeout, is_write=True)
             while True:
                 answer: Any = await self._call([WANTED], timeout, is_write=False)

@@ -100,7 +100,7 @@ def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
     known = _WRITES if is_write else _READS
     for command in commands:
         if not command or known.get(command[0]) != len(command):
-            raise BatchError(f"{command!r:.100} is no command of a library's group")
+            raise BatchError(f"{command!r:.100} is not a command of a library group")
 
 
 def pack_nodes(nodes: Iterable[int]) -> bytes:
@@ -222,7 +222,8 @@ class SessionMachine(ServedMachine):
         if self.founders and self.founders != self.configured_members:
             raise MachineError(
                 self.group,
-                f"the group was founded by the nodes {self.founders.decode()}, and opened here "
+                f"the group has the initial members {self.founders.decode()}, "
+                "and was opened here "
                 f"with members={self.configured_members.decode()}: must be the same on all nodes",
             )
 

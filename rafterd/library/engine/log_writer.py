@@ -229,7 +229,7 @@ class LogWriter:
             return
         self._is_disk_full_logged = not self._is_disk_full_logged
         if self._is_disk_full_logged:
-            logger.error(LogEvent("disk is full", effect="writes are refused until there is room"))
+            logger.error(LogEvent("disk is full", effect="writes are refused until space is freed"))
         else:
             logger.warning(LogEvent("disk has room again", effect="writes are taken"))
 

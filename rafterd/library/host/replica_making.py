@@ -56,8 +56,8 @@ def make_replica(
     recovered = recover(snapshot_store, log, make_machine, progress)
     if recovered is None:
         raise Unservable(
-            f"its log begins at index {log.first_index()}, and there is no sound snapshot of what "
-            "is before"
+            f"its log begins at index {log.first_index()}, and no valid snapshot "
+            "covers the earlier entries"
         )
     machine, position, membership, machine_index = recovered
     if machine_index > log.last_index():

@@ -96,5 +96,5 @@ def _bytes_of(item: object) -> int:
 def _group_of(item: object) -> int:
     group = item[REQUEST_FIELDS] if isinstance(item, list) and len(item) > REQUEST_FIELDS else None
     if not isinstance(group, int):
-        raise PayloadError("a request names its group behind ticket and attempt")
+        raise PayloadError("a request names its group after ticket and attempt")
     return group

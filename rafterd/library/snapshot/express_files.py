@@ -206,7 +206,7 @@ class FileSink:
         try:
             manifest = await run(self._decode)
         except InvalidManifest as error:
-            raise SinkError("manifest", f"the manifest makes no sense: {error}") from error
+            raise SinkError("manifest", f"the manifest is not valid: {error}") from error
         self._map = ChunkMap(manifest)
         for receiver in self._owner.overflow():
             await run(receiver.abort)

@@ -307,7 +307,7 @@ class SnapshotSender(SnapshotHandler):
         except Exception as error:
             # A later version may have written it. The other groups go on.
             logger.exception(LogEvent("snapshot not usable", group=info.group, path=info.path))
-            damage = Damage(info.path, 0, f"the state machine does not take it: {error}")
+            damage = Damage(info.path, 0, f"the state machine rejects it: {error}")
             self._engine.condemn(replica, CorruptionError(damage, replica.group))
             return False
         self._counters[Counter.SNAPSHOTS_INSTALLED_TOTAL] += 1
@@ -349,7 +349,7 @@ def set_aside(store: SnapshotStore, info: SnapshotInfo) -> None:
 
     It stays on disk until the log has passed it.
     """
-    store.mark_damaged(info, Damage(info.path, 0, "it was received and did not become the log"))
+    store.mark_damaged(info, Damage(info.path, 0, "it was received but not installed"))
 
 
 def paced_snapshot(reader: SnapshotReader) -> Iterator[bytes]:

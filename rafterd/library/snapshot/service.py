@@ -112,7 +112,7 @@ def recover(
         except Exception as error:
             # A later version may have written it. The other groups go on.
             logger.exception(LogEvent("snapshot not usable", group=group, path=info.path))
-            refused = Damage(info.path, 0, f"the state machine does not take it: {error}")
+            refused = Damage(info.path, 0, f"the state machine rejects it: {error}")
             store.mark_damaged(info, refused)
             machine.close()
             continue

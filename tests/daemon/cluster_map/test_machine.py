@@ -56,7 +56,7 @@ def test_a_map_is_created_once() -> None:
     assert list(machine.state.nodes) == [1, 2, 3], "in order, however they came"
     assert machine.state.version == 1
     other = CreateMap([NodeRecord(9, 0, "x", 1)], CREATE_MAP.groups)
-    assert do(machine, other) == ["the map has been founded before"]
+    assert do(machine, other) == ["the map is already bootstrapped"]
     assert machine.state.version == 1
     assert machine.lookup(9) is None
 

@@ -95,7 +95,7 @@ def test_a_publication_at_level_0_has_the_form_that_old_nodes_read() -> None:
 )  # fmt: skip
 def test_malformed_messages_are_refused(item: object) -> None:
     assert isinstance(message_from_wire(["map", 1, [RECORD]]), Publication)
-    with pytest.raises(DecodeError, match="this is no message about the cluster's map"):
+    with pytest.raises(DecodeError, match="not a cluster map message"):
         message_from_wire(item)
 
 

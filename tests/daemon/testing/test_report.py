@@ -29,7 +29,7 @@ def test_a_failure_tells_what_happened_what_differs_and_how_to_see_it_again() ->
         "",
         "Likely cause: a clock is read",
         "",
-        "To see the same again: simulate(..., seeds=[7])",
+        "To reproduce: simulate(..., seeds=[7])",
     ]
     assert (error.seed, error.commands) == (7, [b"add"])
 
@@ -38,7 +38,7 @@ def test_parts_that_a_failure_does_not_have_leave_no_titles() -> None:
     error = SimulationFailed(7, Finding("nodes differ"), [], [])
     assert str(error).splitlines()[::2] == [
         "seed 7: nodes differ",
-        "To see the same again: simulate(..., seeds=[7])",
+        "To reproduce: simulate(..., seeds=[7])",
     ]
 
 

@@ -76,7 +76,7 @@ def test_the_other_process_of_a_simulation_loads_no_node() -> None:
         (faulty.WritesSet, "differ after command", "the order of a set"),
         (faulty.LosesUpdate, "an update is lost", "does not let each command see"),
         (faulty.ForgetsCount, "differ after command", "`count` is missing there"),
-        (faulty.ForgetsAnswer, "differently", "`count` is missing in `snapshot`"),
+        (faulty.ForgetsAnswer, "differently", "`count` is missing from `snapshot`"),
         (faulty.SharesState, "command 1,", "an attribute of the class"),
         (faulty.ChangesInQuery, "`query` has changed the state", "only one node answers"),
         (faulty.CapturesLive, "has changed while it was written", "copy it in `snapshot`"),
@@ -103,7 +103,7 @@ def test_the_story_tells_which_faults_came_before() -> None:
     assert re.search(r"\d\.\d{3}  node \d leads", story)
     blamed = re.search(r"(node \d) began with the snapshot after command (\d+)", story)
     assert blamed is not None
-    begun = re.findall(rf"{blamed[1]} has the state of a snapshot: that after command (\d+)", story)
+    begun = re.findall(rf"{blamed[1]} restores the snapshot taken after command (\d+)", story)
     assert begun[-1] == blamed[2]
 
 

@@ -99,7 +99,7 @@ def test_the_summary_names_what_was_left_out(server: RespServer, file: Path) -> 
     assert done.returncode == 0
     assert done.stdout.startswith(b"2 keys imported in ")
     assert done.stderr.decode().splitlines() == [
-        "not imported: data of modules beside the keys (1)",
+        "not imported: auxiliary module data (1)",
         "1 keys have expired",
     ]
     assert server.values == {b"a": b"1", b"b": b"2"}

@@ -107,7 +107,7 @@ def test_a_chunk_beyond_the_window_or_the_end_is_an_error_of_the_peer() -> None:
 def test_a_damaged_chunk_is_never_written_and_ends_the_try() -> None:
     machine = receiving()
     answer = machine.receive(chunk(0)._replace(data=b"wrong"), 0)
-    assert answer == Done(5, "checksum", "chunk 0 was damaged on the way")
+    assert answer == Done(5, "checksum", "chunk 0 was damaged in transit")
     assert machine.task is SinkTask.NOTHING
     assert machine.is_damaged
     assert machine.receive(chunk(0), 0) is None, "what was on its way is ignored"

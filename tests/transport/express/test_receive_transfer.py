@@ -46,7 +46,7 @@ def test_a_damaged_chunk_is_not_written_and_what_came_before_is_kept(loop_kind: 
             raw.write(encode(make_chunk(9, 0, CHUNKS[0])))
             await raw.read()
             raw.write(encode(make_chunk(9, 1, CHUNKS[1])._replace(data=b"0123456789")))
-            assert decode(await raw.read()) == Done(9, "checksum", "chunk 1 was damaged on the way")
+            assert decode(await raw.read()) == Done(9, "checksum", "chunk 1 was damaged in transit")
             await raw.close()
             await station.until(lambda: station.store.in_use == 0)
             assert station.store.parts == {OFFER.manifest: CHUNKS[:1]}

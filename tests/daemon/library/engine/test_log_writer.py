@@ -48,7 +48,7 @@ def test_a_write_without_room_waits_and_is_acknowledged_once_there_is(
             bench.engine.housekeep()
             await bench.settle()
         assert len(bench.heard) == 2 * 2
-        assert caplog.messages == ['disk is full effect="writes are refused until there is room"']
+        assert caplog.messages == ['disk is full effect="writes are refused until space is freed"']
         bench.disk.is_full = False
         bench.engine.housekeep()
         await bench.settle()
