@@ -76,7 +76,7 @@ def figures(value_bytes: int, count: int) -> Iterator[Figure]:
             started = time.process_time()
             archiver.step()
             seconds = time.process_time() - started
-        with folder.store.read(folder.pieces[folder.newest_chunk_ms]) as file:
+        with folder.store.read(folder.chunks[folder.newest_chunk_ms]) as file:
             sections = ArchiveReader(file, ChunkHeader).sections()
             size = sum(len(chunk) for each in sections for chunk in unpacked(each.parts)) / MIB
         yield Figure(f"archived, SETs of {value_bytes} bytes", size / seconds, "MiB/s", "")

@@ -153,14 +153,14 @@ class Flusher:
 
     def write(self, manager: SegmentManager, batches: list[list[GroupWrite]]) -> None:
         """Write all batches, a job each, with up to JOBS_UNDER_WAY begun and not complete."""
-        under_way = 0
+        in_flight = 0
         for writes in batches:
-            if under_way == JOBS_UNDER_WAY:
+            if in_flight == JOBS_UNDER_WAY:
                 manager.complete(self._done.get())
-                under_way -= 1
+                in_flight -= 1
             self._jobs.put(manager.begin(writes))
-            under_way += 1
-        for _ in range(under_way):
+            in_flight += 1
+        for _ in range(in_flight):
             manager.complete(self._done.get())
 
     def call(self, function: Call) -> tuple[float, float]:

@@ -37,7 +37,7 @@ class Config:
     machine in memory.
 
     `async_storage_writes` chooses how the driver acknowledges a Ready: with `storage_done` and
-    `apply_done`, several under way at a time, or (off) with `advance`, one after the other.
+    `apply_done`, several in flight at a time, or (off) with `advance`, one after the other.
     `messages_wait_for_term` keeps every message until its term and vote are durable; without it
     requests for votes leave at once, as in etcd. It has no effect in the synchronous mode, where
     the driver stores before it sends. It must be off with `rafter_core.storage_messages`, where

@@ -58,7 +58,7 @@ def start_transfer_election(raft: Raft) -> None:
 def check_leadership(raft: Raft) -> None:
     """As the leader, once in each election timeout: step down if a quorum was not heard from.
 
-    A transfer of leadership that is still under way has taken too long, and is aborted.
+    A transfer of leadership that is still in flight has taken too long, and is aborted.
     """
     if raft.config.check_quorum:
         active = raft.tracker.is_quorum_active()

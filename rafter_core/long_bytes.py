@@ -13,10 +13,10 @@ from typing import Any, Final, TypeAlias
 
 from rafter_core.slices import STEPS_PER_TURN
 
-Piece: TypeAlias = bytes | memoryview
+Chunk: TypeAlias = bytes | memoryview
 
 LONG_BYTES_MIN: Final = 1 << 16
-PIECE_BYTES: Final = 256 << 10
+STRING_CHUNK_BYTES: Final = 256 << 10
 """How much of a long byte string is copied in a turn of the event loop."""
 
 _FIXED_ARRAY: Final = 0x90
@@ -25,24 +25,24 @@ _HEADER_32: Final = struct.Struct(">BI")
 
 
 class LongBytes:
-    """Bytes in pieces."""
+    """Bytes in chunks."""
 
-    __slots__ = ("_length", "pieces")
+    __slots__ = ("_length", "chunks")
 
-    def __init__(self, pieces: Sequence[bytes]) -> None:
-        self.pieces = pieces
-        self._length = sum(map(len, pieces))
+    def __init__(self, chunks: Sequence[bytes]) -> None:
+        self.chunks = chunks
+        self._length = sum(map(len, chunks))
 
     def __len__(self) -> int:
         return self._length
 
     def whole(self) -> bytes:
-        """Return the bytes in one piece."""
-        return b"".join(self.pieces)
+        """Return the bytes in one chunk."""
+        return b"".join(self.chunks)
 
 
 class Assembly:
-    """A byte string of a known length that is written piece by piece, and never copied whole."""
+    """A byte string of a known length that is written chunk by chunk, and never copied whole."""
 
     __slots__ = ("_file", "missing_bytes")
 
@@ -51,15 +51,15 @@ class Assembly:
         self._file = io.BytesIO(bytes(length))
         self.missing_bytes = length
 
-    def add(self, piece: Piece) -> None:
-        """Append a piece of at most `missing_bytes`."""
-        self.missing_bytes -= self._file.write(piece)
+    def add(self, chunk: Chunk) -> None:
+        """Append a chunk of at most `missing_bytes`."""
+        self.missing_bytes -= self._file.write(chunk)
 
-    def adding(self, piece: Piece) -> Generator[int, None, None]:
+    def adding(self, chunk: Chunk) -> Generator[int, None, None]:
         """Do as `add` in slices."""
-        for view in views_of(piece):
+        for view in views_of(chunk):
             self.add(view)
-            yield 1 + len(view) * STEPS_PER_TURN // PIECE_BYTES
+            yield 1 + len(view) * STEPS_PER_TURN // STRING_CHUNK_BYTES
 
     def whole(self) -> bytes:
         """Return the string. Raises ValueError unless exactly its length was added."""
@@ -68,35 +68,38 @@ class Assembly:
         return self._file.getvalue()
 
 
-def pieces_of(data: bytes | LongBytes) -> Sequence[bytes]:
-    """Return what bytes consist of, whether they are in pieces or in one."""
-    return data.pieces if isinstance(data, LongBytes) else (data,)
+def chunks_of(data: bytes | LongBytes) -> Sequence[bytes]:
+    """Return what bytes consist of, whether they are in chunks or in one."""
+    return data.chunks if isinstance(data, LongBytes) else (data,)
 
 
-def views_of(data: Piece) -> list[memoryview]:
-    """Return bytes in pieces of up to PIECE_BYTES, without a copy."""
+def views_of(data: Chunk) -> list[memoryview]:
+    """Return bytes in chunks of up to STRING_CHUNK_BYTES, without a copy."""
     view = memoryview(data)
-    return [view[begin : begin + PIECE_BYTES] for begin in range(0, len(view), PIECE_BYTES)]
+    return [
+        view[begin : begin + STRING_CHUNK_BYTES]
+        for begin in range(0, len(view), STRING_CHUNK_BYTES)
+    ]
 
 
-class PieceReader:
-    """Reads bytes that come in pieces of any length, without a copy."""
+class ChunkReader:
+    """Reads bytes that come in chunks of any length, without a copy."""
 
-    __slots__ = ("_ahead", "_pieces")
+    __slots__ = ("_ahead", "_chunks")
 
-    def __init__(self, pieces: Iterable[Piece]) -> None:
-        self._pieces: Iterator[Piece] = iter(pieces)
-        # What was taken from the pieces and not read, the next of it last.
+    def __init__(self, chunks: Iterable[Chunk]) -> None:
+        self._chunks: Iterator[Chunk] = iter(chunks)
+        # What was taken from the chunks and not read, the next of it last.
         self._ahead: list[memoryview] = []
 
     def take(self, length: int) -> list[memoryview]:
         """Return the next bytes; fewer than `length` at the end."""
         views: list[memoryview] = []
         while length:
-            piece: Piece | None = self._ahead.pop() if self._ahead else next(self._pieces, None)
-            if piece is None:
+            chunk: Chunk | None = self._ahead.pop() if self._ahead else next(self._chunks, None)
+            if chunk is None:
                 break
-            view = memoryview(piece)
+            view = memoryview(chunk)
             if len(view) > length:
                 self._ahead.append(view[length:])
                 view = view[:length]
@@ -131,19 +134,19 @@ def is_long(item: object) -> bool:
 
 
 def pack_array(items: Sequence[Any], pack: Callable[[Any], bytes]) -> LongBytes:
-    """Return an array as `pack` packs it, but with long items, also of arrays in it, as pieces."""
+    """Return an array as `pack` packs it, but with long items, also of arrays in it, as chunks."""
     short = bytearray(array_header(len(items)))
-    pieces: list[bytes] = []
+    chunks: list[bytes] = []
     for item in items:
         if is_long(item):
             short += bytes_header(len(item))
-            parts = pieces_of(item)
+            parts = chunks_of(item)
         elif isinstance(item, list | tuple) and any(map(is_long, item)):
-            parts = pack_array(item, pack).pieces
+            parts = pack_array(item, pack).chunks
         else:
             short += pack(item)
             continue
-        pieces += (bytes(short), *parts)
+        chunks += (bytes(short), *parts)
         short.clear()
-    pieces.append(bytes(short))
-    return LongBytes(pieces)
+    chunks.append(bytes(short))
+    return LongBytes(chunks)

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgpack
 
-from rafter_core.long_bytes import Assembly, Piece, PieceReader
+from rafter_core.long_bytes import Assembly, Chunk, ChunkReader
 from rafter_core.slices import STEPS_PER_SLICE
 
 WINDOW_BYTES: Final = 16 << 10
@@ -21,9 +21,9 @@ _LENGTH_BYTES: Final = {0xC5: 2, 0xC6: 4, 0xDC: 2, 0xDD: 4}
 """By the first byte of a byte string or an array."""
 
 
-def unpacking(pieces: Sequence[Piece], *, use_list: bool) -> Generator[int, None, Any]:
-    """Return what `msgpack.unpackb` does for the joined pieces. Raises ValueError."""
-    reader, length_max = PieceReader(pieces), sum(map(len, pieces))
+def unpacking(chunks: Sequence[Chunk], *, use_list: bool) -> Generator[int, None, Any]:
+    """Return what `msgpack.unpackb` does for the joined chunks. Raises ValueError."""
+    reader, length_max = ChunkReader(chunks), sum(map(len, chunks))
     found: list[Any] = []
     # The arrays that have begun, each with its length; the first stands for the whole.
     arrays = [(found, 1)]
@@ -52,7 +52,7 @@ def unpacking(pieces: Sequence[Piece], *, use_list: bool) -> Generator[int, None
 
 
 def _take_items(
-    reader: PieceReader, window_bytes: int, items: list[Any], count: int, use_list: bool
+    reader: ChunkReader, window_bytes: int, items: list[Any], count: int, use_list: bool
 ) -> bool:
     """Add the items that end within a window, up to `count` in all; tell whether there was any."""
     unpacker = msgpack.Unpacker(use_list=use_list, max_buffer_size=window_bytes)
@@ -68,7 +68,7 @@ def _take_items(
     return end > 0
 
 
-def _take_header(reader: PieceReader) -> tuple[int, int]:
+def _take_header(reader: ChunkReader) -> tuple[int, int]:
     """Return the first byte and the length of an array or a byte string; 0, 0 for other items."""
     head = reader.peek(5)
     kind = head[0] if head else 0

@@ -70,7 +70,7 @@ class ReadQueue:
         self._is_lease_void = False
 
     def void_lease(self) -> None:
-        """Forget the lease and every heartbeat under way that could renew it."""
+        """Forget the lease and every heartbeat in flight that could renew it."""
         self._lease_rounds.clear()
         self._lease_start = _NO_LEASE
 

@@ -71,7 +71,7 @@ def handle_append_response(raft: Raft, message: Message) -> None:
         send_append(raft, progress, is_empty_allowed=True)
     if not is_peer:
         return
-    # There is room in the window again: fill it, with several messages if necessary.
+    # There is space in the window again: fill it, with several messages if necessary.
     while progress.next <= raft.log.last_index and send_append(
         raft, progress, is_empty_allowed=False
     ):

@@ -69,7 +69,7 @@ class Slices:
         """Tell whether the time of this turn is over: work that can wait for the next should."""
         return self._now_seconds() >= self._end_seconds
 
-    def let_go(self, parts: Sequence[object]) -> None:
+    def lazy_free(self, parts: Sequence[object]) -> None:
         """Free large objects part by part, since freeing a million objects takes long too.
 
         See `freeing`.
@@ -138,16 +138,16 @@ def slice_end(commands: Sequence[Sequence[bytes]], begin: int) -> tuple[int, int
 def freeing(parts: list[Any]) -> Work:
     """Free parts, the last first, and take them out of the list.
 
-    A part that is large itself has a method `pieces`, which returns the parts that it consists of.
+    A large part has a method `allocations`, which returns the parts that it consists of.
     """
     while parts:
         part = parts.pop()
         steps = len(part) if isinstance(part, (dict, list, tuple)) else 1
-        pieces = getattr(part, "pieces", None)
-        if pieces is not None:
-            parts += pieces()
+        allocations = getattr(part, "allocations", None)
+        if allocations is not None:
+            parts += allocations()
         items = _items_of(part) if steps > STEPS_PER_SLICE else []
-        del part, pieces
+        del part, allocations
         yield steps
         while items:
             del items[-STEPS_PER_SLICE:]

@@ -38,7 +38,7 @@ class ProgressTracker:
         bytes_max: int,
         last_index: int = 0,
     ) -> None:
-        """Track every node of `membership` anew. Raises InvariantError if that is impossible."""
+        """Track every node of `membership` afresh. Raises InvariantError if that is impossible."""
         self._node_id = node_id
         self._messages_max = messages_max
         self._bytes_max = bytes_max

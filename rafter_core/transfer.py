@@ -68,7 +68,7 @@ def _start_transfer(raft: Raft, to: int) -> None:
     """Start a transfer, instead of one to another node.
 
     A second request for the same node changes nothing, not even the deadline. A request for this
-    node ends the transfer that is under way.
+    node ends the transfer that is in flight.
     """
     if raft.transferee == to:
         return

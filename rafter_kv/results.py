@@ -238,7 +238,7 @@ class PagedArray(LongResult):
         page, self._pages[index] = self._pages[index], []
         return page
 
-    def pieces(self) -> list[Any]:
+    def allocations(self) -> list[Any]:
         """Return what `freeing` frees one by one."""
         return [*self._nested, *self._pages]
 
@@ -329,17 +329,17 @@ def draining(items: list[Value]) -> Iterator[Value]:
         yield items.pop()
 
 
-def joining(pieces: list[bytes]) -> Generator[int, None, bytes]:
-    """Join pieces in slices, and take them out of the list."""
+def joining(chunks: list[bytes]) -> Generator[int, None, bytes]:
+    """Join chunks in slices, and take them out of the list."""
     length = 0
-    for begin in range(0, len(pieces), STEPS_PER_SLICE):
-        lengths = [*map(len, pieces[begin : begin + STEPS_PER_SLICE])]
+    for begin in range(0, len(chunks), STEPS_PER_SLICE):
+        lengths = [*map(len, chunks[begin : begin + STEPS_PER_SLICE])]
         length += sum(lengths)
         yield len(lengths)
     assembly = Assembly(length)
-    pieces.reverse()
-    while pieces:
-        yield from assembly.adding(pieces.pop())
+    chunks.reverse()
+    while chunks:
+        yield from assembly.adding(chunks.pop())
     return assembly.whole()
 
 

@@ -1,11 +1,11 @@
-"""The buffer of one write job: many small pieces, and few large ones.
+"""The buffer of one write job: many small chunks, and few large ones.
 
 A job holds the records of many groups. A record is a prefix of 96 bytes, a body and some zeros. To
-pass each piece to `pwritev` as a buffer of its own is slow, and to join all pieces would copy large
-bodies for nothing. So small neighbours are joined, and a large piece is written from where it lies.
+pass each chunk to `pwritev` as a buffer of its own is slow, and to join all chunks would copy large
+bodies for nothing. So small neighbours are joined, and a large chunk is written from where it lies.
 
-Pieces are collected first and joined later, with one `join`: that takes a tenth of the time of as
-many copies into existing memory. For the same reason many small pieces come in one `extend`.
+Chunks are collected first and joined later, with one `join`: that takes a tenth of the time of as
+many copies into existing memory. For the same reason many small chunks come in one `extend`.
 
 With an alignment the bytes end up in fragments of whole pages, which files opened with O_DIRECT
 need. The fragments are reused, because fresh memory costs a page fault for every 4 KiB.
@@ -24,7 +24,7 @@ from rafter_storage.file_system import Buffer, FileSystem, write_exactly
 FRAGMENT_BYTES: Final = 128 << 10
 
 JOINED_BYTES_MAX: Final = 8 << 10
-"""Up to this size it is faster to join a piece with its neighbours than to write it apart."""
+"""Up to this size it is faster to join a chunk with its neighbours than to write it apart."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -72,13 +72,13 @@ class FragmentPool:
 
 
 class FragmentedBuffer:
-    """Bytes that are appended in pieces, and written with few buffers.
+    """Bytes that are appended in chunks, and written with few buffers.
 
-    With `alignment` 1 large pieces are kept by reference, and `pool` is not used. With a larger
+    With `alignment` 1 large chunks are kept by reference, and `pool` is not used. With a larger
     alignment, a power of two up to the size of a page, all bytes are copied into fragments of the
     pool, so that address and length of every buffer are multiples of the alignment.
 
-    Pieces must not change between their append and the release: when they are copied is not
+    Chunks must not change between their append and the release: when they are copied is not
     defined. Used by one thread at a time. After `release` every use raises `StorageError`. Views
     that were handed out before stay valid, and their fragments are not reused.
     """
@@ -94,7 +94,7 @@ class FragmentedBuffer:
         # The joined bytes in order.
         self._parts: list[Buffer] = []
         self._parts_bytes = 0
-        # The pieces appended since, and the positions of those to keep by reference.
+        # The chunks appended since, and the positions of those to keep by reference.
         self._pending: list[Buffer] = []
         self._large: list[int] = []
         self._is_released = False
@@ -104,16 +104,16 @@ class FragmentedBuffer:
         return self._parts_bytes + sum(map(len, self._pending))
 
     def append(self, data: Buffer) -> None:
-        """Add a piece at the end, by reference if it is large and the alignment is 1."""
+        """Add a chunk at the end, by reference if it is large and the alignment is 1."""
         self._check()
         if len(data) > JOINED_BYTES_MAX:
             self._large.append(len(self._pending))
         self._pending.append(data)
 
-    def extend(self, pieces: Iterable[Buffer]) -> None:
-        """Add many pieces in order. All of them are joined, so this is for small pieces."""
+    def extend(self, chunks: Iterable[Buffer]) -> None:
+        """Add many chunks in order. All of them are joined, so this is for small chunks."""
         self._check()
-        self._pending += pieces
+        self._pending += chunks
 
     def buffers(self) -> list[Buffer]:
         """Return the bytes as buffers for `pwritev`, none of them empty.
@@ -147,7 +147,7 @@ class FragmentedBuffer:
             raise StorageError("a buffer was used after it had been released")
 
     def settle(self) -> None:
-        """Join or copy the appended pieces now, and not first in `write`. May be tried again."""
+        """Join or copy the appended chunks now, and not first in `write`. May be tried again."""
         self._check()
         if not self._pending:
             return
@@ -167,11 +167,11 @@ class FragmentedBuffer:
                 f"{self._parts_bytes} bytes are no multiple of the alignment {self.alignment}"
             )
 
-    def _copy(self, pieces: list[Buffer], pool: FragmentPool) -> None:
-        """Copy pieces into the fragments, behind the bytes that are there."""
+    def _copy(self, chunks: list[Buffer], pool: FragmentPool) -> None:
+        """Copy chunks into the fragments, behind the bytes that are there."""
         position = self._parts_bytes
-        for piece in pieces:
-            source = memoryview(piece)
+        for chunk in chunks:
+            source = memoryview(chunk)
             while source:
                 number, start = divmod(position, pool.fragment_bytes)
                 if number == len(self._fragments):
@@ -187,12 +187,12 @@ class FragmentedBuffer:
         ]
 
 
-def _joined(pieces: list[Buffer], large: list[int]) -> list[Buffer]:
-    """Join all pieces except those at the positions `large`; leave out empty ones."""
+def _joined(chunks: list[Buffer], large: list[int]) -> list[Buffer]:
+    """Join all chunks except those at the positions `large`; leave out empty ones."""
     found: list[Buffer] = []
     first_small = 0
     for position in large:
-        found += (b"".join(pieces[first_small:position]), pieces[position])
+        found += (b"".join(chunks[first_small:position]), chunks[position])
         first_small = position + 1
-    found.append(b"".join(pieces[first_small:]))
-    return [piece for piece in found if piece]
+    found.append(b"".join(chunks[first_small:]))
+    return [chunk for chunk in found if chunk]

@@ -86,7 +86,7 @@ class RetireSegment:
 class PrewriteSpare:
     """Makes a spare file full of zeros, one step for each `run`; `is_done` after the last step.
 
-    The first step fails unless the disk has room for the spare and for `free_bytes` more. It finds
+    The first step fails unless the disk has space for the spare and for `free_bytes` more. It finds
     out by allocating them: the free space that a file system reports ignores quotas, and btrfs
     frees blocks late.
     """

@@ -43,7 +43,7 @@ class Cleaner:
     def drafts(self, sequence: int, states: Iterable[GroupLogState]) -> list[RecordDraft]:
         """Return copies of the next records that are needed of a segment.
 
-        No job may be under way. The list is empty if nothing is left to copy, or if a record cannot
+        No job may be in flight. The list is empty if nothing is left to copy, or if a record cannot
         be read.
         """
         drafts: list[RecordDraft] = []

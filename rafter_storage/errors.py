@@ -79,7 +79,7 @@ class SnapshotFailed(StorageError):
     """A snapshot could not be written. Other snapshots are unchanged.
 
     The unfinished snapshot was removed, or is removed when the store is opened the next time. With
-    `is_disk_full`, try again when there is room.
+    `is_disk_full`, try again when there is space.
     """
 
     def __init__(self, message: str, *, is_disk_full: bool = False) -> None:
@@ -92,7 +92,7 @@ class SnapshotRefused(StorageError):
 
 
 class DiskFull(StorageError):
-    """The disk has no room for another segment, or for a write into a segment.
+    """The disk has no space for another segment, or for a write into a segment.
 
-    The job can be run again when there is room. Until then, nothing of it may be acknowledged.
+    The job can be run again when there is space. Until then, nothing of it may be acknowledged.
     """

@@ -22,11 +22,11 @@ _FULL = (errno.ENOSPC, errno.EDQUOT)
 class Housekeeper:
     """Hands out chores one at a time, and keeps the list of spares. Owner thread.
 
-    `is_disk_full` is set when there is no room for a spare, a dump or a segment, and holds until
-    there is room again. `is_stalled`: a job waits for room, so no spare may be made.
+    `is_disk_full` is set when there is no space for a spare, a dump or a segment, and holds until
+    there is space again. `is_stalled`: a job waits for space, so no spare may be made.
 
     On file systems that copy on write, such as btrfs, a write into an allocated segment can find
-    the disk full. After such a write the disk counts as full until there is room for two spares.
+    the disk full. After such a write the disk counts as full until there is space for two spares.
     """
 
     def __init__(
@@ -44,7 +44,7 @@ class Housekeeper:
         self._retiring: RetireSegment | None = None
         self._prewriting: PrewriteSpare | None = None
         self._is_paused = False
-        self._must_have_room = False
+        self._must_have_space = False
         # The text of the last failure: the chore is tried again each second, and logged once.
         self._last_logged = ""
         self.is_disk_full = False
@@ -116,16 +116,16 @@ class Housekeeper:
             return None
         if self._prewriting is None and len(self._spares) < self._spares_max:
             number = self._next_number()
-            free_bytes = self._segment_bytes if self._must_have_room else 0
+            free_bytes = self._segment_bytes if self._must_have_space else 0
             self._prewriting = PrewriteSpare(
                 self._files, self._directory, number, self._segment_bytes, free_bytes
             )
         return self._prewriting
 
-    def note_room(self) -> None:
-        """Record that there was room for a segment, or for the write that waited."""
+    def note_space(self) -> None:
+        """Record that there was space for a segment, or for the write that waited."""
         self.is_stalled = False
-        self.is_disk_full = self._must_have_room
+        self.is_disk_full = self._must_have_space
 
     def complete(self, chore: Chore, error: Exception | None) -> None:
         """Record that a step has run. After an error no chore is handed out until `resume`."""
@@ -154,23 +154,23 @@ class Housekeeper:
         elif isinstance(chore, PrewriteSpare) and chore.is_done:
             self._spares.append(chore.spare)
             self._prewriting = None
-            self.is_disk_full = self._must_have_room = False
+            self.is_disk_full = self._must_have_space = False
         if len(self._spares) >= self._spares_max and not self.is_stalled:
-            # No further spare will be made, which would show that there is room again.
-            self.is_disk_full = self._must_have_room
+            # No further spare will be made, which would show that there is space again.
+            self.is_disk_full = self._must_have_space
 
-    def note_no_room_to_write(self) -> None:
-        """Record that there was no room for a write into an existing segment.
+    def note_no_space_to_write(self) -> None:
+        """Record that there was no space for a write into an existing segment.
 
-        Removes all spares, for their room. No chore may be running.
+        Removes all spares, for their space. No chore may be running.
         """
-        self.note_no_room_for_segment(0)
-        self._must_have_room = self._spares_max > 0
+        self.note_no_space_for_segment(0)
+        self._must_have_space = self._spares_max > 0
 
-    def note_no_room_for_segment(self, segment_bytes: int) -> Path | None:
-        """Record that there was no room for the segment of a job; return a spare if one fits.
+    def note_no_space_for_segment(self, segment_bytes: int) -> Path | None:
+        """Record that there was no space for the segment of a job; return a spare if one fits.
 
-        Without a spare of that size, all spares are removed for their room, also an unfinished
+        Without a spare of that size, all spares are removed for their space, also an unfinished
         one. No chore may be running.
         """
         self.is_disk_full = True

@@ -247,7 +247,7 @@ class SegmentWalk:
 
 
 class _Window:
-    """A buffer for reading a file in small pieces, mostly forwards."""
+    """A buffer for reading a file in small chunks, mostly forwards."""
 
     def __init__(self, files: FileSystem, descriptor: int, size: int) -> None:
         self._files = files

@@ -125,7 +125,7 @@ class LayoutWriter:
         )
 
     def _check_space(self, live_bytes: int) -> None:
-        """Raise `DataDirectoryError` if the disk has no room for the copy."""
+        """Raise `DataDirectoryError` if the disk has no space for the copy."""
         self.wanted_bytes = live_bytes + self._target.shards * self._segment_bytes
         free_bytes = self._directory.files.free_bytes(self._directory.path)
         self._progress = self._progress._replace(bytes_total=live_bytes)

@@ -85,7 +85,7 @@ class LogAppender:
         return job
 
     def next_header(self, bytes_total: int) -> SegmentHeader:
-        """Return the header of the segment behind the last one, with room for these bytes."""
+        """Return the header of the segment behind the last one, with space for these bytes."""
         segment_bytes = max(self._segment_bytes, HEADER_BYTES + align(bytes_total))
         if segment_bytes > SEGMENT_BYTES_MAX:
             raise InvalidWrite(f"a job of {bytes_total} bytes does not fit any segment")

@@ -44,7 +44,7 @@ def reopen_direct(
     """
     with _closed_on_error(writer):
         missing = -position.offset % DIRECT_BLOCK_BYTES
-        # Without room for the padding, the next job goes to another segment anyway.
+        # Without space for the padding, the next job goes to another segment anyway.
         if missing and position.offset + missing + PREFIX_BYTES <= position.header.segment_bytes:
             job = WriteJob.outside_of_order(writer, position)
             job.must_sync = True
@@ -65,10 +65,10 @@ def write_mark(writer: SegmentWriter, position: AppendPosition, first_sequence: 
     """Sync, then write a MARK, which says that everything before it is synced, and sync again.
 
     After that, damage to an earlier record cannot be taken for a torn tail. Nothing is written if
-    the last record is a MARK, or if there is no room for one.
+    the last record is a MARK, or if there is no space for one.
     """
-    room_bytes = PREFIX_BYTES + position.padding_bytes_max
-    if position.is_marked or position.offset + room_bytes > position.header.segment_bytes:
+    free_bytes = PREFIX_BYTES + position.padding_bytes_max
+    if position.is_marked or position.offset + free_bytes > position.header.segment_bytes:
         return
     writer.sync()
     position.synced_offset = position.offset

@@ -141,8 +141,8 @@ def _body_checksum(body: Body, seed: int) -> int:
     if not isinstance(body, LongBytes):
         return int(xxh3_64_intdigest(body, seed))
     digest = xxh3_64(seed=seed)
-    for piece in body.pieces:
-        digest.update(piece)
+    for chunk in body.chunks:
+        digest.update(chunk)
     return int(digest.intdigest())
 
 

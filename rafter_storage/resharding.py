@@ -75,7 +75,7 @@ def apply_shard_count(
 def _refusal(
     identity: Identity, shards: int, error: Exception, wanted_bytes: int
 ) -> DataDirectoryError:
-    """Return the error for logs that cannot be made; `wanted_bytes` is 0 if there was room."""
+    """Return the error for logs that cannot be made; `wanted_bytes` is 0 if there was space."""
     if not identity.layout:
         space = f"; they take {wanted_bytes} bytes" if wanted_bytes else ""
         return DataDirectoryError(

@@ -1,7 +1,7 @@
 """What a stopped node still has of a group, also if its log or its snapshots are damaged.
 
 A start takes a damaged group out of service, since the other replicas have all of it. If they are
-lost, the sound part of this one is what is left.
+lost, the valid part of this one is what is left.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class EditedLog:
 
 
 class Salvaged(NamedTuple):
-    """The sound part of one group.
+    """The valid part of one group.
 
     A start would begin with `snapshot`, or with nothing if that is None, and apply `log`. The last
     entry has the term `last_term`. `damages` is what cannot be used and leaves a gap.

@@ -223,7 +223,7 @@ def _prefixes(seed: int, segment: LoadedSegment, start: int) -> Iterator[tuple[i
     data, used = segment
     magic = magic_bytes(seed)
     for block_offset in range(start, used, _SEARCH_BYTES):
-        # In pieces of `bytes`: searching them is a hundred times faster than searching mmap.
+        # In chunks of `bytes`: searching them is a hundred times faster than searching mmap.
         block = data[block_offset : block_offset + _SEARCH_BYTES + len(magic) - 1]
         position = block.find(magic)
         while position >= 0:

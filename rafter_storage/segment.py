@@ -126,7 +126,7 @@ def create_segment(
 
     On return the file, its whole allocation, its header and its name are durable. A `spare` must
     have the segment's size, and becomes the segment; after an error it is still a spare. A
-    temporary file is removed after an error, to free its room; after a crash, the next recovery
+    temporary file is removed after an error, to free its space; after a crash, the next recovery
     removes it. Raises `OSError`.
     """
     path = segment_path(directory, header.sequence)

@@ -138,8 +138,8 @@ class SegmentManager:
         be read or written.
 
         Raises `StorageError` if the log is of a newer version or the disk fails. Raises `DiskFull`
-        if there is no room to make the end of the log durable: another manager may try again, and
-        finds the room that spares took.
+        if there is no space to make the end of the log durable: another manager may try again, and
+        finds the space that spares took.
         """
         if self._is_opened:
             raise StorageError("the log was already opened")
@@ -168,7 +168,7 @@ class SegmentManager:
             self.close()
             raise StorageError(f"cannot open the log in {self._directory}: {error}") from error
         except DiskFull:
-            self._keeper.note_no_room_to_write()
+            self._keeper.note_no_space_to_write()
             self.close()
             raise
         except StorageError:
@@ -216,7 +216,7 @@ class SegmentManager:
         writer, self._writer = self._writer, None
         try:
             if writer is not None and writer.poison is None and self._is_idle:
-                # Without room for the mark the next start recovers, as after a crash.
+                # Without space for the mark the next start recovers, as after a crash.
                 with contextlib.suppress(DiskFull):
                     write_mark(writer, self._appender.position, self._space.first_sequence)
         finally:
@@ -252,7 +252,7 @@ class SegmentManager:
         return self.shard_damage or self.damaged.get(group)
 
     def forgotten(self, group: int, reason: str) -> CorruptionError:
-        """Return the error of a log that looks sound, and lacks entries that were acknowledged."""
+        """Return the error of a log that looks valid, and lacks entries that were acknowledged."""
         return CorruptionError(Damage(self._directory, 0, reason), group)
 
     def condemn(self, group: int, damage: Damage) -> None:
@@ -299,7 +299,7 @@ class SegmentManager:
     ) -> WriteJob:
         """Encode writes and changes, and give them their place in the log. Writes nothing yet.
 
-        May be called while earlier jobs run. The caller bounds how many jobs are under way, and now
+        May be called while earlier jobs run. The caller bounds how many jobs are in flight, and now
         and then lets all of them complete: only then is the oldest segment cleaned. Writes of one
         group keep their order, and its changes take effect after them. The entries must not be
         changed afterwards. A job with changes alone is written and not synced: the changes are
@@ -359,7 +359,7 @@ class SegmentManager:
         if job.roll is not None:
             self._complete_roll(job.roll)
         elif self._keeper.is_stalled:
-            self._keeper.note_room()
+            self._keeper.note_space()
         index = self._index
         for draft, offset, length in job.drafts:
             state = draft.state
@@ -409,12 +409,12 @@ class SegmentManager:
         """Go on in the segment that a job has made; the index of the one before can be dumped."""
         sealed = self._appender.take_sealed()
         self._keeper.seal(SealedIndex(sealed.header, sealed.offset, self._index))
-        self._keeper.note_room()
+        self._keeper.note_space()
         self._index = SegmentIndex(header.sequence)
         self._add_segment(header)
 
     def _retire_before(self, first_sequence: int) -> None:
-        """Let go of the segments that a durable MARK says are not needed."""
+        """Release the segments that a durable MARK says are not needed."""
         for header in self._space.advance_to(first_sequence):
             self._reader.forget_segment(header.sequence)
             self._keeper.retire(header.sequence, header.segment_bytes)
@@ -471,18 +471,18 @@ class SegmentManager:
 
     @property
     def is_disk_full(self) -> bool:
-        """Whether there was no room for another segment, and none has been found since."""
+        """Whether there was no space for another segment, and none has been found since."""
         return self._keeper.is_disk_full
 
     def disk_is_full(self, job: WriteJob) -> None:
         """Record that the `run` of a job raised `DiskFull`, before the job is run again.
 
-        Called while neither a job nor a chore runs. Spares give up their room for the job.
+        Called while neither a job nor a chore runs. Spares give up their space for the job.
         """
         if job.roll is None or job.has_rolled:
-            self._keeper.note_no_room_to_write()
+            self._keeper.note_no_space_to_write()
             return
-        spare = self._keeper.note_no_room_for_segment(job.roll.segment_bytes)
+        spare = self._keeper.note_no_space_for_segment(job.roll.segment_bytes)
         if job.spare is None:
             job.spare = spare
         elif spare is not None:

@@ -5,7 +5,7 @@
     <root>/<group:020d>/<index:016x>/            published: files and, written last, the manifest
     <root>/<group:020d>/<index:016x>-<n>.taking     unfinished; also .importing
     <root>/<group:020d>/<index:016x>-<n>.receiving  received in part; the manifest is written first
-    <root>/<group:020d>/<index:016x>-<n>.damaged    damaged, renamed to make room for a sound one
+    <root>/<group:020d>/<index:016x>-<n>.damaged    damaged, renamed to make space for a valid one
     <root>/<group:020d>/<index:016x>-<n>.removing   retired, being removed
     <root>/<group:020d>-<n>.removing                all snapshots of a group, being removed
 

@@ -117,7 +117,7 @@ def _file(manifest: Manifest, name: str) -> SnapshotFile:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotReport:
-    """The result of verifying a snapshot. `faults` is empty if the snapshot is sound.
+    """The result of verifying a snapshot. `faults` is empty if the snapshot is valid.
 
     `manifest` is None if it cannot be read. Then `faults[0]` has the reason.
     """

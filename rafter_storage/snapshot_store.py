@@ -1,7 +1,7 @@
 """The snapshots of the groups of a shard: which there are, and which are retained.
 
 `snapshot_directory` describes the files. If a snapshot is damaged, it is reported, and the next
-older one is used. It is removed only when there is a sound snapshot of its index or above. A
+older one is used. It is removed only when there is a valid snapshot of its index or above. A
 snapshot that was received in part before a restart is *kept* until its sender continues.
 """
 
@@ -47,7 +47,7 @@ class SnapshotStore:
     returns are for other threads, one thread at a time for each.
 
     Several processes may use one root, each for its own groups. `retire` keeps the `retained`
-    newest sound snapshots of a group, at least 1. New files have chunks of `chunk_bytes`.
+    newest valid snapshots of a group, at least 1. New files have chunks of `chunk_bytes`.
     """
 
     def __init__(
@@ -110,15 +110,15 @@ class SnapshotStore:
     # -- reading
 
     def groups(self) -> list[int]:
-        """Return the groups that have a sound snapshot, ascending."""
+        """Return the groups that have a valid snapshot, ascending."""
         return sorted(group for group, snapshots in self._snapshots.items() if snapshots)
 
     def snapshots(self, group: int) -> list[SnapshotInfo]:
-        """Return the sound snapshots of a group, oldest first."""
+        """Return the valid snapshots of a group, oldest first."""
         return [*self._snapshots.get(group, ())]
 
     def newest(self, group: int) -> SnapshotInfo | None:
-        """Return the newest sound snapshot of a group, None if there is none."""
+        """Return the newest valid snapshot of a group, None if there is none."""
         snapshots = self._snapshots.get(group)
         return snapshots[-1] if snapshots else None
 
@@ -164,7 +164,7 @@ class SnapshotStore:
     def mark_damaged(self, info: SnapshotInfo, damage: Damage) -> None:
         """Record that reading a snapshot raised `SnapshotCorrupted`: it is not used any more.
 
-        Nothing changes on disk, so after the next start the snapshot counts as sound until it is
+        Nothing changes on disk, so after the next start the snapshot counts as valid until it is
         read. Does nothing if the store does not have the snapshot.
         """
         snapshots = self._snapshots.get(info.group, [])
@@ -208,7 +208,7 @@ class SnapshotStore:
     def receive(self, manifest: Manifest) -> SnapshotReceiver | SnapshotInfo:
         """Begin to receive the snapshot that a peer's manifest describes.
 
-        If there is a sound snapshot of the same index and term, returns that one: it has the same
+        If there is a valid snapshot of the same index and term, returns that one: it has the same
         state. If a part of this very snapshot was kept, the receiver continues it: call `recover`
         first. Raises `SnapshotRefused` as `begin` does.
         """
@@ -267,7 +267,7 @@ class SnapshotStore:
     def retire(self, group: int) -> SnapshotRemoval:
         """Drop all but the `retained` newest snapshots of a group. Run the removal elsewhere.
 
-        Also drops damaged and kept snapshots that are not newer than the newest sound one.
+        Also drops damaged and kept snapshots that are not newer than the newest valid one.
         Snapshots with an open reader stay. Call this when the log's metadata names the newest
         snapshot durably. Run the removal on another thread. Raises `StorageError`.
         """
@@ -349,7 +349,7 @@ class SnapshotStore:
         return self._last_number
 
     def _displace(self, info: SnapshotInfo, displaced: Path) -> None:
-        """Record that a damaged snapshot was renamed, since a sound one has taken its name."""
+        """Record that a damaged snapshot was renamed, since a valid one has taken its name."""
         damage = Damage(info.path, 0, "a valid snapshot replaced it")
         for number, damaged in enumerate(self.damaged):
             if damaged.path == info.path:

@@ -8,7 +8,7 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from rafter_core.entries import HardState
-from rafter_core.long_bytes import LongBytes, pieces_of
+from rafter_core.long_bytes import LongBytes, chunks_of
 from rafter_storage.buffer import JOINED_BYTES_MAX, FragmentedBuffer, FragmentPool
 from rafter_storage.errors import DiskFull, InvalidWrite
 from rafter_storage.group_state import RecordDraft
@@ -44,7 +44,7 @@ class WriteJob:
 
     __slots__ = (
         "_buffer",
-        "_pieces",
+        "_chunks",
         "_writer",
         "drafts",
         "end",
@@ -76,8 +76,8 @@ class WriteJob:
         self._buffer = (
             FragmentedBuffer() if pool is None else FragmentedBuffer(DIRECT_BLOCK_BYTES, pool)
         )
-        # Small pieces that follow each other. The buffer takes them all at once.
-        self._pieces: list[bytes] = []
+        # Small chunks that follow each other. The buffer takes them all at once.
+        self._chunks: list[bytes] = []
         self.number = number
         self.sequence = sequence
         self.offset = offset
@@ -108,23 +108,23 @@ class WriteJob:
 
     def add(self, prefix: bytes, body: Body, padding: bytes) -> None:
         """Add the bytes of a record at the end."""
-        pieces = self._pieces
-        pieces.append(prefix)
+        chunks = self._chunks
+        chunks.append(prefix)
         if isinstance(body, LongBytes) or len(body) > JOINED_BYTES_MAX:
-            self._buffer.extend(pieces)
-            pieces.clear()
-            for piece in pieces_of(body):
-                self._buffer.append(piece)
+            self._buffer.extend(chunks)
+            chunks.clear()
+            for chunk in chunks_of(body):
+                self._buffer.append(chunk)
         elif body:
-            pieces.append(body)
+            chunks.append(body)
         if padding:
-            pieces.append(padding)
+            chunks.append(padding)
 
     def settle(self) -> None:
-        """Join the pieces. Called before `run`, so that the disk need not wait for it."""
-        if self._pieces:
-            self._buffer.extend(self._pieces)
-            self._pieces.clear()
+        """Join the chunks. Called before `run`, so that the disk need not wait for it."""
+        if self._chunks:
+            self._buffer.extend(self._chunks)
+            self._chunks.clear()
         if self._buffer.alignment == 1:
             self._buffer.settle()
 
@@ -136,8 +136,8 @@ class WriteJob:
 
         Raises `Poisoned` when a write or sync fails, or has failed before: this job may then be on
         disk wholly, in part or not at all, and nothing may be acknowledged any more. Raises
-        `DiskFull` when there is no room for the job, or for the segment that it needs: run the same
-        job again, before any other.
+        `DiskFull` when there is no space for the job, or for the segment that it needs: run the
+        same job again, before any other.
         """
         writer = self._writer
         if self.roll is None or self.has_rolled:
@@ -146,7 +146,7 @@ class WriteJob:
             self.sync_seconds += writer.roll(self.number, self.roll, self.spare)
             self.syncs += 1
             self.has_rolled = True
-        if self._pieces:
+        if self._chunks:
             self.settle()
         try:
             if self.must_sync:

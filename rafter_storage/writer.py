@@ -78,14 +78,14 @@ class SegmentWriter:
         self._started_jobs = number
 
     def allow_retry(self, number: int) -> None:
-        """Let job `number` start again, after there was no room for it."""
+        """Let job `number` start again, after there was no space for it."""
         if number:
             self._started_jobs = number - 1
 
     def write(self, buffer: FragmentedBuffer, offset: int) -> None:
         """Write a buffer at `offset`. Durable after the next `sync` or `write_synced`.
 
-        Raises `DiskFull` if there is no room: then the buffer may be written again.
+        Raises `DiskFull` if there is no space: then the buffer may be written again.
         """
         if self._unsynced_bytes >= UNSYNCED_BYTES_MAX:
             self.sync()
@@ -137,7 +137,7 @@ class SegmentWriter:
     def sync(self) -> float:
         """Make everything written so far durable; return the seconds that it took.
 
-        Raises `DiskFull` if there is no room: the next sync writes the lost bytes again.
+        Raises `DiskFull` if there is no space: the next sync writes the lost bytes again.
         """
         self.check()
         if self.is_direct:
@@ -160,7 +160,7 @@ class SegmentWriter:
         """Sync the current segment, make the next one and go on there, for job `number`.
 
         On return the old segment is durable to its end, and the new segment exists durably. Returns
-        the seconds that the sync of the old segment took. Raises `DiskFull` if there is no room:
+        the seconds that the sync of the old segment took. Raises `DiskFull` if there is no space:
         then nothing has changed, and the job may be tried again.
         """
         self.start(number)

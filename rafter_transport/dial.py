@@ -20,7 +20,7 @@ from rafter_transport.handshake import (
 )
 from rafter_transport.limits import HANDSHAKE_BYTES_MAX, Limits
 from rafter_transport.link import SocketLink
-from rafter_transport.liveness import PULSE
+from rafter_transport.liveness import KEEPALIVE
 from rafter_transport.registry import Registry
 from rafter_transport.tls import PeerTls, TlsRefusedError
 
@@ -204,7 +204,7 @@ class _Attempt:
     def _frame_received(self, payload: bytes) -> None:
         if not self._answer.done():
             self._answer.set_result(payload)
-        elif payload != PULSE:
+        elif payload != KEEPALIVE:
             # The caller has not set its own handler yet: no frame may come.
             self.link.abort(HandshakeError("the peer sent data after its answer"))
 

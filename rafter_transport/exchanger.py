@@ -20,11 +20,11 @@ from rafter_core.log_event import LogEvent
 from rafter_core.long_bytes import LongBytes
 from rafter_transport.counters import Counters
 from rafter_transport.framing import HEADER_BYTES
-from rafter_transport.handshake import PIECES_VERSION, Hello, Lane, validate_hello
+from rafter_transport.handshake import CHUNKS_VERSION, Hello, Lane, validate_hello
 from rafter_transport.limits import Limits
 from rafter_transport.link import Link, SocketLink
 from rafter_transport.listener import Listener, OpenLane
-from rafter_transport.liveness import PULSE
+from rafter_transport.liveness import KEEPALIVE
 from rafter_transport.local_links import LocalLinks
 from rafter_transport.long_strings import (
     PIECES,
@@ -161,7 +161,7 @@ class Exchanger:
         self._remote_links.start()
 
     def has_pending(self, node: int, shard: int) -> bool:
-        """Whether items wait to leave for a shard. If so, there will be more room later."""
+        """Whether items wait to leave for a shard. If so, there will be more space later."""
         outbox = self._outboxes.get((node, shard))
         return outbox is not None and outbox.pending_bytes > 0
 
@@ -179,14 +179,14 @@ class Exchanger:
             self._remote_links.dial_known_shard(node, shard)
             return self._refuse(node, channel, 1)
         strings: list[LongBytes] = []
-        if has_long_strings(item) and self._registry.version_of(node) >= PIECES_VERSION:
+        if has_long_strings(item) and self._registry.version_of(node) >= CHUNKS_VERSION:
             item = without_long_strings(item, strings)
         packed = pack_item(item)
         size = len(packed) + sum(map(len, strings)) if strings else len(packed)
         if not outbox.fits(size):
             return self._refuse_oversized(node, shard, channel, size)
         is_behind = channel is Channel.REPLY and outbox.should_pace(size)
-        if not (strings or (is_behind and self._registry.version_of(node) >= PIECES_VERSION)):
+        if not (strings or (is_behind and self._registry.version_of(node) >= CHUNKS_VERSION)):
             return self._add(outbox, node, channel, packed, 1)
         if not self._reserve(outbox, node, size):
             return self._refuse(node, channel, 1)
@@ -238,7 +238,7 @@ class Exchanger:
         if outbox is None:
             self._remote_links.dial_known_shard(node, shard)
         elif not outbox.link.pending_bytes:
-            outbox.link.send(PULSE)
+            outbox.link.send(KEEPALIVE)
 
     def heard_seconds(self, node: int, shard: int) -> float:
         """Return when the last byte came from a shard of another node, over its own connection.
@@ -436,7 +436,7 @@ class Exchanger:
                 if handler is not None:
                     handler(node, shard, items)
                 elif channel == PIECES:
-                    self._arriving_over(link, node).take_pieces(items)
+                    self._arriving_over(link, node).take_chunks(items)
                 else:
                     raise PayloadError(f"no handler for channel {channel}")
         except (PayloadError, DecodeError) as error:

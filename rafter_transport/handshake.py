@@ -28,8 +28,8 @@ VERSION_MAX = 6
 """The versions of the peer protocol that this code speaks, both included."""
 LEVEL_VERSION = 5
 """The first version whose hello has a feature level."""
-PIECES_VERSION = 6
-"""The first version that takes long byte strings in pieces."""
+CHUNKS_VERSION = 6
+"""The first version that takes long byte strings in chunks."""
 
 NODE_ID_MAX = (1 << 16) - 1
 SHARDS_MAX = 1024

@@ -18,7 +18,7 @@ class Limits(NamedTuple):
     finished their handshake.
 
     The exchanger closes a connection with another node when nothing has come for `idle_seconds`;
-    both ends send a pulse every second, or three times in their `idle_seconds` if that is more
+    both ends send a keepalive every second, or three times in their `idle_seconds` if that is more
     often. `unacknowledged_seconds` is how long the peer's kernel may leave sent bytes
     unacknowledged, or its window closed, before the connection is closed.
     """

@@ -21,7 +21,7 @@ from rafter_transport.handshake import (
 )
 from rafter_transport.limits import HANDSHAKE_BYTES_MAX, Limits
 from rafter_transport.link import SocketLink
-from rafter_transport.liveness import PULSE, IdleError, Liveness
+from rafter_transport.liveness import KEEPALIVE, IdleError, Liveness
 from rafter_transport.peer_log import PeerLog
 from rafter_transport.registry import Registry
 from rafter_transport.tls import PeerTls, TlsRefusedError
@@ -324,7 +324,7 @@ class AcceptedConnection:
         self.link.close()
 
     def _frame_received(self, payload: bytes) -> None:
-        if payload == PULSE:
+        if payload == KEEPALIVE:
             return
         self._listener.receive(self.link, self.node, self.shard, payload)
 

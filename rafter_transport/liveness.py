@@ -1,18 +1,18 @@
 """Liveness: closes a connection between nodes on which nothing has come for too long.
 
-Both ends send an empty frame, a pulse, every second, or three times in `idle_seconds` if that is
-more often. So silence means that the connection is broken. The kernel detects a host that vanished,
-but neither a middlebox that acknowledges data and drops it, nor a process that hangs.
+Both ends send an empty frame, a keepalive, every second, or three times in `idle_seconds` if that
+is more often. So silence means that the connection is broken. The kernel detects a host that
+vanished, but neither a middlebox that acknowledges data and drops it, nor a process that hangs.
 """
 
 import asyncio
 from typing import Protocol
 
-PULSE = b"\x90"
-"""A payload without channels. A version that does not know pulses finds no items in it."""
-PULSE_SECONDS = 1.0
-"""The longest time between pulses. Two ends may have different `idle_seconds` of 3 s or more."""
-PULSES_MIN = 3
+KEEPALIVE = b"\x90"
+"""A payload without channels. A version that does not know keepalives finds no items in it."""
+KEEPALIVE_SECONDS = 1.0
+"""The longest keepalive interval. Two ends may have different `idle_seconds` of 3 s or more."""
+KEEPALIVES_MIN = 3
 
 
 class IdleError(TimeoutError):
@@ -38,7 +38,7 @@ class WatchedLink(Protocol):
 class Liveness:
     """Watches one connection after its handshake, until `stop` or until it aborts the link.
 
-    Both ends must use it. While bytes wait to leave no pulse is sent: the bytes do the same.
+    Both ends must use it. While bytes wait to leave no keepalive is sent: the bytes do the same.
     """
 
     __slots__ = ("_due_seconds", "_idle_seconds", "_interval_seconds", "_link", "_loop",
@@ -49,7 +49,7 @@ class Liveness:
     ) -> None:
         self._link = link
         self._idle_seconds = idle_seconds
-        self._interval_seconds = min(PULSE_SECONDS, idle_seconds / PULSES_MIN)
+        self._interval_seconds = min(KEEPALIVE_SECONDS, idle_seconds / KEEPALIVES_MIN)
         self._loop = loop
         self._due_seconds = loop.time() + self._interval_seconds
         self._timer = loop.call_at(self._due_seconds, self._check)
@@ -69,6 +69,6 @@ class Liveness:
             link.abort(IdleError(f"nothing came for {self._idle_seconds:g} s"))
             return
         if not link.pending_bytes:
-            link.send(PULSE)
+            link.send(KEEPALIVE)
         self._due_seconds = min(end_seconds, now_seconds + self._interval_seconds)
         self._timer = self._loop.call_at(self._due_seconds, self._check)

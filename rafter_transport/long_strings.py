@@ -1,6 +1,6 @@
-"""Byte strings of megabytes travel ahead of their item, in pieces: neither end copies them whole.
+"""Byte strings of megabytes travel ahead of their item, in chunks: neither end copies them whole.
 
-Each piece is a frame with one item `[length of the string, piece]` on the channel PIECES. The item
+Each chunk is a frame with one item `[length of the string, chunk]` on the channel PIECES. The item
 that the strings belong to has a frame of its own behind them, and in the place of each string the
 empty extension type 1.
 """
@@ -10,12 +10,12 @@ from typing import Any, Final
 
 import msgspec
 
-from rafter_core.long_bytes import PIECE_BYTES, Assembly, LongBytes, PieceReader
+from rafter_core.long_bytes import STRING_CHUNK_BYTES, Assembly, ChunkReader, LongBytes
 from rafter_transport.framing import Budget
 from rafter_transport.payload import PayloadError, pack_item
 
 PIECES: Final = 127
-"""The channel of pieces. It is no `Channel`: the exchanger alone uses it."""
+"""The channel of chunks. It is no `Channel`: the exchanger alone uses it."""
 WHOLE_BYTES_MAX: Final = 1280 << 10
 """Strings up to this length stay in their item: full entries and batches of many commands do."""
 
@@ -53,10 +53,10 @@ def without_long_strings(item: object, strings: list[LongBytes]) -> object:
 def frames_ahead(strings: list[LongBytes]) -> Iterator[bytes]:
     """Yield the frames that carry strings; each is made when it is asked for."""
     for string in strings:
-        reader = PieceReader(string.pieces)
-        for _ in range(0, len(string), PIECE_BYTES):
-            piece = b"".join(reader.take(PIECE_BYTES))
-            yield pack_item([[PIECES, [[len(string), piece]]]])
+        reader = ChunkReader(string.chunks)
+        for _ in range(0, len(string), STRING_CHUNK_BYTES):
+            chunk = b"".join(reader.take(STRING_CHUNK_BYTES))
+            yield pack_item([[PIECES, [[len(string), chunk]]]])
 
 
 class ArrivingStrings:
@@ -74,16 +74,16 @@ class ArrivingStrings:
         self._assembly: Assembly | None = None
         self._complete: list[bytes] = []
 
-    def take_pieces(self, items: list[Any]) -> None:
+    def take_chunks(self, items: list[Any]) -> None:
         """Take the items of the channel PIECES. Raises PayloadError."""
         for item in items:
             if type(item) is not list or [*map(type, item)] != [int, bytes]:
-                raise PayloadError("a piece is an array of a length and bytes")
-            length, piece = item
+                raise PayloadError("a chunk is an array of a length and bytes")
+            length, chunk = item
             assembly = self._assembly or self._begin(length)
-            if len(piece) > assembly.missing_bytes:
-                raise PayloadError("a piece goes beyond the end of its string")
-            assembly.add(piece)
+            if len(chunk) > assembly.missing_bytes:
+                raise PayloadError("a chunk goes beyond the end of its string")
+            assembly.add(chunk)
             self._assembly = assembly if assembly.missing_bytes else None
             if not assembly.missing_bytes:
                 self._complete.append(assembly.whole())

@@ -1,7 +1,7 @@
 """The outbox of one link: the items posted to a shard since the last flush.
 
 Items are packed when they are posted. So their size is known, and the caller may change the object
-afterwards. Long strings in them are sent piece by piece, over several turns of the loop. Later
+afterwards. Long strings in them are sent chunk by chunk, over several turns of the loop. Later
 items of their channel wait behind them; others, such as raft's heartbeats, do not.
 """
 
@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
-from rafter_core.long_bytes import LONG_BYTES_MIN, PIECE_BYTES, LongBytes
+from rafter_core.long_bytes import LONG_BYTES_MIN, STRING_CHUNK_BYTES, LongBytes
 from rafter_transport.counters import Counters
 from rafter_transport.framing import HEADER_BYTES
 from rafter_transport.link import Link
@@ -24,8 +24,8 @@ from rafter_transport.payload import (
 )
 from rafter_transport.peer_counters import PeerCounters
 
-ROOM_CHECK_SECONDS: Final = 0.001
-"""How often an outbox with pieces looks whether its link has sent those before."""
+SPACE_CHECK_SECONDS: Final = 0.001
+"""How often an outbox with chunks looks whether its link has sent those before."""
 
 
 class Outbox:
@@ -49,7 +49,7 @@ class Outbox:
         self._frames: list[bytes] = []
         self._channels: dict[int, list[bytes]] = {}
         self._frame_bytes = PAYLOAD_OVERHEAD_BYTES
-        # Pieces and what waits behind them: the frames of each item, and what the item counts.
+        # Chunks and what waits behind them: the frames of each item, and what the item counts.
         self._paced: deque[tuple[Iterator[bytes], int]] = deque()
         self._paced_bytes = 0
         self._paced_channels: set[int] = set()
@@ -68,7 +68,7 @@ class Outbox:
 
         A link writes its whole backlog in one turn of the loop, if the peer reads fast enough.
         """
-        return size >= LONG_BYTES_MIN and self.pending_bytes > PIECE_BYTES
+        return size >= LONG_BYTES_MIN and self.pending_bytes > STRING_CHUNK_BYTES
 
     def add(self, channel: int, packed: bytes) -> None:
         """Add one packed item to the current frame, or to a new frame if that is full."""
@@ -105,12 +105,12 @@ class Outbox:
         self._paced_bytes += size
 
     def _send_paced(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Send about one piece. More would wait in the link, which writes all it can at once."""
-        if self._paced and self.link.pending_bytes > PIECE_BYTES:
-            loop.call_later(ROOM_CHECK_SECONDS, self._send_paced, loop)
+        """Send about one chunk. More would wait in the link, which writes all it can at once."""
+        if self._paced and self.link.pending_bytes > STRING_CHUNK_BYTES:
+            loop.call_later(SPACE_CHECK_SECONDS, self._send_paced, loop)
             return
         sent_bytes = 0
-        while self._paced and sent_bytes < PIECE_BYTES:
+        while self._paced and sent_bytes < STRING_CHUNK_BYTES:
             sent_bytes += self._send_next()
         if self._paced:
             loop.call_soon(self._send_paced, loop)
@@ -127,13 +127,13 @@ class Outbox:
         return len(frame)
 
     def flush_all(self) -> None:
-        """Send everything now, pieces too."""
+        """Send everything now, chunks too."""
         self.flush()
         while self._paced:
             self._send_next()
 
     def flush(self) -> None:
-        """Send what is not behind pieces: in one frame, or in more if the limit requires it."""
+        """Send what is not behind chunks: in one frame, or in more if the limit requires it."""
         if self._channels:
             self._finish_frame()
         frames = self._frames
@@ -184,7 +184,7 @@ class NodeOutboxes:
         self._bound_bytes = 0
 
     def reserve(self, size: int) -> bool:
-        """Reserve room for `size` bytes. Returns False, and reserves nothing, above the limit."""
+        """Reserve space for `size` bytes. Returns False, and reserves nothing, above the limit."""
         bound_bytes = self._bound_bytes + size
         if bound_bytes > self._bytes_max:
             self._bound_bytes = sum(outbox.pending_bytes for outbox in self.outboxes)

@@ -19,7 +19,7 @@ from rafter_transport.handshake import (
 )
 from rafter_transport.limits import Limits
 from rafter_transport.link import SocketLink
-from rafter_transport.liveness import PULSE, IdleError, Liveness
+from rafter_transport.liveness import KEEPALIVE, IdleError, Liveness
 from rafter_transport.peer_log import PeerLog
 from rafter_transport.registry import Registry
 from rafter_transport.tls import PeerTls, TlsRefusedError
@@ -185,8 +185,8 @@ class PeerLink:
         return link
 
     def _received(self, payload: bytes) -> None:
-        """Ignore a pulse. The peer sends nothing else on this connection."""
-        if payload != PULSE and self.socket_link is not None:
+        """Ignore a keepalive. The peer sends nothing else on this connection."""
+        if payload != KEEPALIVE and self.socket_link is not None:
             self.socket_link.abort(HandshakeError("the peer sent data after its answer"))
 
     def _lost(self, link: SocketLink) -> None:

@@ -179,14 +179,14 @@ class Registry:
         if hello.incarnation == record.given_up:
             return Refusal(
                 GIVEN_UP,
-                f"node {hello.node_id} was given up, and the cluster has gone on without its data: "
-                "move its data directory away and start it again, empty",
+                f"node {hello.node_id} was replaced, and the cluster has continued without its "
+                "data: move its data directory away and start it again, empty",
             )
         if incarnation is not None and incarnation == record.given_up:
             return Refusal(
                 "incarnation",
-                f"node {hello.node_id} was given up, and has to wait: one empty node joins after "
-                "the other, each when the one before it has its full place",
+                f"node {hello.node_id} is being replaced, and has to wait: empty nodes join "
+                "one at a time, each after the previous one has caught up",
             )
         if incarnation is not None and incarnation != hello.incarnation:
             return Refusal(

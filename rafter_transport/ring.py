@@ -12,7 +12,7 @@ It is for two processes, and only until the end of one of them. A ring is a head
     TAIL                               producer     bytes ever pushed
     HEAD                               consumer     bytes ever taken
     CONSUMER_SLEEPS                    both         the consumer sleeps, or is about to
-    PRODUCER_WAITS                     both         the producer waits for room, or is about to
+    PRODUCER_WAITS                     both         the producer waits for space, or is about to
     FORMAT, GENERATION, CAPACITY       the maker    set before any other process maps the memory
 
 The data is a sequence of pieces. A piece is a u32 (length and two flags) and the bytes, padded to
@@ -136,7 +136,7 @@ class RingProducer:
 
     @property
     def unsent_bytes(self) -> int:
-        """How many bytes of the last frame still wait here for room in the ring."""
+        """How many bytes of the last frame still wait here for space in the ring."""
         return 0 if self._rest is None else len(self._rest)
 
     def push(self, frame: bytes) -> bool:
@@ -230,9 +230,9 @@ class RingProducer:
         return _wake(self._words, _CONSUMER_SLEEPS, self._wake_descriptor)
 
     def prepare_wait(self) -> bool:
-        """Ask to be woken when there is room, after a push or `advance` that found none.
+        """Ask to be woken when there is space, after a push or `advance` that found none.
 
-        Returns False if there is room already: try again instead of waiting. If the producer does
+        Returns False if there is space already: try again instead of waiting. If the producer does
         not wait after all, it is woken once without need.
         """
         self._words[_PRODUCER_WAITS] = 1
@@ -368,8 +368,8 @@ class RingConsumer:
     def prepare_sleep(self) -> bool:
         """Ask to be woken at the next push. Returns False if there is a frame: do not sleep.
 
-        Also wakes a producer that waits for room, if there is room now. After the sleep the caller
-        calls `end_sleep`, whatever has ended the sleep.
+        Also wakes a producer that waits for space, if there is space now. After the sleep the
+        caller calls `end_sleep`, whatever has ended the sleep.
         """
         words = self._words
         words[_CONSUMER_SLEEPS] = 1

@@ -17,8 +17,8 @@ FRAMES_PER_POP = 256
 """How many frames are taken from the ring at once; the last bundle may exceed it."""
 TURN_SECONDS = 0.001
 """How long a link delivers or sends frames before other callbacks of the loop run."""
-ROOM_CHECK_SECONDS = 0.01
-"""How often a link with waiting frames looks for room, in case that a wake-up was lost."""
+SPACE_CHECK_SECONDS = 0.01
+"""How often a link with waiting frames looks for space, in case that a wake-up was lost."""
 FRAME_OVERHEAD_BYTES = 8
 """Added to the bytes of each waiting frame, so that empty frames count towards limits too."""
 
@@ -44,7 +44,7 @@ class RingLink:
 
     __slots__ = ("_backlog", "_backlog_bytes", "_end", "_is_closing", "_is_peer_gone",
                      "_is_released", "_is_turn_due", "_is_wake_due", "_loop", "_on_lost",
-                     "_on_made", "_rings", "_room_timer", "_undelivered", "error", "lost",
+                     "_on_made", "_rings", "_space_timer", "_undelivered", "error", "lost",
                      "on_frame")  # fmt: skip
 
     def __init__(
@@ -76,7 +76,7 @@ class RingLink:
         self._backlog: deque[bytes] = deque()
         self._backlog_bytes = 0
         self._undelivered: deque[bytes] = deque()
-        self._room_timer: asyncio.TimerHandle | None = None
+        self._space_timer: asyncio.TimerHandle | None = None
         self._is_wake_due = False
         self._is_turn_due = False
         self._is_peer_gone = False
@@ -153,7 +153,7 @@ class RingLink:
     # Called by the loop ---------------------------------------------------------------------------
 
     def _on_event(self) -> None:
-        """Wake up: there are frames to take, or there is room to push."""
+        """Wake up: there are frames to take, or there is space to push."""
         if self._is_released:
             return
         try:  # noqa: SIM105 - `suppress` would cost half as much as the system call
@@ -244,7 +244,7 @@ class RingLink:
         return bool(self._backlog) or self._rings.producer.unsent_bytes > 0
 
     def _push(self, payload: bytes) -> bool:
-        """Push one frame; return False if there is no room. Invalid content ends the link."""
+        """Push one frame; return False if there is no space. Invalid content ends the link."""
         try:
             return self._rings.producer.push(payload)
         except FrameError as error:
@@ -261,23 +261,23 @@ class RingLink:
             self._rings.producer.wake_consumer()
 
     def _send_waiting(self) -> None:
-        """Push waiting frames while there is room, and wake the other side."""
+        """Push waiting frames while there is space, and wake the other side."""
         producer = self._rings.producer
         backlog = self._backlog
         until_seconds = time.perf_counter() + TURN_SECONDS
         try:
-            has_room = producer.advance()
+            has_space = producer.advance()
             # The other side may take frames as fast as they are pushed, so the time is limited too.
-            while has_room and backlog and time.perf_counter() < until_seconds:
+            while has_space and backlog and time.perf_counter() < until_seconds:
                 taken = producer.push_some(backlog)
-                has_room = taken > 0
+                has_space = taken > 0
                 self._remove_pushed(taken)
         except FrameError as error:
             self.abort(error)
             return
         producer.wake_consumer()
         if self._is_waiting:
-            self._wait_for_room()
+            self._wait_for_space()
         elif self._is_closing:
             self._release()
 
@@ -291,19 +291,19 @@ class RingLink:
         for _ in range(count):
             self._backlog_bytes -= len(backlog.popleft()) + FRAME_OVERHEAD_BYTES
 
-    def _wait_for_room(self) -> None:
-        """Send the rest when the other side has taken frames, or at the next check for room.
+    def _wait_for_space(self) -> None:
+        """Send the rest when the other side has taken frames, or at the next check for space.
 
-        If sending stopped for its time limit, there may be room still; it goes on after the other
+        If sending stopped for its time limit, there may be space still; it goes on after the other
         side has taken some of the frames.
         """
         if not self._rings.producer.prepare_wait():
             self._plan_turn()
-        elif self._room_timer is None:
-            self._room_timer = self._loop.call_later(ROOM_CHECK_SECONDS, self._check_room)
+        elif self._space_timer is None:
+            self._space_timer = self._loop.call_later(SPACE_CHECK_SECONDS, self._check_space)
 
-    def _check_room(self) -> None:
-        self._room_timer = None
+    def _check_space(self) -> None:
+        self._space_timer = None
         if not self._is_released and self._is_waiting:
             self._send_waiting()
 
@@ -323,8 +323,8 @@ class RingLink:
         self._undelivered.clear()
         self._backlog.clear()
         self._backlog_bytes = 0
-        if self._room_timer is not None:
-            self._room_timer.cancel()
+        if self._space_timer is not None:
+            self._space_timer.cancel()
         self._loop.remove_reader(self._end.event_descriptor)
         self._loop.remove_reader(self._end.lifeline.fileno())
         self._rings.release()

@@ -133,7 +133,7 @@ class Worker(Generic[Item]):
         return True
 
     def _swap(self) -> list[Item]:
-        """Return the waiting items, and take items of calls that wait for room."""
+        """Return the waiting items, and take items of calls that wait for space."""
         batch, self._filling = self._filling, self._spare
         self._spare = batch
         self.items_total += len(batch)

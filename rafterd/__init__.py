@@ -1,6 +1,6 @@
 """rafterd: the server, and the library for replicated state machines in other programs.
 
-The library's names stand in `rafterd.public`, which is loaded when the first of them is asked for.
+The library's names are defined in `rafterd.public`, which is imported on first use.
 docs/guides/library.md is about the library, docs/guides/deployment.md about the server.
 """
 
@@ -15,7 +15,7 @@ __version__ = "0.1.0"
 
 def __getattr__(name: str) -> Any:  # noqa: ANN401 - each name has its own type
     """Return a public name, or as `__all__` the list of them."""
-    # Nearly all are types. Small letters begin a module as a rule, such as `rafterd.logs`.
+    # Nearly all are types. A lowercase name is usually a module, such as `rafterd.logs`.
     if name[0].isupper() or name == "read_export":
         exported = vars(import_module(f"{__name__}.public"))
         if name in exported:

@@ -25,7 +25,7 @@ from rafterd.supervisor.signals import SignalPipe
 
 NODES = (1, 2, 3)
 PORT_STEP = 100
-"""The distance between the ports of two nodes, which leaves room for the ports of the shards."""
+"""The distance between the ports of two nodes, which leaves space for the ports of the shards."""
 READ_BYTES = 65536
 LINE_BYTES_MAX = 1 << 16
 

@@ -36,7 +36,7 @@ class Mailboxes:
         return self._pairs[shard][0]
 
     def send(self, shard: int, descriptor: int, state: bytes) -> bool:
-        """Queue a duplicate of a descriptor; return False if there is no room for it."""
+        """Queue a duplicate of a descriptor; return False if there is no space for it."""
         if len(state) > STATE_BYTES_MAX:
             return False
         try:

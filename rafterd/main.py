@@ -23,7 +23,7 @@ from rafterd.config.sources import ignored_variables
 from rafterd.config.warnings import config_warnings, password_warnings
 from rafterd.library.address import ADDRESS_FORM, Address
 from rafterd.library.declarations import Flag
-from rafterd.supervisor.founding import with_stored_groups
+from rafterd.supervisor.bootstrap import with_stored_groups
 
 EXIT_USAGE = 2
 

@@ -4,12 +4,13 @@ A batch holds the commands of many connections in order. Its writes are packed o
 and the same bytes (`blob`) go to the leader, the log and the followers. Its reads never enter the
 log: the leader evaluates them between the writes when it applies the entry.
 
-The payload of an entry is msgpack `[stamp_ms, [session, sequence, acknowledged_below, blob, …]]`.
-From feature level 2 on it may have a third field, `expiry_ms`: the entry then removes only keys
-that expired by that earlier time, since an open transaction still sees the others.
+The payload of an entry is msgpack `[timestamp_ms, [session, sequence, acknowledged_below, blob,
+…]]`. From feature level 2 on it may have a third field, `expiry_ms`: the entry then removes only
+keys that expired by that earlier time, since an open transaction still sees the others.
 
-A blob of megabytes is split into chunks, each in an entry `[stamp_ms, [nil, nil, offset, chunk]]`.
-The entry after them has its batch alone, with nil for the blob. Any other entry discards them.
+A blob of megabytes is split into chunks, each in an entry `[timestamp_ms, [nil, nil, offset,
+chunk]]`. The entry after them has its batch alone, with nil for the blob. Any other entry discards
+them.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from typing import Any, Final, NamedTuple
 import msgpack
 
 from rafter_core.entries import new_tuple
-from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, pack_array, pieces_of
+from rafter_core.long_bytes import LONG_BYTES_MIN, LongBytes, array_header, chunks_of, pack_array
 from rafter_core.long_unpacking import unpacking
 from rafter_core.sessions.session import BatchStatus
 
@@ -63,7 +64,7 @@ class PayloadError(Exception):
 class Payload(NamedTuple):
     """An entry's content; `items` is flat, four fields for each batch, in the order above."""
 
-    stamp_ms: int
+    timestamp_ms: int
     items: list[Any]
     expiry_ms: int
 
@@ -236,7 +237,7 @@ def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
     if not isinstance(blob, (bytes, LongBytes)):
         raise BatchError("a blob is bytes")
     try:
-        commands = yield from unpacking(pieces_of(blob), use_list=False)
+        commands = yield from unpacking(chunks_of(blob), use_list=False)
     except ValueError as error:
         raise BatchError(f"a blob is not msgpack: {error}") from error
     if type(commands) is not tuple:
@@ -244,7 +245,7 @@ def unpacking_commands(blob: object) -> Generator[int, None, list[Any]]:
     return list(commands)
 
 
-def pack_payload(stamp_ms: int, batches: Sequence[Batch], encode: Encode = _encode) -> bytes:
+def pack_payload(timestamp_ms: int, batches: Sequence[Batch], encode: Encode = _encode) -> bytes:
     """Make the payload of one entry, on the leader."""
     items: list[int | bytes | LongBytes] = []
     has_long = False
@@ -253,18 +254,18 @@ def pack_payload(stamp_ms: int, batches: Sequence[Batch], encode: Encode = _enco
         has_long = has_long or isinstance(blob, LongBytes)
         items += (batch.session, batch.sequence, batch.acknowledged_below, blob)
     if has_long:
-        return pack_array([stamp_ms, items], encode).whole()
-    return encode([stamp_ms, items])
+        return pack_array([timestamp_ms, items], encode).whole()
+    return encode([timestamp_ms, items])
 
 
-def pack_chunk(stamp_ms: int, offset: int, chunk: bytes) -> bytes:
+def pack_chunk(timestamp_ms: int, offset: int, chunk: bytes) -> bytes:
     """Make the payload of an entry with a chunk of a blob."""
-    return _encode([stamp_ms, [None, None, offset, chunk]])
+    return _encode([timestamp_ms, [None, None, offset, chunk]])
 
 
-def pack_after_chunks(stamp_ms: int, batch: Batch) -> bytes:
+def pack_after_chunks(timestamp_ms: int, batch: Batch) -> bytes:
     """Make the payload of the entry of a batch whose blob the entries before it have."""
-    return _encode([stamp_ms, [batch.session, batch.sequence, batch.acknowledged_below, None]])
+    return _encode([timestamp_ms, [batch.session, batch.sequence, batch.acknowledged_below, None]])
 
 
 def with_expiry(payload: bytes, expiry_ms: int) -> bytes:
@@ -301,14 +302,14 @@ def gather_chunks(chunks: list[bytes], items: list[Any]) -> list[Any]:
 def unpack_payload(payload: bytes) -> Payload:
     """Read the payload of a committed entry. Raises PayloadError: then the replica must stop."""
     try:
-        stamp_ms, items, *rest = msgpack.unpackb(payload)
+        timestamp_ms, items, *rest = msgpack.unpackb(payload)
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise PayloadError(f"an entry of {len(payload)} bytes is unreadable: {error}") from error
-    if type(stamp_ms) is not int or type(items) is not list or len(items) % 4:
+    if type(timestamp_ms) is not int or type(items) is not list or len(items) % 4:
         raise PayloadError("an entry must hold a timestamp and batches")
     if rest and (len(rest) > 1 or type(rest[0]) is not int):
         raise PayloadError("an entry has unknown fields after its batches")
-    return new_tuple(Payload, (stamp_ms, items, rest[0] if rest else _NO_LIMIT))
+    return new_tuple(Payload, (timestamp_ms, items, rest[0] if rest else _NO_LIMIT))
 
 
 def _interleave(

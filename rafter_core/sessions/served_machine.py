@@ -10,7 +10,7 @@ class ServedMachine:
     """A state machine that gets batches of commands, and executes each batch once."""
 
     @property
-    def stamp_ms(self) -> int:
+    def timestamp_ms(self) -> int:
         """The log's time: the latest timestamp of an applied entry. It never goes back."""
         raise NotImplementedError
 

@@ -77,15 +77,15 @@ class Session:
         "_long_bytes",
         "acknowledged_below",
         "last_sequence",
-        "last_stamp_ms",
+        "last_timestamp_ms",
         "result_bytes",
         "results",
     )
 
-    def __init__(self, last_sequence: int, acknowledged_below: int, last_stamp_ms: int) -> None:
+    def __init__(self, last_sequence: int, acknowledged_below: int, last_timestamp_ms: int) -> None:
         self.last_sequence = last_sequence
         self.acknowledged_below = acknowledged_below
-        self.last_stamp_ms = last_stamp_ms
+        self.last_timestamp_ms = last_timestamp_ms
         self.results: dict[int, list[Any]] = {}
         """Results of the writes of acknowledged_below … last_sequence."""
         self.result_bytes = 0
@@ -150,10 +150,10 @@ class Session:
 class Sessions:
     """All sessions of one group, the longest unheard-of first."""
 
-    __slots__ = ("_forgotten", "_sessions", "let_go")
+    __slots__ = ("_forgotten", "_sessions", "lazy_free")
 
     def __init__(self) -> None:
-        self.let_go: Callable[[list[Any]], None] = _free
+        self.lazy_free: Callable[[list[Any]], None] = _free
         """Takes large results that nobody needs any more."""
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         # Nothing that is applied depends on it.
@@ -176,7 +176,7 @@ class Sessions:
         session = self._sessions.get(identity)
         if session is None:
             return self._admit_unknown(identity, sequence, acknowledged_below, now_ms)
-        session.last_stamp_ms = now_ms
+        session.last_timestamp_ms = now_ms
         self._sessions.move_to_end(identity)
         self._acknowledge(session, acknowledged_below)
         if sequence > session.last_sequence + 1:
@@ -195,7 +195,7 @@ class Sessions:
         session = self._sessions.get(identity)
         return 0 if session is None else session.last_sequence
 
-    def has_room(self, identity: int, acknowledged_below: int, now_ms: int) -> bool:
+    def has_space(self, identity: int, acknowledged_below: int, now_ms: int) -> bool:
         """Return whether the sequence alone decides if a session's next batches run at this time.
 
         That holds for up to 512 batches with some megabytes of results: no limit is near.
@@ -212,7 +212,7 @@ class Sessions:
     def _acknowledge(self, session: Session, below: int) -> None:
         dropped = session.acknowledge(below)
         if dropped:
-            self.let_go(dropped)
+            self.lazy_free(dropped)
 
     def evict(self, now_ms: int) -> int:
         """Forget sessions idle for too long, a bounded number at a time; return how many."""
@@ -221,7 +221,7 @@ class Sessions:
             if not sessions:
                 return evicted
             identity = next(iter(sessions))
-            if sessions[identity].last_stamp_ms + IDLE_MILLISECONDS_MAX >= now_ms:
+            if sessions[identity].last_timestamp_ms + IDLE_MILLISECONDS_MAX >= now_ms:
                 return evicted
             session = sessions.pop(identity)
             self._acknowledge(session, session.last_sequence + 1)
@@ -235,7 +235,7 @@ class Sessions:
         session = self._sessions.get(identity)
         if session is None:
             return identity in self._forgotten
-        return session.last_stamp_ms + IDLE_MILLISECONDS_MAX < now_ms
+        return session.last_timestamp_ms + IDLE_MILLISECONDS_MAX < now_ms
 
     @property
     def forgotten(self) -> list[int]:
@@ -261,7 +261,7 @@ class Sessions:
             return BatchStatus.REFUSED, None
         if len(self._sessions) >= SESSIONS_MAX:
             return BatchStatus.REFUSED, None
-        session = Session(last_sequence=0, acknowledged_below=1, last_stamp_ms=now_ms)
+        session = Session(last_sequence=0, acknowledged_below=1, last_timestamp_ms=now_ms)
         self._sessions[identity] = session
         return BatchStatus.RUN, session
 

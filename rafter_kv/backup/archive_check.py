@@ -65,15 +65,15 @@ def open_restore_point(folder: ArchiveFolder, to_ms: int | None) -> RestorePoint
 
     Damage in the newest copies before it makes older ones serve. Raises BackupError and OSError.
     """
-    if not folder.pieces:
+    if not folder.chunks:
         raise BackupError(
             "no restore point: the archive is missing or its first copy is incomplete"
         )
     if to_ms is None and len(spans := cluster_spans(folder)) > 1:
         raise BackupError(f"{spans_text(spans)}: choose one with --to")
-    moments = [each for each in folder.pieces if to_ms is None or each <= to_ms]
+    moments = [each for each in folder.chunks if to_ms is None or each <= to_ms]
     if not moments:
-        raise BackupError(f"the archive begins at {exact_text(next(iter(folder.pieces)))}")
+        raise BackupError(f"the archive begins at {exact_text(next(iter(folder.chunks)))}")
     moment_ms = moments[-1]
     fault = BackupError("the full copies that it needs are missing")
     for number, copies_ms in enumerate(folder.copies_before(moment_ms)):
@@ -116,13 +116,13 @@ class ArchiveCheck:
         folder = self._folder
         # Where the logs are that can be followed on, from older copies and from the newest.
         ends: list[_Ends] = []
-        steps = [(each, "") for each in folder.copies] + [*folder.pieces.items()]
+        steps = [(each, "") for each in folder.copies] + [*folder.chunks.items()]
         for moment_ms, name in sorted(steps):
             if not name:
                 ends.append(self._read_copies(moment_ms))
                 continue
             try:
-                reader, since = self._read_piece(name)
+                reader, since = self._read_chunk(name)
             except BackupError as error:
                 self.damages.append(f"{name}: {error}")
                 ends = []
@@ -138,7 +138,7 @@ class ArchiveCheck:
                 self._intact[history] = moment_ms
             yield moment_ms, not is_intact
 
-    def _read_piece(self, name: str) -> tuple[ArchiveReader[ChunkHeader], dict[int, Position]]:
+    def _read_chunk(self, name: str) -> tuple[ArchiveReader[ChunkHeader], dict[int, Position]]:
         """Read a log chunk to its end and note its flushes; return where each log begins in it."""
         since, stamps = {}, {}
         with self._folder.store.read(name) as file:
@@ -149,9 +149,9 @@ class ArchiveCheck:
                 stamps[group] = find_flushes(payload for _, payload in entries)
         first: dict[str, Flush] = {}
         for moment_ms, command in sorted(
-            (stamp_ms - reader.ends[group].ahead_ms, command)
+            (timestamp_ms - reader.ends[group].ahead_ms, command)
             for group, found in stamps.items()
-            for command, stamp_ms in found.items()
+            for command, timestamp_ms in found.items()
         ):
             before_ms = self._intact.get(reader.header.history)
             first.setdefault(command, Flush(command, moment_ms, before_ms))
@@ -175,12 +175,12 @@ class ArchiveCheck:
         return _Ends(history, positions)
 
 
-def _followed(end: _Ends, piece: ArchiveReader[ChunkHeader], since: dict[int, Position]) -> _Ends:
+def _followed(end: _Ends, chunk: ArchiveReader[ChunkHeader], since: dict[int, Position]) -> _Ends:
     """Return where the logs are after a log chunk, without those in which it leaves a gap."""
     positions = {}
     for group, found in end.positions.items():
         if group not in since:
             positions[group] = found
-        elif piece.header.history == end.history and since[group].index <= found.index:
-            positions[group] = piece.ends[group].position
+        elif chunk.header.history == end.history and since[group].index <= found.index:
+            positions[group] = chunk.ends[group].position
     return _Ends(end.history if positions else "", positions)

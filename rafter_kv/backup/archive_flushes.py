@@ -24,10 +24,10 @@ def find_flushes(payloads: Iterable[bytes]) -> dict[str, int]:
     for payload in filter(None, payloads):
         # A log may begin within a large batch, or be that of a later version.
         with suppress(BatchError, PayloadError):
-            stamp_ms, items, _ = unpack_payload(payload)
+            timestamp_ms, items, _ = unpack_payload(payload)
             for blob in gather_chunks(chunks, items)[3::4]:
                 for flush in _flushes_in(blob):
-                    found.setdefault(flush, stamp_ms)
+                    found.setdefault(flush, timestamp_ms)
     return found
 
 

@@ -34,7 +34,7 @@ class ArchiveFolder:
         self.store = store
         self.copies: dict[int, dict[int, str]] = {}
         """By the time at which they began, in order: by group the name of its copy."""
-        self.pieces: dict[int, str] = {}
+        self.chunks: dict[int, str] = {}
         """By restore point, in order."""
         self._identities: dict[int, set[str]] = {}
         for file in store.names(PREFIX):
@@ -43,14 +43,14 @@ class ArchiveFolder:
             if match is None or moment_ms is None:
                 continue
             if match[2] is None:
-                self.pieces[moment_ms] = file.name
+                self.chunks[moment_ms] = file.name
             else:
                 self.copies.setdefault(moment_ms, {})[int(match[2])] = file.name
 
     @property
     def last_ms(self) -> int:
         """The latest restore point that a file has in its name, 0 without any."""
-        return max(next(reversed(self.copies), 0), next(reversed(self.pieces), 0))
+        return max(next(reversed(self.copies), 0), next(reversed(self.chunks), 0))
 
     @property
     def newest_copies_ms(self) -> int:
@@ -60,7 +60,7 @@ class ArchiveFolder:
     @property
     def newest_chunk_ms(self) -> int:
         """The newest restore point that can be restored, 0 without any."""
-        return next(reversed(self.pieces), 0)
+        return next(reversed(self.chunks), 0)
 
     def copies_before(self, moment_ms: int) -> list[int]:
         """Return the restore points of the copies from which one can be restored, newest first."""
@@ -68,13 +68,13 @@ class ArchiveFolder:
 
     def chunks_between(self, copies_ms: int, moment_ms: int) -> list[str]:
         """Return the log chunks that lead from copies to a restore point, in order."""
-        return [name for each, name in self.pieces.items() if copies_ms < each <= moment_ms]
+        return [name for each, name in self.chunks.items() if copies_ms < each <= moment_ms]
 
     def points(self) -> dict[int, list[int]]:
         """Return, for each full copy, the restore points between it and the next."""
         moments = [*self.copies]
         points: dict[int, list[int]] = {each: [] for each in moments}
-        for point_ms in self.pieces:
+        for point_ms in self.chunks:
             if after := bisect(moments, point_ms):
                 points[moments[after - 1]].append(point_ms)
         return points
@@ -109,8 +109,8 @@ class ArchiveFolder:
         """Remove a full copy and its log chunks, newest first, so the rest stays restorable."""
         for point_ms in reversed(self.points()[copies_ms]):
             with suppress(FileNotFoundError):  # somebody else has removed it
-                self.store.remove(self.pieces[point_ms])
-            del self.pieces[point_ms]
+                self.store.remove(self.chunks[point_ms])
+            del self.chunks[point_ms]
         for name in self.copies[copies_ms].values():
             with suppress(FileNotFoundError):
                 self.store.remove(name)

@@ -74,7 +74,7 @@ class RestorePoint:
         self._ends: dict[int, GroupEnd] = {}
         try:
             for name in folder.chunks_between(copies_ms, moment_ms):
-                self._take_piece(name)
+                self._take_chunk(name)
             self._check_copies()
         except BaseException:
             self._logs.close()
@@ -122,7 +122,7 @@ class RestorePoint:
                 )
             reached = end
 
-    def _take_piece(self, name: str) -> None:
+    def _take_chunk(self, name: str) -> None:
         """Keep the entries of a log chunk."""
         sections = []
         with self._folder.store.read(name) as file, _naming(name):

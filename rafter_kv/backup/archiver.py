@@ -96,7 +96,7 @@ class Archiver:
                 self._copy_groups(view)
                 if self._is_quiet(view, is_last) and self._read_users()[1] == self._users_digest:
                     return None
-                return self._write_piece(self._mark(view))
+                return self._write_chunk(self._mark(view))
             except LogGone as gone:
                 self._jump(gone)
         raise Unavailable(
@@ -108,7 +108,7 @@ class Archiver:
     def _take_up(self) -> None:
         """Read where the newest files end. What is damaged makes full copies begin again."""
         folder = self._folder
-        newest = [(name, self._take_piece) for name in [*folder.pieces.values()][-1:]]
+        newest = [(name, self._take_chunk) for name in [*folder.chunks.values()][-1:]]
         if self._is_copying:
             copies = folder.copies[folder.newest_copies_ms]
             newest += [(name, self._take_copy) for name in copies.values()]
@@ -121,7 +121,7 @@ class Archiver:
                 self._must_copy = True
                 return
 
-    def _take_piece(self, file: BinaryIO) -> None:
+    def _take_chunk(self, file: BinaryIO) -> None:
         reader = ArchiveReader(file, ChunkHeader)
         for _ in reader.sections():
             pass
@@ -137,7 +137,7 @@ class Archiver:
         self._copied[header.group] = header.position
 
     def _take_ends(self, ends: dict[int, GroupEnd]) -> None:
-        """Go on behind a log chunk."""
+        """Resume after a log chunk."""
         self._positions = {group: end.position for group, end in ends.items()}
         self._copied, self._quiet = {}, {}
         self._has_more = any(end.has_more for end in ends.values())
@@ -164,7 +164,7 @@ class Archiver:
         return bool(self._nodes and view.nodes) and {*self._nodes}.isdisjoint(view.nodes)
 
     def _jump(self, gone: LogGone) -> None:
-        """Go on behind the newest copies, if no log chunk follows them; otherwise have others made.
+        """Resume after the newest copies, if no log chunk follows them; otherwise have others made.
 
         All groups do, since no restore point can be restored from copies before the gap.
         """
@@ -281,7 +281,7 @@ class Archiver:
             self._warning = warning
             self._tell(warning)
 
-    def _write_piece(self, mark: Mark) -> Written:
+    def _write_chunk(self, mark: Mark) -> Written:
         folder = self._folder
         moment_ms = max(mark.moment_ms, folder.last_ms + 1)
         users, digest = self._read_users()
@@ -305,7 +305,7 @@ class Archiver:
                 ends[group] = _write_all(self._source.entries(group, since, last), writer)
             self._look_again()  # requests are retried, and may have outlasted the cluster
             writer.finish(ends)
-        folder.pieces[moment_ms] = name
+        folder.chunks[moment_ms] = name
         self._users_digest = digest
         self._take_ends(ends)
         return Written(moment_ms, writer.size_bytes)

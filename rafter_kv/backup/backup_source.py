@@ -43,7 +43,7 @@ _SEARCH_SECONDS: Final = 3.0
 _PAUSE_SECONDS: Final = 0.1
 _MISCOUNTS_MAX: Final = 5
 """After so many, with the same groups and no resharding, a shard's port is the explanation."""
-_LET_GO: Final = -1
+_RELEASE: Final = -1
 _BEHIND_THE_END: Final = (1 << 63) - 1
 """At this offset a snapshot has no bytes, but it counts as read."""
 
@@ -76,7 +76,7 @@ class BackupSource:
 
     def __exit__(self, *_: object) -> None:
         for group in self.groups:
-            self._let_go(group)
+            self._release(group)
 
     @property
     def groups(self) -> list[int]:
@@ -115,12 +115,12 @@ class BackupSource:
             if part.is_complete and offset >= part.size_bytes:
                 break
             self._keep_others()
-        self._let_go(group)
+        self._release(group)
 
-    def _let_go(self, group: int) -> None:
+    def _release(self, group: int) -> None:
         """Tell the node that keeps a snapshot that nobody needs it; it notices that anyway."""
         with contextlib.suppress(RafterError):
-            self._ask(group, self._nodes.pop(group), _LET_GO)
+            self._ask(group, self._nodes.pop(group), _RELEASE)
 
     def _prepare_once(self) -> int:
         status = fetch_status(self._client)
@@ -151,7 +151,7 @@ class BackupSource:
         for group, nodes in members.items():
             for node in {*nodes} - unreachable:
                 try:
-                    self._ask(group, node, _LET_GO)
+                    self._ask(group, node, _RELEASE)
                 except ServerError:
                     continue
                 except RafterError:

@@ -218,14 +218,14 @@ def read_blocks(file: BinaryIO, magic: bytes) -> Iterator[Block]:
 
 def _read(file: BinaryIO, count: int) -> bytes:
     """Read so many bytes, fewer at the end alone; a pipe hands out what it has."""
-    pieces: list[bytes] = []
+    chunks: list[bytes] = []
     try:
-        while count and (piece := file.read(count)):
-            pieces.append(piece)
-            count -= len(piece)
+        while count and (chunk := file.read(count)):
+            chunks.append(chunk)
+            count -= len(chunk)
     except OSError as error:
         raise BackupError(f"it cannot be read: {error.strerror}") from error
-    return b"".join(pieces)
+    return b"".join(chunks)
 
 
 def _checksum(number: int, prefix: bytes, body: bytes) -> int:

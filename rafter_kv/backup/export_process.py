@@ -18,7 +18,7 @@ from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError
 from rafter_kv.rdb.file_writer import RdbWriter
 
-_PIECE_BYTES: Final = 64 << 10
+_CHUNK_BYTES: Final = 64 << 10
 _TIMEOUT_SECONDS: Final = 30.0
 
 
@@ -26,9 +26,9 @@ def serve(shard: socket.socket, output: BinaryIO) -> None:
     """Export the cluster behind a connection. Raises OSError if `output` is closed."""
 
     def write(data: bytes) -> None:
-        for start in range(0, len(data), _PIECE_BYTES):
-            piece = data[start : start + _PIECE_BYTES]
-            output.write(b"$%d\r\n%b\r\n" % (len(piece), piece))
+        for start in range(0, len(data), _CHUNK_BYTES):
+            chunk = data[start : start + _CHUNK_BYTES]
+            output.write(b"$%d\r\n%b\r\n" % (len(chunk), chunk))
 
     try:
         with Client.over(shard, _TIMEOUT_SECONDS) as client:

@@ -28,7 +28,7 @@ Command: TypeAlias = Sequence[bytes | str | int]
 BATCH_COMMANDS_MAX: Final = 500
 BATCH_BYTES_MAX: Final = 1 << 20
 _ARGUMENTS_MAX: Final = 1000
-_PIECE_BYTES: Final = 1 << 20
+_CHUNK_BYTES: Final = 1 << 20
 
 
 def whole_key(key: bytes, value: Value, expires_ms: int | None, replace: bool) -> Command:
@@ -81,8 +81,8 @@ def _part(key: bytes, value: Value) -> Iterator[Command]:
             pairs = [text for member, score in scores.items() for text in (repr(score), member)]
             yield from _in_chunks(b"ZADD", key, pairs)
         case bytes():
-            for start in range(0, len(value) or 1, _PIECE_BYTES):
-                yield [b"APPEND", key, value[start : start + _PIECE_BYTES]]
+            for start in range(0, len(value) or 1, _CHUNK_BYTES):
+                yield [b"APPEND", key, value[start : start + _CHUNK_BYTES]]
 
 
 def _in_chunks(name: bytes, key: bytes, members: Sequence[bytes | str]) -> Iterator[Command]:

@@ -1,4 +1,4 @@
-"""`rafter-cli archive`: what changes in a cluster, kept so that any moment can be restored.
+"""`rafter-cli archive`: what changes in a cluster, kept for point-in-time recovery.
 
 What only this command needs is imported when it runs: it is slow.
 """

@@ -12,7 +12,7 @@ from rafter_kv.command_line.printing import complain, printable
 
 
 def verify_archive(settings: Settings, name: str) -> None:
-    """Read all of an archive, and print which moments can be restored, and what is damaged."""
+    """Read all of an archive, and print which times can be restored, and what is damaged."""
     try:
         folder = ArchiveFolder(file_store(name))
         check = ArchiveCheck(folder)
@@ -48,7 +48,7 @@ def verify_archive(settings: Settings, name: str) -> None:
     if lost or check.damages:
         fail(
             f"{printable(name)} has {len(check.damages):,} damaged files; {lost:,} of "
-            f"{len(folder.pieces):,} restore points are lost"
+            f"{len(folder.chunks):,} restore points are lost"
         )
 
 

@@ -1,4 +1,4 @@
-"""`rafter-cli backup`: the whole cluster in a file, and whether such a file is sound.
+"""`rafter-cli backup`: the whole cluster in a file, and whether such a file is valid.
 
 What only these commands need is imported when they run: it is slow.
 """

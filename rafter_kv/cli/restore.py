@@ -31,11 +31,11 @@ _DATABASES: Final = 16
 
 
 class _Backup(Protocol):
-    """What is restored: a backup file, or a moment of an archive."""
+    """What is restored: a backup file, or a restore point of an archive."""
 
     @property
     def moment_ms(self) -> int:
-        """The moment that it is of."""
+        """Its point in time."""
 
     @property
     def offset(self) -> int:
@@ -149,7 +149,7 @@ def _opened_file(name: str) -> Iterator[tuple[_Backup, int | None]]:
 
 @contextmanager
 def _opened_archive(name: str, to_ms: int | None) -> Iterator[tuple[_Backup, int | None]]:
-    """Open a moment of an archive."""
+    """Open a restore point of an archive."""
     from rafter_kv.backup.archive_check import cluster_spans, open_restore_point, spans_text
     from rafter_kv.backup.archive_folder import ArchiveFolder
     from rafter_kv.backup.blocks import BackupError

@@ -71,8 +71,8 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.user import User
     from rafter_kv.results import Result
 
-_PIECE_BYTES: Final = 8 * 1024
-"""A longer read is parsed in pieces, and the event loop runs in between."""
+_CHUNK_BYTES: Final = 8 * 1024
+"""A longer read is parsed in chunks, and the event loop runs in between."""
 _LEVEL_POLL_SECONDS: Final = 0.02
 _LEVEL_POLLS_MAX: Final = 250
 """A client waits for a higher feature level for five seconds in all."""
@@ -219,7 +219,7 @@ class RespConnection(FlowControl):
         """Execute the commands that `data` completes."""
         if self._is_closing:
             return
-        if len(data) > _PIECE_BYTES or self.is_held or self._held_data:
+        if len(data) > _CHUNK_BYTES or self.is_held or self._held_data:
             self._hold_data(data)
             return
         parser = self._parser
@@ -399,7 +399,7 @@ class RespConnection(FlowControl):
             # The connection began to close while the command was held back.
             self.call_later(0.0, self.close_after_replies)
             return
-        if len(self._held_data) <= _PIECE_BYTES:
+        if len(self._held_data) <= _CHUNK_BYTES:
             self._resume_transport()  # to see the client go, also after commands that were held
         self.when_first(self._begin_waiting)
 
@@ -470,35 +470,35 @@ class RespConnection(FlowControl):
         if not self.is_held and self._held_error is not None:
             self._answer_and_close(f"-ERR {self._held_error}")
         elif self._held_data and not self.is_held:
-            self.front_end.slices.begin(self._take_pieces())
+            self.front_end.slices.begin(self._take_chunks())
         else:
             self._read_on()
 
     def _hold_data(self, data: bytes) -> None:
-        """Take a long read in pieces, since it may hold thousands of commands."""
+        """Take a long read in chunks, since it may hold thousands of commands."""
         is_begun = self.is_held or bool(self._held_data)
         self._held_data += data
-        if self.blocked is None or len(self._held_data) > _PIECE_BYTES:
+        if self.blocked is None or len(self._held_data) > _CHUNK_BYTES:
             self._pause_reading()
         if not is_begun:
-            self.front_end.slices.begin(self._take_pieces())
+            self.front_end.slices.begin(self._take_chunks())
 
-    def _take_pieces(self) -> Work:
+    def _take_chunks(self) -> Work:
         while self._held_data and not (self.is_held or self._is_closing):
-            # Nothing is held while a piece is taken, or it would be held again.
+            # Nothing is held while a chunk is taken, or it would be held again.
             data, self._held_data = self._held_data, bytearray()
-            piece = bytes(memoryview(data)[: _piece_length(data)])
-            whole_bytes = self._parser.retained_bytes + len(piece)
+            chunk = bytes(memoryview(data)[: _chunk_length(data)])
+            whole_bytes = self._parser.retained_bytes + len(chunk)
             self._is_going_on = True
-            self.data_received(piece)
+            self.data_received(chunk)
             self._is_going_on = False
-            del data[: len(piece)]  # a bytearray only moves its start, until half of it is gone
+            del data[: len(chunk)]  # a bytearray only moves its start, until half of it is gone
             self._held_data = data
             if self.is_login_delayed and self._held_data:
-                self.close_after_replies()  # as for commands in the same piece
-            # Each command and each argument has a line. A piece within a long value is only kept.
+                self.close_after_replies()  # as for commands in the same chunk
+            # Each command and each argument has a line. A chunk within a long value is only kept.
             is_kept = self._parser.retained_bytes == whole_bytes
-            yield 0 if is_kept else 2 * piece.count(b"\n")
+            yield 0 if is_kept else 2 * chunk.count(b"\n")
         if self._is_closing:
             self._held_data = bytearray()
             self._resume_transport()
@@ -783,12 +783,12 @@ class RespConnection(FlowControl):
         self._end_slot(slot, 1, 1)
 
 
-def _piece_length(data: bytearray) -> int:
-    """Return where a piece of a long read ends: between two requests, if it looks like that.
+def _chunk_length(data: bytearray) -> int:
+    """Return where a chunk of a long read ends: between two requests, if it looks like that.
 
-    A request that is cut is left to the slow parser, and with hiredis perhaps the whole piece.
+    A request that is cut is left to the slow parser, and with hiredis perhaps the whole chunk.
     """
-    if len(data) <= _PIECE_BYTES:
+    if len(data) <= _CHUNK_BYTES:
         return len(data)
-    at = data.rfind(b"\r\n*", _PIECE_BYTES // 2, _PIECE_BYTES + 1)
-    return _PIECE_BYTES if at < 0 else at + 2
+    at = data.rfind(b"\r\n*", _CHUNK_BYTES // 2, _CHUNK_BYTES + 1)
+    return _CHUNK_BYTES if at < 0 else at + 2

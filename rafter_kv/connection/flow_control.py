@@ -213,7 +213,7 @@ class FlowControl(ClientConnection):
             slot.replies[:] = [
                 None if isinstance(each, LongResult) else each for each in slot.replies
             ]
-            self.front_end.slices.let_go(long)
+            self.front_end.slices.lazy_free(long)
 
     def _check_slow(self) -> None:
         if self._pushes is not None:

@@ -126,7 +126,7 @@ def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     length = (end + 7) >> 3
     grows, is_written = text is None or len(text) < length, False
     if grows:
-        # As in Redis the string has room for all fields, also for those that overflow.
+        # As in Redis the string has space for all fields, also for those that overflow.
         keyspace.write_part(key, text, length - 1, b"\0")
     results: list[Result] = []
     for step in steps:

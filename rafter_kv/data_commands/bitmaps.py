@@ -167,8 +167,8 @@ def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[
         return 0
     parts: list[bytes] = []
     for begin in range(0, length, _STEP_BYTES):
-        pieces = [part_of(value, begin, begin + _STEP_BYTES) for value in values]
-        parts.append(_combined(operation, pieces))
+        chunks = [part_of(value, begin, begin + _STEP_BYTES) for value in values]
+        parts.append(_combined(operation, chunks))
         yield len(values) * len(parts[-1]) // BYTES_PER_STEP
     keyspace.put(destination, b"".join(parts), b"set")
     return length

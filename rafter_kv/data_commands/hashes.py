@@ -40,8 +40,8 @@ from rafter_kv.results import (
     Result,
     wrong_arity,
 )
-from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.seeded_random import SeededRandom
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.table import Table
 
@@ -229,10 +229,10 @@ def hincrbyfloat(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
          differs="A negative count returns at most 1,048,576 fields.")  # fmt: skip
 def hrandfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HRANDFIELD key [count [WITHVALUES]]. A negative count may return a field several times."""
-    chance = keyspace.chance_of_read()
+    rng = keyspace.rng_for_read()
     if len(arguments) == 2:
         fields = read_hash(keyspace, arguments[1], now_ms)
-        return None if fields is None else of_live_fields(fields, now_ms, partial(_pick, chance))
+        return None if fields is None else of_live_fields(fields, now_ms, partial(_pick, rng))
     count = parse_integer(arguments[2])
     if count is None:
         return NOT_AN_INTEGER
@@ -244,12 +244,12 @@ def hrandfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     fields = read_hash(keyspace, arguments[1], now_ms)
     if fields is None:
         return []
-    sample = partial(random_members, count=count, chance=chance, has_values=has_values)
+    sample = partial(random_members, count=count, rng=rng, has_values=has_values)
     return of_live_fields(fields, now_ms, sample)
 
 
-def _pick(chance: Chance, fields: HashValue) -> Result:
-    return fields.table.pick(chance.below)
+def _pick(rng: SeededRandom, fields: HashValue) -> Result:
+    return fields.table.pick(rng.below)
 
 
 def _hscan_level(arguments: Arguments) -> int:

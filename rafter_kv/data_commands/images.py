@@ -1,10 +1,10 @@
 """RAFTER.IMAGE and RAFTER.MARK: what backups and archives do in the log. The state does not change.
 
 RAFTER.IMAGE: the replica that leads keeps an image of its keys as they are between the command
-before and the one behind: in a transaction over all groups, the images are of one moment.
+before and the one behind: in a transaction over all groups, the images are of one point in time.
 
-RAFTER.MARK does nothing. In such a transaction the marks in the logs are of one moment, to which
-the entries before them lead.
+RAFTER.MARK does nothing. In such a transaction the marks in the logs are of one point in time, to
+which the entries before them lead.
 """
 
 from __future__ import annotations

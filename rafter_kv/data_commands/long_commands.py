@@ -13,8 +13,8 @@ from rafter_kv.command_spec import Operation
 from rafter_kv.costs import CHANGES_PER_PAGE, COPIES, INLINE_BUDGET, PICK_COST, Incremental
 from rafter_kv.data_commands.long_replies import reply_in_parts
 from rafter_kv.results import OK, PAIRS, Arguments, CommandError, LongCommand, LongResult, Result
-from rafter_kv.state.chance import Chance
 from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.seeded_random import SeededRandom
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.set_value import SetValue
@@ -133,9 +133,11 @@ def reply_of_pages(
     return reply
 
 
-def random_members(value: Members, count: int, chance: Chance, has_values: bool = False) -> Result:
+def random_members(
+    value: Members, count: int, rng: SeededRandom, has_values: bool = False
+) -> Result:
     """Return the reply of SRANDMEMBER, HRANDFIELD or ZRANDMEMBER with a count."""
-    pages = value.table.sample(count, chance.below)
+    pages = value.table.sample(count, rng.below)
     cost = PICK_COST * abs(min(count, len(value)))
     if has_values:
         return reply_of_pages(PAIRS, _with_values(value.table, pages), cost, [value])

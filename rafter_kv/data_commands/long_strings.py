@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from rafter_core.long_bytes import PIECE_BYTES, Assembly
+from rafter_core.long_bytes import STRING_CHUNK_BYTES, Assembly
 from rafter_kv.costs import BYTES_PER_STEP, INLINE_BUDGET, Incremental
 from rafter_kv.results import LongCommand, Result
 from rafter_kv.state.keyspace import Text
@@ -29,8 +29,8 @@ def text_between(value: Text, begin: int, end: int) -> Result:
 
 def _copying(value: Text, begin: int, end: int) -> Incremental[bytes]:
     assembly = Assembly(end - begin)
-    for at in range(begin, end, PIECE_BYTES):
-        yield from assembly.adding(part_of(value, at, min(at + PIECE_BYTES, end)))
+    for at in range(begin, end, STRING_CHUNK_BYTES):
+        yield from assembly.adding(part_of(value, at, min(at + STRING_CHUNK_BYTES, end)))
     return assembly.whole()
 
 

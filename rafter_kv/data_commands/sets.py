@@ -143,7 +143,7 @@ def smembers(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 @command(b"SPOP", -2, WRITE_FAST, "1.0.0", "Pops random members from a set.", _PER_CHOSEN,
          tips=VARIES, traits=Trait.TAKES_VALUE)  # fmt: skip
 def spop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """SPOP key [count]. Removes members by chance, the same at all replicas."""
+    """SPOP key [count]. Removes members at random, the same at all replicas."""
     if len(arguments) > 3:
         return SYNTAX_ERROR
     count = parse_integer(arguments[2]) if len(arguments) == 3 else 1
@@ -153,7 +153,7 @@ def spop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     members = _take(keyspace, key, now_ms)
     if members is None or not count:
         return [SET] if len(arguments) == 3 else None
-    below = keyspace.chance_of_write().below
+    below = keyspace.rng_for_write().below
     if len(arguments) == 3:
         return run_inline(_pop(keyspace, key, members, members.table.sample(count, below)))
     member = members.table.pick(below)
@@ -185,10 +185,10 @@ def _pop(
          tips=VARIES, differs="A negative count returns at most 1,048,576 members.")  # fmt: skip
 def srandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SRANDMEMBER key [count]. A negative count may return a member several times."""
-    chance = keyspace.chance_of_read()
+    rng = keyspace.rng_for_read()
     if len(arguments) == 2:
         members = _read(keyspace, arguments[1], now_ms)
-        return None if members is None else members.table.pick(chance.below)
+        return None if members is None else members.table.pick(rng.below)
     if len(arguments) > 3:
         return SYNTAX_ERROR
     count = parse_integer(arguments[2])
@@ -199,7 +199,7 @@ def srandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
     if count < -_REPEATED_MAX:
         return OUT_OF_RANGE
     members = _read(keyspace, arguments[1], now_ms)
-    return [] if members is None else random_members(members, count, chance)
+    return [] if members is None else random_members(members, count, rng)
 
 
 @command(b"SSCAN", -3, READ, "2.8.0", "Iterates over the members of a set.", "O(1) for every call.",

@@ -363,10 +363,10 @@ def pop_first(
          differs="A negative count returns at most 1,048,576 members.")  # fmt: skip
 def zrandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANDMEMBER key [count [WITHSCORES]]. A negative count may return a member several times."""
-    chance = keyspace.chance_of_read()
+    rng = keyspace.rng_for_read()
     if len(arguments) == 2:
         members = read_sorted_set(keyspace, arguments[1], now_ms)
-        return None if members is None else members.table.pick(chance.below)
+        return None if members is None else members.table.pick(rng.below)
     count = parse_integer(arguments[2])
     if count is None:
         return NOT_AN_INTEGER
@@ -382,7 +382,7 @@ def zrandmember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result
         return []
     if count >= len(members):  # in descending order, as in Redis
         return range_reply(members, 0, len(members), is_reverse=True, has_scores=has_scores)
-    return random_members(members, count, chance, has_scores)
+    return random_members(members, count, rng, has_scores)
 
 
 @command(b"ZSCAN", -3, READ, "2.8.0", "Iterates over the members and scores of a sorted set.",

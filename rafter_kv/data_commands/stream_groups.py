@@ -142,7 +142,7 @@ def xgroup_destroy(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Res
         return _KEY_NEEDED
     if stream.group(name) is None:
         return 0
-    keyspace.let_go(stream.remove_group(name))
+    keyspace.lazy_free(stream.remove_group(name))
     keyspace.changed(key, stream, b"xgroup-destroy")
     return 1
 
@@ -174,7 +174,7 @@ def xgroup_delconsumer(
         return 0
     before = len(group.pending)
     parts = yield from group.remove_consumer(arguments[4])
-    keyspace.let_go(parts)
+    keyspace.lazy_free(parts)
     stream.settle(group)
     keyspace.changed(arguments[2], stream, b"xgroup-delconsumer")
     return before - len(group.pending)

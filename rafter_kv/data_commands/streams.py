@@ -105,7 +105,7 @@ class _Trimming:
         chunks = stream.entries.trim(self.keep, self.below, limit, self.is_exact)
         removed = before - len(stream)
         if removed > INLINE_BUDGET:
-            keyspace.let_go(chunks)
+            keyspace.lazy_free(chunks)
         if removed:
             keyspace.changed(key, stream, b"xtrim")
         return removed

@@ -267,7 +267,7 @@ class _LargeGather(Gather):
         else:
             super().complete()
         split.by_group = {}
-        self._slices.let_go([*chain.from_iterable(groups)])
+        self._slices.lazy_free([*chain.from_iterable(groups)])
 
     def _deliver(self, array: PagedArray) -> Work:
         stored = yield from array.stored()

@@ -150,8 +150,8 @@ class Evaluator(ScriptData):
         if spec.name in RESTORING:
             command = permitted(command)
         elif spec.name == b"SORT_RO" and has_valid_options(command):
-            question = [IS_COMPACT, command[1]]
-            if overlay.execute(database, DATA_COMMANDS[IS_COMPACT], question) == 1:
+            query = [IS_COMPACT, command[1]]
+            if overlay.execute(database, DATA_COMMANDS[IS_COMPACT], query) == 1:
                 overlay.write(database, converting(b"SORT", command[1]))
         return overlay.execute(database, spec, command)
 

@@ -34,11 +34,11 @@ from rafter_kv.machine.effects import (
     unseeded,
 )
 from rafter_kv.results import OK, Arguments, LongCommand, LongResult, Result, finish
-from rafter_kv.state.chance import Chance
 from rafter_kv.state.databases import DATABASE_PREFIXES, DATABASES, Databases, split_database
 from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.keyspace import KeySpace, type_name
 from rafter_kv.state.scripts import ScriptStore
+from rafter_kv.state.seeded_random import SeededRandom
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.set_value import SetValue
@@ -147,8 +147,8 @@ class Overlay:
         self.base = base
         self.now_ms = now_ms
         self.fiber = fiber
-        self.random = Chance(seed)
-        self.let_go: Callable[[list[Sized]], None] | None = None
+        self.random = SeededRandom(seed)
+        self.lazy_free: Callable[[list[Sized]], None] | None = None
         """Frees large values incrementally."""
         self.notes_changes = False
         """Whether `changes` is wanted; set it before the first command."""
@@ -297,10 +297,10 @@ class Overlay:
         for keyspace in databases.used():
             keyspace.on_miss = None
         is_large = self.grown_bytes > 1 << 20 or self.written_bytes > 1 << 20 or self.notes_changes
-        if is_large and self.let_go is not None:
-            databases.free_with(self.let_go)
+        if is_large and self.lazy_free is not None:
+            databases.free_with(self.lazy_free)
             databases.clear()
-            self.let_go([layer.shadowed for layer in layers.values()])
+            self.lazy_free([layer.shadowed for layer in layers.values()])
         databases.close()
 
     def _layer(self, database: int) -> _Layer:

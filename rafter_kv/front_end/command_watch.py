@@ -29,7 +29,7 @@ Join: TypeAlias = "Callable[[list[Any]], Result]"
 ALWAYS: Final = -1
 """Fewer microseconds than any command takes."""
 
-# Questions about the watch of each shard of a node.
+# Queries about the watch of each shard of a node.
 SLOW_COMMANDS: Final = "slow-commands"
 """count: its newest entries of the slow log, as lists"""
 SLOW_COMMANDS_COUNT: Final = "slow-commands-count"
@@ -107,7 +107,7 @@ class CommandWatch:
         self.monitors: dict[Subscriber, None] = {}
         """The connections of this shard that see all commands."""
         self.answers: dict[str, Callable[[list[Any]], Any]] = {}
-        """What answers further questions, by their first word."""
+        """What answers further queries, by their first word."""
         self.use(settings)
 
     @property
@@ -147,21 +147,21 @@ class CommandWatch:
         self.use(self.settings)
         return OK
 
-    def ask(self, question: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
+    def ask(self, query: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
         """Answer what `join` makes of the answers of all shards of the node."""
-        return self.ask_own(question, join, slot, position)
+        return self.ask_own(query, join, slot, position)
 
-    def ask_own(self, question: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
+    def ask_own(self, query: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
         """Answer what `join` makes of the answer of this shard."""
-        answer = self.answer(question)
+        answer = self.answer(query)
         if not isinstance(answer, Later):
             return join([answer])
         answer.begin(lambda value: deliver((slot,), (position,), (join([value]),)))
         return PENDING
 
-    def answer(self, question: list[Any]) -> Any:  # noqa: ANN401 - each question has its own form
-        """Return what this shard has to say to a question; it may be `Later`."""
-        about, arguments = question[0], question[1:]
+    def answer(self, query: list[Any]) -> Any:  # noqa: ANN401 - each query has its own form
+        """Return what this shard has to say to a query; it may be `Later`."""
+        about, arguments = query[0], query[1:]
         if about == SLOW_COMMANDS:
             return [list(entry) for entry in self.slow_log.last(arguments[0])]
         if about == SLOW_COMMANDS_COUNT:

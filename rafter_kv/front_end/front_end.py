@@ -415,7 +415,7 @@ class Groups(Protocol):
     def submit_together(
         self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
     ) -> None:
-        """Execute commands of one group at one moment; fills `slot.replies` from `first` on."""
+        """Execute commands of one group atomically; fills `slot.replies` from `first` on."""
 
     def cluster_view(self) -> ClusterView:
         """Return the nodes and groups as known now."""
@@ -488,11 +488,11 @@ class FrontEnd(Groups, Protocol):
         """Have a group led by a node, and fill the position with +OK once it is, or an error."""
 
     def request_part(
-        self, group: int, node: int, question: list[Result], slot: ReplySlot, position: int
+        self, group: int, node: int, query: list[Result], slot: ReplySlot, position: int
     ) -> None:
         """Fill the position with a part of what a node has of a group, for a backup or an archive.
 
-        `rafter_kv.server_commands.images` has the questions and what is answered.
+        `rafter_kv.server_commands.images` has the queries and what is answered.
         """
 
     def server_info(

@@ -27,7 +27,7 @@ class QueuedCommands:
         """The number of commands at which `is_small` last held, which saves a second pass."""
 
     def add(self, command: list[bytes]) -> str | None:
-        """Queue a command, or return why there is no room for it."""
+        """Queue a command, or return why there is no space for it."""
         size_bytes = _ARGUMENT_BYTES * len(command)
         for argument in command:
             size_bytes += len(argument)

@@ -18,7 +18,7 @@ from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import GROUPS_MAX, SLOT_COUNT, slot_ranges
 
 WALKS_MAX: Final = 16
-"""Walks that a shard remembers; cursors have room for at least 30."""
+"""Walks that a shard remembers; cursors have space for at least 30."""
 
 Slots: TypeAlias = tuple[tuple[int, int], ...]
 """Disjoint ranges in ascending order, each as its first and last slot."""

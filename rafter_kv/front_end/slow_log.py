@@ -20,7 +20,7 @@ ARGUMENT_BYTES_MAX: Final = 128
 class SlowCommand(NamedTuple):
     """One entry. `arguments` are shortened; the address and the name are those of the client.
 
-    `ended_microseconds` is a time of day.
+    `ended_microseconds` is a wall-clock time.
     """
 
     number: int

@@ -34,7 +34,7 @@ class TransactionLanes:
     """Lanes from this shard to all groups; `rafterd.kv_service.lanes` implements them.
 
     A step may wait at its group for keys that another transaction holds. So each transaction that
-    is under way has a lane of its own, where its steps keep their order and delay no others.
+    is in flight has a lane of its own, where its steps keep their order and delay no others.
     """
 
     def __init__(self, bytes_max: int = 32 << 20) -> None:
@@ -61,7 +61,7 @@ class TransactionLanes:
         raise NotImplementedError
 
     def now_ms(self) -> int:
-        """Return the time of day."""
+        """Return the wall-clock time."""
         raise NotImplementedError
 
     def has_timing(self) -> bool:
@@ -79,6 +79,6 @@ class TransactionLanes:
         """Send one of the DIRECT_REQUESTS at once. `slot` may be complete before this returns."""
         raise NotImplementedError
 
-    def forget(self, home: int, number: int) -> None:
+    def forget(self, coordinator: int, number: int) -> None:
         """Tell a group some time that a transaction which it has decided is finished everywhere."""
         raise NotImplementedError

@@ -1,7 +1,7 @@
 """The replicated state machine of a key-value group.
 
 It turns committed entries into changes of a key space, once each however often a router repeats a
-batch. The outcome is a function of the log: the time is the entry's stamp, and what the leader
+batch. The outcome is a function of the log: the time is the entry's timestamp, and what the leader
 attaches to an entry (its decoded batches) saves work and changes nothing.
 """
 
@@ -95,7 +95,7 @@ class KeyValueMachine(MachineState):
         """Return the batch to propose behind `pending`: see `rafter_kv.machine.admission`."""
         if self.feature_level() >= NEWER_LEVEL:
             batch = with_newer_payloads(batch)
-        return admitted(batch, pending, self._databases, self._stamp_ms)
+        return admitted(batch, pending, self._databases, self._timestamp_ms)
 
     def rest(self, live_bytes_max: int) -> bool:
         """See `MachineState`. A value that a command has half changed must not be packed."""
@@ -149,7 +149,7 @@ class KeyValueMachine(MachineState):
             identity, sequence, acknowledged_below, blob = items[4 * at : 4 * at + 4]
             batch: Batch | None = batches[at] if batches else None
             status, session = self._sessions.admit(
-                identity, sequence, acknowledged_below, self._stamp_ms
+                identity, sequence, acknowledged_below, self._timestamp_ms
             )
             if session is None:
                 outcomes.append(BatchOutcome(status, []))
@@ -164,14 +164,14 @@ class KeyValueMachine(MachineState):
 
     def _begin_entry(self, update: Update, batches: list[Batch] | None) -> list[Any]:
         """Let the time of an entry come, and return the fields of its batches."""
-        stamp_ms, items, expiry_ms = unpack_payload(update.payload)
+        timestamp_ms, items, expiry_ms = unpack_payload(update.payload)
         self.is_mid_entry = True
-        if self._pieces or (items and items[0] is None):
-            items = gather_chunks(self._pieces, items)
+        if self._chunks or (items and items[0] is None):
+            items = gather_chunks(self._chunks, items)
         assert batches is None or 4 * len(batches) == len(items), "the batches are not the entry's"
         self._counted = None
         self.scripts.is_heard = batches is not None
-        now_ms = self._stamp_ms = max(self._stamp_ms, stamp_ms)
+        now_ms = self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
         for keyspace in self._databases.used():
             keyspace.begin_entry(update.index)
         if self._watch is not None:
@@ -235,7 +235,7 @@ class KeyValueMachine(MachineState):
             if step_of(commands)[0] == HOLD:
                 self._replies.begin([])  # a coordinator would take a dropped value for no key
             known, waiting = begin_batch(
-                self._transactions, commands, self._stamp_ms, self._databases
+                self._transactions, commands, self._timestamp_ms, self._databases
             )
             self._databases.repeat_reads(True)
         results: list[Result] = []
@@ -260,7 +260,7 @@ class KeyValueMachine(MachineState):
         else:
             session.record(sequence, written)
         if is_huge:
-            self.let_go(commands)
+            self.lazy_free(commands)
         return results
 
     def _complete(self, marked: Arguments, results: list[Result]) -> Incremental[None]:
@@ -275,7 +275,7 @@ class KeyValueMachine(MachineState):
             if is_kept and not result.is_stored:
                 lazy = result
                 result = yield from lazy.stored()
-                self.let_go_of_source(lazy)
+                self.lazy_free_source(lazy)
         results.append(self._replies.take(name, result, len(results)))
 
     def _execute(self, commands: Sequence[Arguments], end: int, results: list[Result]) -> bool:
@@ -283,7 +283,7 @@ class KeyValueMachine(MachineState):
 
         Returns False if it has stopped: after a `LongResult`, or because the time is over.
         """
-        databases, now_ms = self._databases, self._transactions.timestamp_ms or self._stamp_ms
+        databases, now_ms = self._databases, self._transactions.timestamp_ms or self._timestamp_ms
         for marked in commands[len(results) : end]:
             keyspace = databases.first
             if _set_plainly(keyspace, marked):
@@ -322,12 +322,12 @@ class KeyValueMachine(MachineState):
         if name == EFFECTS:
             return run_inline(replay(self._databases, command, self._effect_applied))
         if command[0] in (WATCH, VERSION, RUN):  # a read of the leader, between writes
-            return self._read_for_router(marked, self._stamp_ms)
+            return self._read_for_router(marked, self._timestamp_ms)
         if name not in MIGRATION_COMMANDS:
             raise PayloadError(f"an entry holds {name!r}, unknown to this version")
         if name == COPY:
-            self._stamp_ms = max(self._stamp_ms, int(command[4]))
-        return execute_migration(self._databases, self.holds, command, self._stamp_ms)
+            self._timestamp_ms = max(self._timestamp_ms, int(command[4]))
+        return execute_migration(self._databases, self.holds, command, self._timestamp_ms)
 
     def _effect_applied(self, command: Arguments) -> None:
         if command[0] in MESSAGES:

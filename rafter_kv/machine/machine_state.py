@@ -61,7 +61,7 @@ class MachineState(KeyedMachine):
         self.scripts = ScriptEngine()
         self._databases.script_host = self.scripts
         self.has_new_formats: Callable[[], bool] = _never
-        """Whether all nodes read images that name forgotten sessions, and batches in pieces."""
+        """Whether all nodes read images that name forgotten sessions, and batches in chunks."""
         self.slices: Slices | None = None
         """Those of the event loop, which tell when the time of a turn is over."""
         self.run_read_only: Callable[[int, Arguments, int], Result] | None = None
@@ -70,9 +70,9 @@ class MachineState(KeyedMachine):
         """Whether long results were made since this was reset. No entry is applied meanwhile."""
         self._sessions = Sessions()
         self._transactions = Transactions()
-        self._stamp_ms = 0
+        self._timestamp_ms = 0
         # Of a blob whose batch is still to come: see `rafter_core.sessions.batch`.
-        self._pieces: list[bytes] = []
+        self._chunks: list[bytes] = []
         # By database, the numbers of keys and of deadlines.
         self._counts: dict[int, tuple[int, int]] = {}
         # The databases that these are of, None once they may have changed.
@@ -80,9 +80,9 @@ class MachineState(KeyedMachine):
         self._watched_keys = WatchedKeys(secrets.randbits(64))
 
     @property
-    def stamp_ms(self) -> int:
-        """The log's time: the latest stamp of an applied entry. It never goes back."""
-        return self._stamp_ms
+    def timestamp_ms(self) -> int:
+        """The log's time: the latest timestamp of an applied entry. It never goes back."""
+        return self._timestamp_ms
 
     @property
     def databases(self) -> Databases:
@@ -152,7 +152,7 @@ class MachineState(KeyedMachine):
         """The earliest deadline of a key or hash field that is not removed yet, or None.
 
         When it has passed and nothing is being written, the leader proposes an entry without
-        batches: its stamp is what removes the keys, on all replicas alike.
+        batches: its timestamp is what removes the keys, on all replicas alike.
         """
         used = self._databases.used()
         if len(used) == 1:
@@ -161,7 +161,7 @@ class MachineState(KeyedMachine):
         return min([time for time in times if time is not None], default=None)
 
     def forgets(self, session: int, now_ms: int) -> bool:
-        """Tell whether a session was forgotten lately, or is before a batch with this stamp runs.
+        """Return whether a session expired recently, or will have at this timestamp.
 
         Its first batch must not be proposed again: it would run as that of a new session. This is
         for a leader to ask; what it answers is no part of the state.
@@ -180,10 +180,10 @@ class MachineState(KeyedMachine):
         left = [keyspace.rest() for keyspace in used]
         return any(left)
 
-    def free_with(self, let_go: Callable[[list[Sized]], None]) -> None:
-        """Hand the parts of what is large to `let_go`, which drops one after the other."""
-        self._databases.free_with(let_go)
-        self._sessions.let_go = let_go
+    def free_with(self, lazy_free: Callable[[list[Sized]], None]) -> None:
+        """Hand the parts of what is large to `lazy_free`, which drops one after the other."""
+        self._databases.free_with(lazy_free)
+        self._sessions.lazy_free = lazy_free
 
     def await_key(self, database: int, key: bytes) -> None:
         """Watch a key for commands that wait for it. No part of the state; for a leader."""
@@ -204,24 +204,24 @@ class MachineState(KeyedMachine):
 
     def kind_of_key(self, database: int, key: bytes) -> tuple[str, int]:
         """Return the type of a key's value and the number of its members; "" without the key."""
-        value = self._databases.find(database).look_at(key, self._stamp_ms)
+        value = self._databases.find(database).look_at(key, self._timestamp_ms)
         return ("", 0) if value is None else (type_name(value), len(value))
 
     def has_news(self, database: int, key: bytes, seen: bytes) -> bool:
         """Return whether a stream has later entries than the id `seen`."""
-        value = self._databases.find(database).look_at(key, self._stamp_ms)
+        value = self._databases.find(database).look_at(key, self._timestamp_ms)
         return isinstance(value, Collection) and value.has_news(seen)
 
     def count_undelivered(self, database: int, key: bytes, group: bytes, count_max: int) -> int:
         """Count, up to a limit, the entries that are new to a consumer group; -1 if it is gone."""
-        value = self._databases.find(database).look_at(key, self._stamp_ms)
+        value = self._databases.find(database).look_at(key, self._timestamp_ms)
         if not isinstance(value, Stream) or (found := value.group(group)) is None:
             return -1
         return len(value.entries.between(found.last_id + 1, ID_MAX, count_max)[0])
 
     def are_unchanged(self, watched: Sequence[bytes], now_ms: int) -> bool:
         """Tell whether the keys that a client watches are as they were; for a leader."""
-        now_ms = max(now_ms, self._stamp_ms)
+        now_ms = max(now_ms, self._timestamp_ms)
         return self._watched_keys.are_unchanged(self._databases, watched, now_ms)
 
     def is_late(self) -> bool:
@@ -230,21 +230,21 @@ class MachineState(KeyedMachine):
         return slices is not None and slices.is_late()
 
     def takes_chunks(self) -> bool:
-        """Tell whether all replicas can apply a batch that comes in pieces."""
+        """Tell whether all replicas can apply a batch that comes in chunks."""
         return self.has_new_formats()
 
-    def let_go_of_source(self, result: LongResult) -> None:
+    def lazy_free_source(self, result: LongResult) -> None:
         """Free a long result that was sent, and what it was made from, unless others hold them."""
         assert isinstance(result, PagedArray)
         if result.count:
-            self._databases.let_go(result.pieces())
+            self._databases.lazy_free(result.allocations())
         for source in result.take_sources():
             if isinstance(source, Collection) and source.is_dropped:
-                self._databases.let_go([source])
+                self._databases.lazy_free([source])
 
-    def let_go(self, commands: Sequence[Arguments]) -> None:
+    def lazy_free(self, commands: Sequence[Arguments]) -> None:
         """Free the commands of a large batch in parts, when they are no longer used."""
-        self._databases.let_go([*commands])
+        self._databases.lazy_free([*commands])
 
     def lookup(self, query: object) -> list[Result]:
         """Evaluate reads: query is (commands, now_ms), the result one value per command.
@@ -261,7 +261,7 @@ class MachineState(KeyedMachine):
         return self._look_up(commands, now_ms, True)
 
     def _look_up(self, commands: Sequence[Arguments], now_ms: int, may_stop: bool) -> list[Result]:
-        now_ms = max(now_ms, self._stamp_ms)
+        now_ms = max(now_ms, self._timestamp_ms)
         results: list[Result] = []
         for marked in commands:
             command, keyspace = marked, self._databases.first
@@ -338,10 +338,10 @@ class MachineState(KeyedMachine):
         return PreparedSnapshot(
             self._databases,
             self._sessions,
-            self._stamp_ms,
+            self._timestamp_ms,
             self._transactions,
             self.has_new_formats(),
-            self._pieces,
+            self._chunks,
         )
 
     def keep_images_with(self, keep: Callable[[bytes], None]) -> None:
@@ -357,13 +357,13 @@ class MachineState(KeyedMachine):
 
     def prepare_image(self) -> PreparedSnapshot:
         """Do as `prepare_snapshot` for keys and scripts alone, without what clients are owed."""
-        return PreparedSnapshot(self._databases, Sessions(), self._stamp_ms, is_backup=True)
+        return PreparedSnapshot(self._databases, Sessions(), self._timestamp_ms, is_backup=True)
 
     def save_snapshot(self, prepared: object) -> Generator[bytes, None, None]:
         """Yield the image in chunks. May run on another thread than the updates.
 
         When the iterator ends or is closed, `prepared` is closed with it. Raises RuntimeError
-        if the state was prepared anew meanwhile.
+        if the state was prepared again meanwhile.
         """
         assert isinstance(prepared, PreparedSnapshot), "that was not prepared here"
         try:
@@ -384,8 +384,8 @@ class MachineState(KeyedMachine):
             reader.databases.free_with(free)
             reader.databases.discard()
             raise
-        reader.databases.free_with(self._databases.let_go)
-        reader.sessions.let_go = self._sessions.let_go
+        reader.databases.free_with(self._databases.lazy_free)
+        reader.sessions.lazy_free = self._sessions.lazy_free
         reader.databases.script_host = self.scripts
         reader.databases.keep_image = self._databases.keep_image
         reader.databases.mark = self._databases.mark
@@ -393,10 +393,10 @@ class MachineState(KeyedMachine):
         self._databases.close(reader.databases)
         self._databases, self._sessions = reader.databases, reader.sessions
         self._counted = None
-        self._transactions, self._pieces = reader.transactions, reader.pieces
-        self._stamp_ms = reader.stamp_ms
+        self._transactions, self._chunks = reader.transactions, reader.chunks
+        self._timestamp_ms = reader.timestamp_ms
         # One by one: to free millions of values at once would stop all other threads. A look-up
-        # that is under way keeps what it still needs.
+        # that is in flight keeps what it still needs.
         free(parts)
 
     def close(self) -> None:
@@ -416,10 +416,10 @@ class MachineState(KeyedMachine):
         Equal on all replicas that applied the same entries, however they came by them. Walks all
         keys (about a second for a million): for tests. Servers compare a `StateDigest`.
         """
-        digest = xxh3_64_intdigest(b"%d" % self._stamp_ms)
+        digest = xxh3_64_intdigest(b"%d" % self._timestamp_ms)
         for database, keyspace in self._databases.numbered():
             digest += _digest(keyspace, database)
-        frames = owed_frames(self._sessions, self._transactions, self._pieces)
+        frames = owed_frames(self._sessions, self._transactions, self._chunks)
         for frame in frames + self.migration.records():
             digest += checksum(body_of(frame), 0)
         for kind, sources in script_frames(self._databases.scripts):

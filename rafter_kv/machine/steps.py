@@ -1,25 +1,25 @@
-"""The steps of transactions over several groups, as a group executes them.
+"""The commands of two-phase commit, as a group executes them.
 
-See docs/internals/transactions.md. A step is a batch of its own that begins with TOGETHER and its
-command. No client can send these commands. All that follows depends on the log alone.
+See docs/internals/transactions.md. Each step is a batch of its own that begins with TOGETHER and
+its command. Clients cannot send these commands, and their results depend only on the log.
 
-HOLD number home no-wait count, at the groups that are not home
-    executes the next `count` commands, which are reads; keeps those behind them, and holds the keys
-    of all. With `no-wait` 1 it is refused if another transaction has one of the keys. It may come
-    again, with these keys and others: that is refused likewise, and the first then holds on.
-DECIDE number group…, at home
-    executes the commands behind it, and with that the transaction. Commands behind an OTHER are
-    those that the named group gets with its FINISH. Home may have held keys too: it finishes that.
-FINISH number end, at the others
-    executes what HOLD kept, and then the commands behind it, or drops it all if `end` is 0; frees
-    the keys. With 2 nobody waits for the results, so it may share an entry with what follows. The
-    results of what was kept stand at the places of the RESULT commands. One that is a time of day
-    has its unit there, in milliseconds.
-RESOLVE number group, at home
-    tells whether the transaction was executed, and what that group gets with its FINISH. If it was
-    not, it never will be.
-FORGET number…, at home
-    forgets transactions that all others have finished.
+HOLD number coordinator no-wait count (prepare, at a participant)
+    executes the next `count` commands, which are reads, stores the rest, and locks the keys of all.
+    With `no-wait` 1 it is refused if another transaction has locked one of the keys. A second HOLD
+    may add keys. It is refused in the same way, and the first then keeps its locks.
+DECIDE number group… (at the coordinator group)
+    executes the following commands, which commits the transaction. Commands after an OTHER go to
+    the named group with its FINISH. If the coordinator group has prepared too, it also finishes.
+FINISH number end (commit or abort, at a participant)
+    executes what HOLD stored and then the following commands, or drops both if `end` is 0, and
+    unlocks the keys. With 2 nobody waits for the results, so it may share an entry with later
+    batches. The results of the stored commands take the positions of the RESULT commands. For a
+    result that is a wall-clock time, RESULT gives the unit in milliseconds.
+RESOLVE number group (at the coordinator group)
+    returns whether the transaction committed, and the commands for that group's FINISH. If it has
+    not committed, it never will.
+FORGET number… (at the coordinator group)
+    forgets transactions that all participants have finished.
 MIGRATE number
     executes commands of `rafter_kv.migration.commands`, whatever is locked.
 
@@ -122,11 +122,11 @@ def begin_batch(
     results: list[Result] = [OK, OK]
     waiting: Sequence[Arguments] = ()
     if name == HOLD:
-        home, _, count = others
+        coordinator, _, count = others
         kept, watched = [*map(tuple, following[count:])], tuple(commands[0][1:])
         keys = keys_of(following[:count])
         taken = None if keys is None else tuple(keys)
-        transactions.holds[number] = Hold(home, now_ms, kept, watched, taken)
+        transactions.holds[number] = Hold(coordinator, now_ms, kept, watched, taken)
         waiting = following[:count]
         told_ms = _first_expiry_ms(databases, watched)
     elif name == DECIDE:
@@ -148,7 +148,7 @@ def begin_batch(
         outcome = transactions.outcomes.get(number)
         if outcome is not None:
             results[1] = [1, [[*command] for command in outcome.commands.get(others[0], ())]]
-            told_ms = outcome.stamp_ms
+            told_ms = outcome.timestamp_ms
         elif not transactions.abort(number, now_ms):
             results[1] = NO_SPACE
         else:
@@ -188,7 +188,7 @@ def _timestamp_ms(hold: Hold, given_ms: int, databases: Databases) -> int:
     if not given_ms:
         return 0
     due_ms = _first_expiry_ms(databases, hold.watched)
-    return max(hold.stamp_ms, given_ms if due_ms < 0 else min(given_ms, due_ms - 1))
+    return max(hold.timestamp_ms, given_ms if due_ms < 0 else min(given_ms, due_ms - 1))
 
 
 def fit_results(results: list[Result], count: int) -> list[Result]:
@@ -199,7 +199,7 @@ def fit_results(results: list[Result], count: int) -> list[Result]:
 def _divide(
     commands: Sequence[Arguments],
 ) -> tuple[Sequence[Arguments], dict[int, list[Arguments]]]:
-    """Return home's own commands, and by group those of the others."""
+    """Return the coordinator's commands, and those of each participant."""
     of_others: dict[int, list[Arguments]] = {}
     end = len(commands)
     current: list[Arguments] = []

@@ -1,6 +1,6 @@
-"""Times of day in commands and results, where a group's own time differs from the time of day.
+"""Times of day in commands and results, where a group's own time differs from the wall-clock time.
 
-Deadlines are moments of the group's time. While that is ahead of the clock of its leader, or
+Deadlines are points in the group's time. While that is ahead of the clock of its leader, or
 behind it, the leader moves the times that clients name, before it proposes the commands, and those
 that results tell. So all replicas apply the same commands, whatever their version.
 """
@@ -17,9 +17,9 @@ from rafter_kv.state.databases import DATABASE_PREFIXES, split_database
 
 
 def with_group_times(batch: Batch, ahead_ms: int) -> Batch:
-    """Return a batch whose writes name moments of the group's time, which is ahead by so much.
+    """Return a batch whose writes name points in the group's time, which is ahead by so much.
 
-    What home keeps for other groups stays as it is: they have times of their own.
+    Commands stored for participants are unchanged: each group has its own time.
     """
     ends = (at for at, command in enumerate(batch.commands) if command[0] == OTHER)
     end = next(ends, len(batch.commands))
@@ -51,7 +51,7 @@ def _earlier_result(result: Result, amount: int) -> Result:
 
 
 def unit_of_result(command: Sequence[bytes]) -> int:
-    """Return the unit of the time of day that a command tells, in milliseconds; 0 if it does not.
+    """Return the unit in milliseconds of the wall-clock time in a command's reply; 0 if none.
 
     A RESULT stands for a command that the group has kept, and says so itself.
     """

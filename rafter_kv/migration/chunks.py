@@ -86,7 +86,7 @@ def _import_key(databases: Databases, kind: int, record: list[Any]) -> None:
     elif kind == BUILT:
         value, parts = databases.migration.take_value()
         keyspace.put(key, value)
-        databases.let_go([*parts])
+        databases.lazy_free([*parts])
     elif kind == PUT and record[4] is None:
         keyspace.remove(key)
     elif kind == PUT:

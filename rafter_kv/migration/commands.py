@@ -137,7 +137,7 @@ def _count(databases: Databases, moving: MovingSlots) -> Generator[int, None, Re
 def _sweep(databases: Databases) -> Generator[int, None, Result]:
     state, looked, left = databases.migration, 0, 0
     value, parts = state.take_value()
-    databases.let_go([value, *parts])
+    databases.lazy_free([value, *parts])
     if state.moving is not None and state.moving.is_hidden:
         state.moving.is_disturbed = True
         for keyspace in databases.used():

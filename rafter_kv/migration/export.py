@@ -101,7 +101,7 @@ class Export(KeyObserver):
         self._records.close()
         if self._moving.observer is self:
             self._moving.observer = None
-        self._databases.let_go([*self._changed])
+        self._databases.lazy_free([*self._changed])
 
     # Changes ----------------------------------------------------------------------------------
 

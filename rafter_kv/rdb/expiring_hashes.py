@@ -80,17 +80,17 @@ def redis_head(count: int, earliest_ms: int) -> bytes:
 
 def redis_fields(part: HashData, earliest_ms: int) -> bytes:
     """Encode fields of an EXPIRING_HASH; none expires before `earliest_ms`."""
-    pieces: list[bytes] = []
+    chunks: list[bytes] = []
     for field, value in part.fields.items():
         distance = write_length(part.deadlines.get(field, earliest_ms - 1) - earliest_ms + 1)
-        pieces += (distance, write_length(len(field)), field, write_length(len(value)), value)
-    return b"".join(pieces)
+        chunks += (distance, write_length(len(field)), field, write_length(len(value)), value)
+    return b"".join(chunks)
 
 
 def valkey_fields(part: HashData) -> bytes:
     """Encode fields of a VALKEY_EXPIRING_HASH."""
-    pieces: list[bytes] = []
+    chunks: list[bytes] = []
     for field, value in part.fields.items():
         deadline = part.deadlines.get(field, -1).to_bytes(8, "little", signed=True)
-        pieces += (write_length(len(field)), field, write_length(len(value)), value, deadline)
-    return b"".join(pieces)
+        chunks += (write_length(len(field)), field, write_length(len(value)), value, deadline)
+    return b"".join(chunks)

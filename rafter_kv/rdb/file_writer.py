@@ -52,8 +52,8 @@ class RdbWriter:
             self._put(b"%c%b" % (Record.EXPIRY_MS, entry.expires_ms.to_bytes(8, "little")))
         first, second = entry.value, next(entry.more, None)
         if second is None and not (isinstance(first, HashData) and first.deadlines):
-            kind, pieces = write_value(first)
-            self._begin(kind, entry.key, b"".join(pieces))
+            kind, chunks = write_value(first)
+            self._begin(kind, entry.key, b"".join(chunks))
             return
         parts = chain([first] if second is None else [first, second], entry.more)
         with spooled() as spool:  # the number of members comes before them
@@ -74,18 +74,18 @@ class RdbWriter:
     def _add_members(self, key: bytes, parts: Iterator[Value], spool: Spool) -> None:
         count = kind = 0
         for part in parts:
-            kind, (length, *pieces) = write_value(part)
+            kind, (length, *chunks) = write_value(part)
             count += read_length(Source(length))
-            spool.append(b"".join(pieces))
+            spool.append(b"".join(chunks))
         self._begin(kind, key, write_length(count))
-        for piece in spool:
-            self._put(piece)
+        for chunk in spool:
+            self._put(chunk)
 
     def _add_stream(self, key: bytes, parts: Iterator[StreamData], spool: Spool) -> None:
         kind, (count, *rest) = finish(write_stream(parts, spool.append))
         self._begin(kind, key, count)
-        for piece in chain(spool, rest):
-            self._put(piece)
+        for chunk in chain(spool, rest):
+            self._put(chunk)
 
     def _add_hash(self, key: bytes, parts: Iterator[HashData], spool: Spool) -> None:
         count = earliest_ms = 0
@@ -96,15 +96,15 @@ class RdbWriter:
         again = (HashData(*record) for record in spool)
         if not earliest_ms:
             self._begin(ValueType.HASH, key, write_length(count))
-            pieces = (b"".join(write_value(part)[1][1:]) for part in again)
+            chunks = (b"".join(write_value(part)[1][1:]) for part in again)
         elif self._for_valkey:
             self._begin(ValueType.VALKEY_EXPIRING_HASH, key, write_length(count))
-            pieces = (valkey_fields(part) for part in again)
+            chunks = (valkey_fields(part) for part in again)
         else:
             self._begin(ValueType.EXPIRING_HASH, key, redis_head(count, earliest_ms))
-            pieces = (redis_fields(part, earliest_ms) for part in again)
-        for piece in pieces:
-            self._put(piece)
+            chunks = (redis_fields(part, earliest_ms) for part in again)
+        for chunk in chunks:
+            self._put(chunk)
 
     def _begin(self, kind: int, key: bytes, data: bytes) -> None:
         self._buffer += b"%c%b%b" % (kind, write_length(len(key)), key)

@@ -149,7 +149,7 @@ def unpack_zipmap(data: bytes) -> list[bytes]:
         elif size == _END:
             raise RdbError("a zipmap ends too early")
         free = 0
-        if len(found) % 2:  # Before a value there is how much room is left behind it.
+        if len(found) % 2:  # Before a value there is how much space is left behind it.
             if at >= end:
                 raise RdbError("the last field of a zipmap has no value")
             free = data[at]

@@ -24,8 +24,8 @@ INFLATED_BYTES_MAX: Final = 256 << 20
 
 _FOOTER_BYTES: Final = 10
 _CHECKED_BYTES: Final = 256 << 10
-_PIECES_PER_SLICE: Final = 16
-"""Pieces of a stream, of some kilobytes each, at most 64."""
+_CHUNKS_PER_SLICE: Final = 16
+"""Chunks of a stream, of some kilobytes each, at most 64."""
 _VERSIONS: Final = {
     ValueType.SORTED_SET_2: 8,
     ValueType.STREAM: 9,
@@ -62,9 +62,9 @@ def dump(value: Value) -> bytes:
     Redis restores it from version 2.6 on, sorted sets from 4.0 and streams from 5.0 on; a stream
     from which entries were removed, or that counts more, needs 7.0, and expiring fields need 7.4.
     """
-    kind, pieces = write_value(value)
+    kind, chunks = write_value(value)
     version = _VERSIONS.get(ValueType(kind), _VERSION_OLDEST)
-    payload = b"".join([bytes((kind,)), *pieces, version.to_bytes(2, "little")])
+    payload = b"".join([bytes((kind,)), *chunks, version.to_bytes(2, "little")])
     return payload + crc64(payload).to_bytes(8, "little")
 
 
@@ -76,7 +76,7 @@ def dump_in_slices(
     `count` is that of its members, or of the bytes of a string. For a hash with expiring fields,
     `earliest_ms` is the earliest of their deadlines.
     """
-    pieces: list[bytes] = []
+    chunks: list[bytes] = []
     checksum = kind = 0
     for part in parts:
         if earliest_ms and isinstance(part, HashData):
@@ -85,25 +85,25 @@ def dump_in_slices(
         else:
             kind, (_, *strings) = write_value(part)
             head, body = write_length(count), b"".join(strings)
-        pieces.append(body if pieces else bytes((kind,)) + head + body)
-        checksum = crc64(pieces[-1], checksum)
+        chunks.append(body if chunks else bytes((kind,)) + head + body)
+        checksum = crc64(chunks[-1], checksum)
         yield STEPS_PER_SLICE
     version = _VERSIONS.get(ValueType(kind), _VERSION_OLDEST).to_bytes(2, "little")
-    pieces += (version, crc64(version, checksum).to_bytes(8, "little"))
-    return (yield from joining(pieces))
+    chunks += (version, crc64(version, checksum).to_bytes(8, "little"))
+    return (yield from joining(chunks))
 
 
 def dump_stream_in_slices(parts: Iterator[StreamData]) -> Generator[int, None, bytes]:
     """Return what `dump` does for a stream that comes in parts, as `write_stream` takes them."""
-    kind, pieces = yield from write_stream(parts)
-    pieces.insert(0, bytes((kind,)))
-    pieces.append(_VERSIONS[ValueType(kind)].to_bytes(2, "little"))
+    kind, chunks = yield from write_stream(parts)
+    chunks.insert(0, bytes((kind,)))
+    chunks.append(_VERSIONS[ValueType(kind)].to_bytes(2, "little"))
     checksum = 0
-    for begin in range(0, len(pieces), _PIECES_PER_SLICE):
-        checksum = crc64(b"".join(pieces[begin : begin + _PIECES_PER_SLICE]), checksum)
+    for begin in range(0, len(chunks), _CHUNKS_PER_SLICE):
+        checksum = crc64(b"".join(chunks[begin : begin + _CHUNKS_PER_SLICE]), checksum)
         yield STEPS_PER_SLICE
-    pieces.append(checksum.to_bytes(8, "little"))
-    return (yield from joining(pieces))
+    chunks.append(checksum.to_bytes(8, "little"))
+    return (yield from joining(chunks))
 
 
 def load(payload: bytes) -> Value:

@@ -1,4 +1,4 @@
-"""Where the readers of Redis's formats take their bytes from: memory, or a file in pieces."""
+"""Where the readers of Redis's formats take their bytes from: memory, or a file in chunks."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import BinaryIO, Final
 from rafter_kv.rdb.checksum import crc64
 from rafter_kv.rdb.errors import RdbError
 
-_PIECE_BYTES: Final = 1 << 20
+_CHUNK_BYTES: Final = 1 << 20
 
 
 class Source:
@@ -74,10 +74,10 @@ class Source:
         """Take `size` bytes, or what is left if that is less. Nothing can be taken after that."""
         left = self._data[self._at : self._at + size]
         while self._file is not None and len(left) < size:
-            piece = self._file.read(size - len(left))
-            if not piece:
+            chunk = self._file.read(size - len(left))
+            if not chunk:
                 break
-            left += piece
+            left += chunk
         return left
 
     def checksum(self) -> int:
@@ -87,14 +87,14 @@ class Source:
     def _fill(self, size: int) -> None:
         """Have at least `size` bytes at hand, the next of them at position 0."""
         self.expect(size)
-        pieces = [self._data[self._at :]]
-        count = len(pieces[0])
+        chunks = [self._data[self._at :]]
+        count = len(chunks[0])
         while count < size:
-            piece = self._file.read(_PIECE_BYTES) if self._file is not None else b""
-            if not piece:
+            chunk = self._file.read(_CHUNK_BYTES) if self._file is not None else b""
+            if not chunk:
                 raise RdbError(f"{size} bytes should follow, and there are {count}")
-            pieces.append(piece)
-            count += len(piece)
+            chunks.append(chunk)
+            count += len(chunk)
         self._checksum = self.checksum()
         self._passed_bytes += self._at
-        self._data, self._at, self._end = b"".join(pieces), 0, count
+        self._data, self._at, self._end = b"".join(chunks), 0, count

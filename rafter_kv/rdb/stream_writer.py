@@ -26,20 +26,20 @@ _NODE_ENTRIES_MAX: Final = 100
 """As Redis fills the listpacks of streams."""
 _SAME_FIELDS: Final = 2
 _PENDING_PER_SLICE: Final = 64
-_PIECE_BYTES: Final = 64 << 10
+_CHUNK_BYTES: Final = 64 << 10
 
 
 def write_stream(
     parts: Iterator[StreamData], take_node: Callable[[bytes], None] | None = None
 ) -> Generator[int, None, tuple[int, list[bytes]]]:
-    """Return the number of the form and the pieces of a stream in it, in slices.
+    """Return the number of the form and the chunks of a stream in it, in slices.
 
     The stream comes as `read_stream` yields it: the last part has all that is known besides the
-    entries. `take_node` gets the pieces with entries instead; they belong behind the first piece.
+    entries. `take_node` gets the chunks with entries instead; they belong behind the first chunk.
     """
     stream = StreamData([])
-    pieces: list[bytes] = []
-    take_node, nodes = take_node or pieces.append, 0
+    chunks: list[bytes] = []
+    take_node, nodes = take_node or chunks.append, 0
     node: list[StreamEntry] = []
     count, size_bytes, first_id = 0, 0, ID_ZERO
     for stream in parts:
@@ -57,19 +57,19 @@ def write_stream(
     if node:
         take_node((yield from _stream_node(node)))
     kind = ValueType.STREAM if _is_plain(stream, count, first_id) else ValueType.STREAM_2
-    pieces.insert(0, write_length(nodes))
-    pieces += (write_length(count), _write_id(stream.last_id))
+    chunks.insert(0, write_length(nodes))
+    chunks += (write_length(count), _write_id(stream.last_id))
     if kind == ValueType.STREAM_2:
-        pieces += (_write_id(first_id), _write_id(stream.max_deleted_id))
-        pieces.append(write_length(stream.entries_added))
-    pieces.append(write_length(len(stream.groups)))
+        chunks += (_write_id(first_id), _write_id(stream.max_deleted_id))
+        chunks.append(write_length(stream.entries_added))
+    chunks.append(write_length(len(stream.groups)))
     for group in stream.groups:
-        pieces += (write_length(len(group.name)), group.name, _write_id(group.last_id))
+        chunks += (write_length(len(group.name)), group.name, _write_id(group.last_id))
         if kind == ValueType.STREAM_2:
             read = group.entries_read
-            pieces.append(write_length(_UINT64_MAX if read is None else read))
-        yield from _write_consumers(group, pieces)
-    return kind, pieces
+            chunks.append(write_length(_UINT64_MAX if read is None else read))
+        yield from _write_consumers(group, chunks)
+    return kind, chunks
 
 
 def _is_plain(stream: StreamData, count: int, first_id: StreamId) -> bool:
@@ -90,30 +90,30 @@ def _raw_id(entry_id: StreamId) -> bytes:
     return entry_id[0].to_bytes(8, "big") + entry_id[1].to_bytes(8, "big")
 
 
-def _write_consumers(group: ConsumerGroup, pieces: list[bytes]) -> Generator[int, None, None]:
-    pieces.append(write_length(len(group.pending)))
+def _write_consumers(group: ConsumerGroup, chunks: list[bytes]) -> Generator[int, None, None]:
+    chunks.append(write_length(len(group.pending)))
     owned = {consumer.name: [bytearray()] for consumer in group.consumers}
     pending = iter(group.pending)
     while part := [*islice(pending, _PENDING_PER_SLICE)]:
-        piece = bytearray()
+        chunk = bytearray()
         for entry in part:
             raw_id = _raw_id(entry.id)
             raw_ids = owned[entry.consumer]
-            if len(raw_ids[-1]) >= _PIECE_BYTES:
+            if len(raw_ids[-1]) >= _CHUNK_BYTES:
                 raw_ids.append(bytearray())
             raw_ids[-1] += raw_id
-            piece += raw_id + struct.pack("<q", entry.delivered_ms)
-            piece += write_length(entry.deliveries)
-        pieces.append(bytes(piece))
+            chunk += raw_id + struct.pack("<q", entry.delivered_ms)
+            chunk += write_length(entry.deliveries)
+        chunks.append(bytes(chunk))
         yield STEPS_PER_SLICE
-    pieces.append(write_length(len(group.consumers)))
+    chunks.append(write_length(len(group.consumers)))
     for consumer in group.consumers:
         raw_ids = owned[consumer.name]
-        pieces += (write_length(len(consumer.name)), consumer.name)
-        pieces += (struct.pack("<q", consumer.seen_ms), write_length(sum(map(len, raw_ids)) // 16))
-        for piece in raw_ids:
-            pieces.append(bytes(piece))
-            piece.clear()
+        chunks += (write_length(len(consumer.name)), consumer.name)
+        chunks += (struct.pack("<q", consumer.seen_ms), write_length(sum(map(len, raw_ids)) // 16))
+        for chunk in raw_ids:
+            chunks.append(bytes(chunk))
+            chunk.clear()
             yield STEPS_PER_SLICE
 
 

@@ -14,7 +14,7 @@ from rafter_kv.results import finish
 
 
 def write_value(value: Value) -> tuple[int, list[bytes]]:
-    """Return the number of the form, and the pieces of the value in it."""
+    """Return the number of the form, and the chunks of the value in it."""
     match value:
         case bytes():
             return ValueType.STRING, [write_length(len(value)), value]
@@ -30,16 +30,16 @@ def write_value(value: Value) -> tuple[int, list[bytes]]:
             members = [text for pair in fields.items() for text in pair]
             return ValueType.HASH, _strings(len(fields), members)
         case SortedSetData(scores):
-            pieces = [write_length(len(scores))]
+            chunks = [write_length(len(scores))]
             for member, score in scores.items():
-                pieces += (write_length(len(member)), member, struct.pack("<d", score))
-            return ValueType.SORTED_SET_2, pieces
+                chunks += (write_length(len(member)), member, struct.pack("<d", score))
+            return ValueType.SORTED_SET_2, chunks
         case StreamData():
             return finish(write_stream(iter((value,))))
 
 
 def _strings(count: int, members: Iterable[bytes]) -> list[bytes]:
-    pieces = [write_length(count)]
+    chunks = [write_length(count)]
     for member in members:
-        pieces += (write_length(len(member)), member)
-    return pieces
+        chunks += (write_length(len(member)), member)
+    return chunks

@@ -106,13 +106,13 @@ class Encoder(LongResult):
         encoder._stack.reverse()
         return encoder
 
-    def pieces(self) -> list[Any]:
+    def allocations(self) -> list[Any]:
         """Return the values that it still holds; see `freeing`."""
         return [frame[0] for frame in self._stack]
 
     def size_bytes(self) -> int:
         """See `held_bytes`."""
-        return held_bytes(self.pieces())
+        return held_bytes(self.allocations())
 
     def write(self, parts: list[bytes], budget_bytes: int) -> int:
         """Append the next bytes of the reply; return the budget left."""

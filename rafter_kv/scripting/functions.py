@@ -222,10 +222,10 @@ class Functions:
 
     def dump(self) -> bytes:
         """Return all libraries, as Redis does."""
-        pieces: list[bytes] = []
+        chunks: list[bytes] = []
         for source in self._store.libraries.values():
-            pieces += (bytes((_DUMPED,)), write_length(len(source)), source)
-        payload = b"".join(pieces) + REDIS_7_0.to_bytes(2, "little")
+            chunks += (bytes((_DUMPED,)), write_length(len(source)), source)
+        payload = b"".join(chunks) + REDIS_7_0.to_bytes(2, "little")
         return payload + crc64(payload).to_bytes(8, "little")
 
     def _restore(self, arguments: Arguments, tick: Tick | None) -> Result:

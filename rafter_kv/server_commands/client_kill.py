@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.front_end.user import DEFAULT_USER
 from rafter_kv.results import OK, SYNTAX_ERROR
-from rafter_kv.server_commands.client_questions import CLIENT_TYPES, KILL_CLIENTS
+from rafter_kv.server_commands.client_queries import CLIENT_TYPES, KILL_CLIENTS
 from rafter_kv.server_commands.every_shard import ask_shards
 from rafter_kv.server_commands.local_command import ADMIN, quoted, server_commands
 
@@ -24,9 +24,9 @@ local: Final = server_commands(group="connection")
 def _client_kill(connection: ClientConnection, command: list[bytes]) -> Result:
     """CLIENT KILL address, or CLIENT KILL with filters, all of which must fit."""
     if len(command) == 3:
-        question = [KILL_CLIENTS, connection.client_id, False, [(b"ADDR", command[2])]]
+        query = [KILL_CLIENTS, connection.client_id, False, [(b"ADDR", command[2])]]
         return ask_shards(
-            connection, question, lambda closed: OK if any(closed) else "-ERR No such client"
+            connection, query, lambda closed: OK if any(closed) else "-ERR No such client"
         )
     if len(command) % 2:
         return SYNTAX_ERROR

@@ -35,8 +35,8 @@ def _pause(connection: ClientConnection, command: list[bytes]) -> Result:
     if milliseconds < 0:
         return "-ERR timeout is negative"
     connection.pause_commands()  # those behind it may have to wait
-    question = [PAUSE, monotonic() + milliseconds / 1000, holds_all]
-    return ask_shards(connection, question, lambda _answers: OK)
+    query = [PAUSE, monotonic() + milliseconds / 1000, holds_all]
+    return ask_shards(connection, query, lambda _answers: OK)
 
 
 @local(b"CLIENT|UNPAUSE", 2, ADMIN, "6.2.0", "Resumes command processing.",

@@ -15,7 +15,7 @@ from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server_commands import client_kill, client_pause, client_reply, tracking
 from rafter_kv.server_commands.authentication import log_in, user_without_login
 from rafter_kv.server_commands.client_line import client_line
-from rafter_kv.server_commands.client_questions import LIST_CLIENTS, UNBLOCK_CLIENT
+from rafter_kv.server_commands.client_queries import LIST_CLIENTS, UNBLOCK_CLIENT
 from rafter_kv.server_commands.every_shard import ask_shards
 from rafter_kv.server_commands.local_command import ADMIN, FAST, NO_SCRIPT, quoted, server_commands
 from rafter_kv.version import REDIS_VERSION
@@ -249,8 +249,8 @@ def _client_list(connection: ClientConnection, command: list[bytes]) -> Result:
             filters.append((option, b" ".join(command[3:])))
         else:
             return SYNTAX_ERROR
-    question = [LIST_CLIENTS, connection.client_id, filters]
-    return ask_shards(connection, question, lambda answers: Verbatim(b"".join(answers)))
+    query = [LIST_CLIENTS, connection.client_id, filters]
+    return ask_shards(connection, query, lambda answers: Verbatim(b"".join(answers)))
 
 
 _CLIENT_HELP: Final = (

@@ -29,7 +29,7 @@ else:
     asyncio = _LazyAsyncio()
 
 POLL_SECONDS: Final = 0.005
-_PIECE_BYTES: Final = 256 << 10
+_CHUNK_BYTES: Final = 256 << 10
 
 _tasks: Final[set[asyncio.Task[None]]] = set()
 """At most one for each connection. The event loop only has weak references to them."""
@@ -97,13 +97,13 @@ class Dialogue:
         self._writer.transport.abort()
 
     async def send(self, command: Sequence[bytes]) -> None:
-        """Send a command, a long one in pieces."""
+        """Send a command, a long one in chunks."""
         unsent = b"*%d\r\n" % len(command)
         for argument in command:
             unsent += b"$%d\r\n" % len(argument)
-            for start in range(0, len(argument), _PIECE_BYTES):
-                unsent += argument[start : start + _PIECE_BYTES]
-                if len(unsent) >= _PIECE_BYTES:
+            for start in range(0, len(argument), _CHUNK_BYTES):
+                unsent += argument[start : start + _CHUNK_BYTES]
+                if len(unsent) >= _CHUNK_BYTES:
                     await self._write(unsent)
                     unsent = b""
             unsent += b"\r\n"

@@ -12,12 +12,12 @@ if TYPE_CHECKING:
 
 
 def ask_shards(
-    connection: ClientConnection, question: list[Any], join: Callable[[list[Any]], Result]
+    connection: ClientConnection, query: list[Any], join: Callable[[list[Any]], Result]
 ) -> Result:
     """Answer what `join` makes of the shards' answers. A shard's own port is about that shard.
 
-    The questions are those of `rafter_kv.front_end.command_watch`.
+    The queries are those of `rafter_kv.front_end.command_watch`.
     """
     watch, slot = connection.front_end.clients.watch, connection.own_slot()
     ask = watch.ask_own if connection.answers_for_shard else watch.ask
-    return ask(question, join, slot, connection.current_position)
+    return ask(query, join, slot, connection.current_position)

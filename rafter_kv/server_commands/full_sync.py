@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
 
 _CLIENT_SECONDS: Final = 30.0
-"""How long a client may take for one piece. Unread images are dropped after a minute."""
+"""How long a client may take for one chunk. Unread images are dropped after a minute."""
 _PROCESS_SECONDS: Final = 3600.0
 """How long the child may be silent: it reads a whole value before it writes any of it."""
 _EXIT_SECONDS: Final = 10.0
@@ -67,8 +67,8 @@ async def _export(connection: ClientConnection) -> Result:
     head = b"$EOF:%b\r\n" % mark
     try:
         async with _exporting(), _export_process(connection) as child:
-            while isinstance(piece := await child.reply(), bytes):
-                connection.push(head + piece)
+            while isinstance(chunk := await child.reply(), bytes):
+                connection.push(head + chunk)
                 head = b""
                 await _drain(connection)
     except (CommandError, OSError) as error:

@@ -1,10 +1,10 @@
 """Chunked reads of a group's snapshots and log, for backups and archives.
 
-Each command names the node that is asked. What these questions and answers are:
+Each command names the node that is asked. What these queries and answers are:
 
 =======================  ===============================================================
 image, name, offset      `[bytes, size so far, is complete, ahead_ms]`; RAFTER.IMAGE has had the
-                         image kept. At the offset -1 it is let go.
+                         image kept. At the offset -1 it is released.
 log, index, term, last   `[entries, index, term, ahead_ms]`: committed entries behind (index, term)
                          up to `last`, and where they end. -NOLOG if the log does not go on there.
 snapshot, least, chunk   `[bytes, index, term, chunks]`: of the oldest snapshot that has the entry
@@ -12,8 +12,9 @@ snapshot, least, chunk   `[bytes, index, term, chunks]`: of the oldest snapshot 
 check, start             `[state, detail, node]` of the integrity check that `start` 1 has begun.
 =======================  ===============================================================
 
-`ahead_ms` tells how far the group's time is ahead of the time of day. Each entry is its term and
-its payload in msgpack, one behind the other; a payload that is not for the state machine is empty.
+`ahead_ms` tells how far the group's time is ahead of the wall-clock time. Each entry is its term
+and its payload in msgpack, one behind the other; a payload that is not for the state machine is
+empty.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ local: Final = server_commands(group="server", categories=("dangerous",))
 
 
 def _ask(connection: ClientConnection, kind: str, names: list[bytes], words: list[bytes]) -> Result:
-    """Ask for a part; `words` are the group, the node, and the numbers of the question."""
+    """Ask for a part; `words` are the group, the node, and the numbers of the query."""
     if kind != "check" and connection.user.matches_key is not None:
         return "-NOPERM A backup contains all keys, so it requires the ACL rule allkeys"
     numbers: list[int] = []
@@ -44,8 +45,8 @@ def _ask(connection: ClientConnection, kind: str, names: list[bytes], words: lis
         numbers.append(number)
     group, node, *others = numbers
     slot, position = connection.own_slot(), connection.current_position
-    question: list[Result] = [kind, *names, *others]
-    connection.front_end.request_part(group, node, question, slot, position)
+    query: list[Result] = [kind, *names, *others]
+    connection.front_end.request_part(group, node, query, slot, position)
     return PENDING
 
 

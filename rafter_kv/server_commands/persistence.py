@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
 
 BEGIN_SAVE: Final = "begin-save"
-"""A question for each shard: take snapshots, and show their progress in INFO."""
+"""A query for each shard: take snapshots, and show their progress in INFO."""
 
 _STARTED: Final = "+Background saving started"
 _IN_PROGRESS: Final = "-ERR Background save already in progress"

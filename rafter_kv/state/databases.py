@@ -51,7 +51,7 @@ class Databases(Siblings):
         "_others",
         "first",
         "keep_image",
-        "let_go",
+        "lazy_free",
         "mark",
         "migration",
         "script_host",
@@ -64,7 +64,7 @@ class Databases(Siblings):
         self._empty: KeySpace | None = None
         self.first = KeySpace()
         self.first.databases = self
-        self.let_go = self.first.let_go
+        self.lazy_free = self.first.lazy_free
         self.scripts = ScriptStore()
         self.script_host = None
         self.keep_image = _keep_none
@@ -83,14 +83,14 @@ class Databases(Siblings):
             if rules is not None and keyspace.usage is None:
                 keyspace.usage = KeyUsage(rules, BUCKET_COUNT)
             elif rules is None and keyspace.usage is not None:
-                self.let_go([keyspace.usage.clear()])
+                self.lazy_free([keyspace.usage.clear()])
                 keyspace.usage = None
 
-    def free_with(self, let_go: Callable[[list[Sized]], None]) -> None:
-        """Hand the parts of what is large to `let_go`, which drops one after the other."""
-        self.let_go = let_go
+    def free_with(self, lazy_free: Callable[[list[Sized]], None]) -> None:
+        """Hand the parts of what is large to `lazy_free`, which drops one after the other."""
+        self.lazy_free = lazy_free
         for keyspace in self.used():
-            keyspace.let_go = let_go
+            keyspace.lazy_free = lazy_free
 
     def used(self) -> Sequence[KeySpace]:
         """Return the key spaces that there are, that of database 0 first."""
@@ -111,7 +111,7 @@ class Databases(Siblings):
         keyspace = self._others.get(number)
         if keyspace is None:
             keyspace = self._others[number] = KeySpace()
-            keyspace.let_go = self.let_go
+            keyspace.lazy_free = self.lazy_free
             keyspace.databases = self
             keyspace.begin_entry(self.first.entry)
             keyspace.changes = None if self.first.changes is None else []
@@ -174,7 +174,7 @@ class Databases(Siblings):
     def close(self, successor: Siblings | None = None) -> None:
         """End the reference cycle with the key spaces, which are not used any more.
 
-        A read that is still under way in them finds the other databases in `successor`.
+        A read that is still in flight in them finds the other databases in `successor`.
         """
         for keyspace in self.counted():
             keyspace.databases = successor or Siblings()

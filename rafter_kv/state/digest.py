@@ -32,9 +32,9 @@ class StateDigest:
     A state has one at a time, independently of snapshots and backups.
     """
 
-    def __init__(self, databases: Databases, stamp_ms: int, first: int, end: int) -> None:
+    def __init__(self, databases: Databases, timestamp_ms: int, first: int, end: int) -> None:
         self._databases = databases
-        self._stamp_ms = stamp_ms
+        self._timestamp_ms = timestamp_ms
         self._first = first
         self._end = end
         self._views = [
@@ -68,7 +68,7 @@ class StateDigest:
         try:
             for key in values:
                 deadline_ms = deadlines.get(key)
-                is_expired = deadline_ms is not None and deadline_ms <= self._stamp_ms
+                is_expired = deadline_ms is not None and deadline_ms <= self._timestamp_ms
                 if not is_expired and (hidden is None or not hidden.has(key)):
                     seed = xxh3_64_intdigest(key, ((deadline_ms or 0) * 16 + database) & _MASK)
                     total += yield from _value_digest(values[key], seed)
@@ -77,16 +77,16 @@ class StateDigest:
             large = dropped(values.values())
             values.clear()
             if large:
-                self._databases.let_go(large)
+                self._databases.lazy_free(large)
         return total
 
     def close(self) -> None:
         """Unfreeze the keys, and incrementally free what only this has kept. Idempotent."""
         views, self._views = self._views, []
         for _, keyspace, keys in views:
-            keys.close(keyspace.let_go)
+            keys.close(keyspace.lazy_free)
             if keyspace.databases is not self._databases and not keyspace.is_frozen:
-                keyspace.let_go(keyspace.release())  # the state was replaced
+                keyspace.lazy_free(keyspace.release())  # the state was replaced
 
 
 def _value_digest(value: Value, seed: int) -> Generator[int, None, int]:

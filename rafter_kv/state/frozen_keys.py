@@ -1,4 +1,4 @@
-"""The keys of a key space at one moment, of which an image is made while commands go on."""
+"""The keys of a key space at one point in time, of which an image is made while commands go on."""
 
 from __future__ import annotations
 
@@ -128,7 +128,7 @@ class FrozenKeys:
             _put_back(deadlines, key, kept_deadlines.get(key))
         return values, deadlines
 
-    def close(self, let_go: Callable[[list[Any]], None] = free) -> None:
+    def close(self, lazy_free: Callable[[list[Any]], None] = free) -> None:
         """Let the key space change without keeping anything. Closing twice is harmless."""
         for purpose, view in enumerate(self._keyspace.views):
             if view is self:
@@ -140,13 +140,13 @@ class FrozenKeys:
                 # A copy: the owner's thread may be keeping another key at this moment.
                 large = dropped(list(originals.values()))
                 del originals
-                let_go(large)
+                lazy_free(large)
         cleared, self._cleared = self._cleared, None
         if cleared is not None:
             # Copies: another thread may still be reading a bucket.
             parts = [RemovedBuckets([*cleared[0]]), RemovedBuckets([*cleared[1]])]
             del cleared
-            let_go(parts)
+            lazy_free(parts)
 
 
 def _put_back(bucket: dict[bytes, Item], key: bytes, item: Item | None) -> None:

@@ -18,8 +18,8 @@ from xxhash import xxh3_64
 
 from rafter_core.long_bytes import (
     LONG_BYTES_MIN,
-    Piece,
-    PieceReader,
+    Chunk,
+    ChunkReader,
     array_header,
     bytes_header,
     views_of,
@@ -38,19 +38,19 @@ _PREFIX: Final = struct.Struct("<QQ")
 _LARGE_FRAME_BYTES: Final = 2 * CHUNK_BYTES
 _encode: Final = msgspec.msgpack.Encoder().encode
 
-Body = Sequence[Piece]
+Body = Sequence[Chunk]
 """The body of a frame in pieces, none of them much longer than a chunk."""
 
 
 def body_of(frame: list[Any]) -> Body:
     """Pack a frame of any size. A `PagedArray` in it becomes the list that it stands for."""
-    pieces: list[Piece] = []
+    pieces: list[Chunk] = []
     short = bytearray()
     _pack(frame, pieces, short)
     return [*pieces, bytes(short)]
 
 
-def _pack(item: object, pieces: list[Piece], short: bytearray) -> None:
+def _pack(item: object, pieces: list[Chunk], short: bytearray) -> None:
     """Add an item to `short`, which follows `pieces`."""
     if isinstance(item, (list, PagedArray)):
         parts = [[*item.mark], *item.pages()] if isinstance(item, PagedArray) else [item]
@@ -110,7 +110,7 @@ def checksum(body: Body, number: int) -> int:
 
 def bodies_in(chunks: Iterable[bytes]) -> Iterator[Body]:
     """Cut a stream into the bodies of its frames, each checked. Raises SnapshotError."""
-    reader = PieceReader(chunks)
+    reader = ChunkReader(chunks)
     number = 0
     while prefix := b"".join(reader.take(_PREFIX.size)):
         if len(prefix) < _PREFIX.size:

@@ -1,4 +1,4 @@
-"""Going through the keys of a key space: all, a page of a scan, one by chance."""
+"""Going through the keys of a key space: all, a page of a scan, one at random."""
 
 from __future__ import annotations
 
@@ -48,14 +48,14 @@ def keys_of(
 
 
 def pick_key(keyspace: KeySpace, now_ms: int) -> bytes | None:
-    """Return a key by chance that is there at `now_ms`, for reading.
+    """Return a key at random that is there at `now_ms`, for reading.
 
     None without keys, or if a hundred that were chosen were all past their deadline.
     """
     hidden = keyspace.hidden_count
-    count, chance = keyspace.key_count - hidden, keyspace.chance_of_read()
+    count, rng = keyspace.key_count - hidden, keyspace.rng_for_read()
     for _ in range(_PICKS_MAX if count else 0):
-        place = chance.below(count)
+        place = rng.below(count)
         for number, bucket in enumerate(keyspace.buckets):
             size = len(bucket) - (keyspace.moving_counts[number] if hidden else 0)
             if place < size:

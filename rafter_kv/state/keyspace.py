@@ -18,7 +18,6 @@ from xxhash import xxh3_64_digest
 
 from rafter_kv.costs import BYTES_PER_STEP, COPIES
 from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
-from rafter_kv.state.chance import Chance
 from rafter_kv.state.change_journal import ChangeJournal
 from rafter_kv.state.deadlines import NO_KEYS, Deadlines, earlier
 from rafter_kv.state.event_sink import EventSink
@@ -27,6 +26,7 @@ from rafter_kv.state.key_changes import CHANGED, EXPIRED, FLUSHED, REMOVED, KeyC
 from rafter_kv.state.key_usage import KeyUsage
 from rafter_kv.state.removed import RemovedBuckets, RemovedKeys
 from rafter_kv.state.scripts import ScriptStore
+from rafter_kv.state.seeded_random import SeededRandom
 from rafter_kv.state.slot_state import MovingSlots, SlotState
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.long_string import LONG_BYTES, LongString
@@ -45,12 +45,12 @@ VALUE_BYTES_MAX: Final = 16 << 20
 KEY_BYTES: Final = 140
 DEADLINE_BYTES: Final = 170
 """What a key takes besides its bytes and those of its value, and a deadline: headers of objects,
-room in tables. Measured; the memory of a process grows by what they add up to, within 5 %."""
+space in tables. Measured; the memory of a process grows by what they add up to, within 5 %."""
 
 LIVE_BYTES_MAX: Final = 16 << 20
 """What the small collections of a key space may take that are not packed, by default."""
 _SHARE: Final = 8
-"""They may take one in so many bytes of all data. Those used only once get 1/32 of the room."""
+"""They may take one in so many bytes of all data. Those used only once get 1/32 of the space."""
 _RESTED_AT_ONCE: Final = 16
 LARGE_BYTES: Final = 1 << 20
 """What the collections that one entry removes may take and still be freed in one step."""
@@ -145,7 +145,7 @@ class KeySpace(KeyBuckets):
         "_last_key",
         "_last_number",
         "_live",
-        "_reads_by_chance",
+        "_random_reads",
         "awaited",
         "changes",
         "copy_cost",
@@ -156,7 +156,7 @@ class KeySpace(KeyBuckets):
         "field_deadlines",
         "hits",
         "journal",
-        "let_go",
+        "lazy_free",
         "live_bytes_max",
         "misses",
         "moving",
@@ -183,7 +183,7 @@ class KeySpace(KeyBuckets):
         """None unless there is an eviction policy. Not replicated."""
         self.hits = self.misses = self.expired = 0
         # Takes the parts of what was removed at once: to free a million keys takes long.
-        self.let_go: Callable[[list[Sized]], None] = _free
+        self.lazy_free: Callable[[list[Sized]], None] = _free
         self.databases: Siblings
         """The databases of the group, of which this key space is one."""
         self.awaited: set[bytes] = set()
@@ -201,7 +201,7 @@ class KeySpace(KeyBuckets):
         self.entry = 0
         """The index of the log entry that is being applied."""
         self._draws = self._dropped_bytes = 0
-        self._reads_by_chance = 0
+        self._random_reads = 0
         self.on_miss: Callable[[KeySpace, bytes], bool] | None = None
         """In an overlay: may fetch a key that is not here, and tells whether it has."""
         self.seed: int | None = None
@@ -260,18 +260,18 @@ class KeySpace(KeyBuckets):
     def _next_seed(self) -> int:
         return self.entry << 24 ^ self._draws + 1 if self.seed is None else self.seed
 
-    def chance_of_write(self) -> Chance:
-        """Return chance for one write: the same at all replicas."""
-        chance = Chance(self._next_seed())
+    def rng_for_write(self) -> SeededRandom:
+        """Return the generator for one write: the same at all replicas."""
+        rng = SeededRandom(self._next_seed())
         self._draws += self.seed is None
-        return chance
+        return rng
 
-    def chance_of_read(self) -> Chance:
-        """Return chance for one read, which only one replica evaluates, unless `repeats_reads`."""
+    def rng_for_read(self) -> SeededRandom:
+        """Return the generator for a read. Only one replica runs it, unless `repeats_reads`."""
         if self.repeats_reads:
-            return self.chance_of_write()
-        self._reads_by_chance += 1
-        return Chance(-(self.entry << 24 ^ self._reads_by_chance))
+            return self.rng_for_write()
+        self._random_reads += 1
+        return SeededRandom(-(self.entry << 24 ^ self._random_reads))
 
     def begin_entry(self, index: int) -> None:
         """Take note of the log entry whose commands come next."""
@@ -690,7 +690,7 @@ class KeySpace(KeyBuckets):
         return count_max
 
     def clear(self) -> None:
-        """Remove all keys, in a time that does not depend on their number: see `let_go`."""
+        """Remove all keys, in a time that does not depend on their number: see `lazy_free`."""
         for frozen in self.views:
             if frozen is not None:
                 frozen.keep_all()
@@ -712,7 +712,7 @@ class KeySpace(KeyBuckets):
         self.set_moving(self.moving)
         self.watched.update(absent)
         self.touched = dict.fromkeys(sorted(self.awaited))
-        self.let_go(parts)
+        self.lazy_free(parts)
 
     def _store(self, number: int, key: bytes, value: Value) -> None:
         bucket = self.buckets[number]
@@ -756,7 +756,7 @@ class KeySpace(KeyBuckets):
         if value.counted_bytes > _SMALL_BYTES and not isinstance(value, PackedCollection):
             self._dropped_bytes += value.counted_bytes
             if self._dropped_bytes > LARGE_BYTES:
-                self.let_go(value.pieces())
+                self.lazy_free(value.allocations())
 
     def _keep(self, number: int, key: bytes) -> None:
         """Let a key be kept as it is before it changes, if there are frozen keys."""

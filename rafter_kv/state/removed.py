@@ -1,4 +1,4 @@
-"""Freeing what is in no key any more, piece by piece.
+"""Freeing what is in no key any more, part by part.
 
 To free a million objects takes a tenth of a second, in which no thread of the process goes on.
 """
@@ -26,7 +26,7 @@ class RemovedBuckets:
     def __len__(self) -> int:
         return len(self._buckets)
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """Return the rest, and the last bucket with its collections."""
         buckets = self._buckets
         while buckets and not buckets[-1]:
@@ -51,7 +51,7 @@ class RemovedKeys:
     def __len__(self) -> int:
         return len(self._keys)
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """Give up some keys; return the rest, and those keys."""
         keys = [self._keys.popitem()[0] for _ in range(min(len(self._keys), STEPS_PER_SLICE))]
         return [self, keys] if keys else []
@@ -60,7 +60,7 @@ class RemovedKeys:
 def free(parts: list[Any]) -> None:
     """Free parts one by one, so that other threads go on in between. Empties the list.
 
-    For other threads than the loop's, which has `Slices.let_go`.
+    For other threads than the loop's, which has `Slices.lazy_free`.
     """
     for _ in freeing(parts):
         give_way()

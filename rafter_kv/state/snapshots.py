@@ -1,9 +1,9 @@
-"""The image of a key-value group: a stream of checksummed frames, readable in any pieces.
+"""The image of a key-value group: a stream of checksummed frames, readable in any chunks.
 
 The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
 
-- HEADER `[0, "rafter-kv", format version, stamp_ms]`, first;
-- SESSION `[1, identity, last_sequence, acknowledged_below, last_stamp_ms, [results, …]]`, in
+- HEADER `[0, "rafter-kv", format version, timestamp_ms]`, first;
+- SESSION `[1, identity, last_sequence, acknowledged_below, last_timestamp_ms, [results, …]]`, in
   the order of eviction, with the results of one batch after the other;
 - KEYS `[2, [key, value, deadline_ms or nil, key, value, …]]`, keys with strings;
 - COLLECTION `[4, kind, key, deadline_ms or nil, part, is_last]` and MORE `[5, part, is_last]`, a
@@ -13,7 +13,7 @@ The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
 - TRANSACTION `[8, record]`, one of `Transactions.records`;
 - SCRIPTS `[9, [source, …]]` in the order in which they are forgotten, and LIBRARIES
   `[10, [name, source, …]]`, of functions;
-- PIECE `[11, piece]`, of a batch that is still to come (`rafter_core.sessions.batch`), in order;
+- PIECE `[11, chunk]`, of a batch that is still to come (`rafter_core.sessions.batch`), in order;
 - SLOTS `[12, record]`, one of `SlotState.records`, before all keys;
 - END `[3, sessions, keys, deadlines]`, the counts, last.
 
@@ -91,17 +91,17 @@ class PreparedSnapshot:
         "_session_count",
         "_slots",
         "databases",
-        "stamp_ms",
+        "timestamp_ms",
     )
 
     def __init__(
         self,
         databases: Databases,
         sessions: Sessions,
-        stamp_ms: int,
+        timestamp_ms: int,
         transactions: Transactions | None = None,
         names_forgotten: bool = False,
-        pieces: Sequence[bytes] = (),
+        chunks: Sequence[bytes] = (),
         is_backup: bool = False,
     ) -> None:
         """With `names_forgotten` the image may need format 2 for the forgotten sessions alone.
@@ -114,11 +114,11 @@ class PreparedSnapshot:
             self._hidden = moving
         self._slots = [] if is_backup else databases.migration.records()
         self.databases = [(number, keys.freeze()) for number, keys in databases.numbered()]
-        self.stamp_ms = stamp_ms
+        self.timestamp_ms = timestamp_ms
         self._forgotten = sessions.forgotten if names_forgotten else []
         self._scripts = script_frames(databases.scripts)
         self._session_count = len(sessions)
-        self._owed = owed_frames(sessions, transactions or Transactions(), pieces)
+        self._owed = owed_frames(sessions, transactions or Transactions(), chunks)
 
     def bodies(self) -> Iterator[Body]:
         """Yield the bodies of all frames."""
@@ -128,7 +128,7 @@ class PreparedSnapshot:
             for number, keys in self.databases
         )
         version = FORMAT_VERSION if self._slots else 1 if is_plain else 2
-        yield [msgpack.packb([FrameKind.HEADER, FORMAT_NAME, version, self.stamp_ms])]
+        yield [msgpack.packb([FrameKind.HEADER, FORMAT_NAME, version, self.timestamp_ms])]
         yield from map(body_of, self._owed)
         for record in self._slots:
             yield [msgpack.packb([FrameKind.SLOTS, record])]
@@ -159,7 +159,7 @@ class PreparedSnapshot:
         yield [msgpack.packb([FrameKind.END, *counts])]
 
     def close(self) -> None:
-        """Let go of the state. Closing twice is harmless."""
+        """Release the state. Closing twice is harmless."""
         for _, keys in self.databases:
             keys.close()
         owed, self._owed = self._owed, []
@@ -168,16 +168,21 @@ class PreparedSnapshot:
 
 
 def owed_frames(
-    sessions: Sessions, transactions: Transactions, pieces: Sequence[bytes]
+    sessions: Sessions, transactions: Transactions, chunks: Sequence[bytes]
 ) -> list[list[Any]]:
-    """Return the frames of what is under way, whose values later entries do not change."""
+    """Return the frames of what is in flight, whose values later entries do not change."""
     frames: list[list[Any]] = []
     for identity, session in sessions.items():
-        words = identity, session.last_sequence, session.acknowledged_below, session.last_stamp_ms
+        words = (
+            identity,
+            session.last_sequence,
+            session.acknowledged_below,
+            session.last_timestamp_ms,
+        )
         results = [session.results[sequence] for sequence in sorted(session.results)]
         frames.append([FrameKind.SESSION, *words, results])
     frames += [[FrameKind.TRANSACTION, record] for record in transactions.records()]
-    return frames + [[FrameKind.PIECE, piece] for piece in pieces]
+    return frames + [[FrameKind.PIECE, chunk] for chunk in chunks]
 
 
 def script_frames(scripts: ScriptStore) -> list[tuple[int, list[bytes]]]:
@@ -214,7 +219,7 @@ def write_image(prepared: PreparedSnapshot) -> Iterator[bytes]:
 def read_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
     """Yield the frames of an image as `[kind, …]`, without building a state.
 
-    Raises SnapshotError if the image is not whole and sound, perhaps after some frames.
+    Raises SnapshotError if the image is not whole and valid, perhaps after some frames.
     """
     kind = None
     for number, body in enumerate(bodies_in(chunks)):
@@ -236,15 +241,15 @@ class ImageReader:
         self._keyspace = self.databases.first
         self.sessions = Sessions()
         self.transactions = Transactions()
-        self.pieces: list[bytes] = []
-        self.stamp_ms = 0
+        self.chunks: list[bytes] = []
+        self.timestamp_ms = 0
         self._frames = 0
         # The key, value and deadline whose parts are coming.
         self._collection: tuple[bytes, Collection, int | None] | None = None
         self._is_complete = False
 
     def read(self, chunks: Iterable[bytes]) -> None:
-        """Read a whole image. Raises SnapshotError if it is not whole and sound."""
+        """Read a whole image. Raises SnapshotError if it is not whole and valid."""
         for body in bodies_in(chunks):
             if self._is_complete:
                 raise SnapshotError("the snapshot data has trailing bytes")
@@ -284,28 +289,28 @@ class ImageReader:
             raise SnapshotError(
                 f"the snapshot data has format {version}, this build reads up to {FORMAT_VERSION}"
             )
-        (self.stamp_ms,) = fields
+        (self.timestamp_ms,) = fields
 
     def _take_session(
         self,
         identity: int,
         last_sequence: int,
         acknowledged_below: int,
-        last_stamp_ms: int,
+        last_timestamp_ms: int,
         results: list[Any],
     ) -> None:
         if acknowledged_below + len(results) != last_sequence + 1:
             raise SnapshotError(f"session {identity} lacks results")
-        session = Session(acknowledged_below - 1, acknowledged_below, last_stamp_ms)
+        session = Session(acknowledged_below - 1, acknowledged_below, last_timestamp_ms)
         for sequence, of_batch in enumerate(results, acknowledged_below):
             kept = [finish(in_parts(result), give_way) for result in of_batch]
             finish(session.record_incrementally(sequence, kept), give_way)
         self.sessions.restore(identity, session)
 
-    def _take_piece(self, piece: object) -> None:
-        if type(piece) is not bytes:
-            raise SnapshotError("a piece of a batch is bytes")
-        self.pieces.append(piece)
+    def _take_chunk(self, chunk: object) -> None:
+        if type(chunk) is not bytes:
+            raise SnapshotError("a chunk of a batch is bytes")
+        self.chunks.append(chunk)
 
     def _take_keys(self, items: list[Any]) -> None:
         for key, value, deadline_ms in zip(
@@ -375,7 +380,7 @@ _TAKERS: Final[dict[int, Callable[..., None]]] = {
     FrameKind.TRANSACTION: ImageReader._take_transaction,
     FrameKind.SCRIPTS: ImageReader._take_scripts,
     FrameKind.LIBRARIES: ImageReader._take_libraries,
-    FrameKind.PIECE: ImageReader._take_piece,
+    FrameKind.PIECE: ImageReader._take_chunk,
     FrameKind.SLOTS: ImageReader._take_slots,
 }
 
@@ -424,11 +429,11 @@ def _collection_bodies(key: bytes, value: Collection, deadline_ms: int | None) -
         give_way()
 
 
-def _large_body(key: bytes, pieces: Body, deadline_ms: int | None) -> Body:
-    """Pack `[KEYS, [key, value, deadline]]` without a copy of the value, which is in pieces."""
+def _large_body(key: bytes, chunks: Body, deadline_ms: int | None) -> Body:
+    """Pack `[KEYS, [key, value, deadline]]` without a copy of the value, which is in chunks."""
     return [
         _ARRAY_OF_2 + msgpack.packb(FrameKind.KEYS) + _ARRAY_OF_3 + msgpack.packb(key),
-        bytes_header(sum(map(len, pieces))),
-        *pieces,
+        bytes_header(sum(map(len, chunks))),
+        *chunks,
         msgpack.packb(deadline_ms),
     ]

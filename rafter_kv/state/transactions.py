@@ -36,42 +36,42 @@ def with_hold_seconds(odd_number: int, seconds: int) -> int:
 
 
 class Hold:
-    """The part of a transaction in a group that is not its home: its keys are held until it ends.
+    """A prepared transaction at a participant. Its keys are locked until it ends.
 
-    `commands` are to be executed when home has decided for it. `watched` has keys that are held
+    `commands` are executed if the transaction commits. `watched` has keys that are held
     because the client watches them, each between its database and a token; `taken` those whose
     values the transaction goes by, None for all.
     """
 
-    __slots__ = ("commands", "home", "stamp_ms", "taken", "watched")
+    __slots__ = ("commands", "coordinator", "taken", "timestamp_ms", "watched")
 
     def __init__(
         self,
-        home: int,
-        stamp_ms: int,
+        coordinator: int,
+        timestamp_ms: int,
         commands: Sequence[Arguments],
         watched: Arguments,
         taken: Arguments | None,
     ) -> None:
-        self.home = home
-        self.stamp_ms = stamp_ms
+        self.coordinator = coordinator
+        self.timestamp_ms = timestamp_ms
         self.commands = commands
         self.watched = watched
         self.taken = taken
 
 
 class Outcome:
-    """A transaction that its home has executed, and the other groups, which may have to finish.
+    """A committed transaction, and the participants that may still have to finish it.
 
     `commands` are by group those that it gets for that, if there are any.
     """
 
-    __slots__ = ("commands", "groups", "stamp_ms")
+    __slots__ = ("commands", "groups", "timestamp_ms")
 
     def __init__(
-        self, stamp_ms: int, groups: Sequence[int], commands: Mapping[int, Sequence[Arguments]]
+        self, timestamp_ms: int, groups: Sequence[int], commands: Mapping[int, Sequence[Arguments]]
     ) -> None:
-        self.stamp_ms = stamp_ms
+        self.timestamp_ms = timestamp_ms
         self.groups = [*groups]
         self.commands = commands
 
@@ -85,7 +85,7 @@ class Transactions:
         self.holds: dict[int, Hold] = {}
         self.outcomes: dict[int, Outcome] = {}
         self.aborted: dict[int, int] = {}
-        """By transaction, when this group, which is its home, decided against it."""
+        """By transaction, when this group aborted it as its coordinator."""
         self.timestamp_ms = 0
         """While a batch is applied: the time for its commands, or 0 for that of the entry."""
 
@@ -93,7 +93,7 @@ class Transactions:
         return bool(self.holds or self.outcomes or self.aborted)
 
     def abort(self, number: int, now_ms: int) -> bool:
-        """Decide that a transaction is never executed; False if there is no room to remember it."""
+        """Abort a transaction; return False if there is no space to record that."""
         aborted = self.aborted
         if number in aborted:
             return True
@@ -117,28 +117,28 @@ class Transactions:
         for number, hold in self.holds.items():
             commands = [[*command] for command in hold.commands]
             keys = [*hold.watched], None if hold.taken is None else [*hold.taken]
-            yield [_HOLD, number, hold.home, hold.stamp_ms, commands, *keys]
+            yield [_HOLD, number, hold.coordinator, hold.timestamp_ms, commands, *keys]
         for number, outcome in self.outcomes.items():
             of_others = [
                 [group, [[*command] for command in commands]]
                 for group, commands in outcome.commands.items()
             ]
-            yield [_OUTCOME, number, outcome.stamp_ms, outcome.groups, of_others]
-        for number, stamp_ms in self.aborted.items():
-            yield [_ABORTED, number, stamp_ms]
+            yield [_OUTCOME, number, outcome.timestamp_ms, outcome.groups, of_others]
+        for number, timestamp_ms in self.aborted.items():
+            yield [_ABORTED, number, timestamp_ms]
 
     def restore(self, record: list[Any]) -> None:
         """Take one of the `records`. Raises ValueError or TypeError for anything else."""
         kind, number, *fields = record
         if kind == _HOLD:
-            home, stamp_ms, commands, watched, taken = fields
+            coordinator, timestamp_ms, commands, watched, taken = fields
             kept = [*map(tuple, commands)]
             keys = None if taken is None else tuple(taken)
-            self.holds[number] = Hold(home, stamp_ms, kept, tuple(watched), keys)
+            self.holds[number] = Hold(coordinator, timestamp_ms, kept, tuple(watched), keys)
         elif kind == _OUTCOME:
-            stamp_ms, groups, of_others = fields
+            timestamp_ms, groups, of_others = fields
             by_group = {group: [*map(tuple, commands)] for group, commands in of_others}
-            self.outcomes[number] = Outcome(stamp_ms, groups, by_group)
+            self.outcomes[number] = Outcome(timestamp_ms, groups, by_group)
         elif kind == _ABORTED:
             (self.aborted[number],) = fields
         else:

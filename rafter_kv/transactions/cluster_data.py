@@ -14,8 +14,8 @@ from rafter_kv.script_requests import RUN
 from rafter_kv.scripting.functions import Functions
 from rafter_kv.scripting.runtime import Program, known_script, load_script
 from rafter_kv.server_commands.scripts import COMBINES
-from rafter_kv.state.chance import Chance
 from rafter_kv.state.scripts import ScriptStore
+from rafter_kv.state.seeded_random import SeededRandom
 from rafter_kv.transactions.cross_group import Dispatcher, Take
 from rafter_kv.transactions.participants import Participants
 
@@ -36,7 +36,7 @@ class ClusterData(ScriptData):
     ) -> None:
         self._participants = participants
         self._tick = participants.fiber.tick
-        self._random = Chance(seed)
+        self._random = SeededRandom(seed)
         self.dispatcher = Dispatcher(participants, self._random)
         self._found: Mapping[bytes, bytes | None] | None = found
         self._cached: dict[bytes, Program] = {}
@@ -72,9 +72,9 @@ class ClusterData(ScriptData):
         self.dispatcher.queue(group, database, run, take)
 
     def _ask_coordinator(self, command: list[bytes]) -> Result:
-        result: Result = self.dispatcher.ask(0, [(self._participants.home, [RUN, b"", *command])])[
-            0
-        ]
+        result: Result = self.dispatcher.ask(
+            0, [(self._participants.coordinator, [RUN, b"", *command])]
+        )[0]
         return result
 
     def call(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
@@ -84,7 +84,7 @@ class ClusterData(ScriptData):
     def publish(self, command: list[bytes]) -> None:
         """See `ScriptData`."""
         if self.messages is None:
-            self.dispatcher.queue(self._participants.home, 0, command, _ignore)
+            self.dispatcher.queue(self._participants.coordinator, 0, command, _ignore)
             return
         self._message_bytes += size_of(command)
         if self._message_bytes > WRITTEN_BYTES_MAX:
@@ -117,7 +117,7 @@ class ClusterData(ScriptData):
         if program.name not in self._cached:
             self._cached[program.name] = program
             load = [RUN, b"", b"SCRIPT|LOAD", b"LOAD", program.source]
-            self.dispatcher.queue(self._participants.home, 0, load, _ignore)
+            self.dispatcher.queue(self._participants.coordinator, 0, load, _ignore)
 
     def find_function(self, name: bytes) -> Program | None:
         """See `ScriptData`."""
@@ -131,7 +131,7 @@ class ClusterData(ScriptData):
 
     def is_full(self, keys: Sequence[bytes]) -> bool:
         """See `ScriptData`."""
-        groups = {self.dispatcher.group_of(key) for key in keys} or {self._participants.home}
+        groups = {self.dispatcher.group_of(key) for key in keys} or {self._participants.coordinator}
         return any(self._participants.is_full(group) for group in sorted(groups))
 
     def wall_ms(self) -> int:

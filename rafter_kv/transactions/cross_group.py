@@ -26,9 +26,9 @@ from rafter_kv.machine.steps import ONLY_KEY
 from rafter_kv.results import BY_KEY, NO_ARRAY, TYPE_NONE, WRONG_TYPE, Result, is_error, wrong_arity
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.slots import slot_of
-from rafter_kv.state.chance import Chance
 from rafter_kv.state.databases import with_database
 from rafter_kv.state.event_sink import EventSink
+from rafter_kv.state.seeded_random import SeededRandom
 from rafter_kv.transactions.copied_values import TOO_LARGE, CopiedValues, copying_reads
 from rafter_kv.transactions.moves import Move, move_of
 from rafter_kv.transactions.participants import Commands, Participants
@@ -45,7 +45,7 @@ Take = Callable[[Result], None]
 class Dispatcher:
     """Sends commands to the participants. Those that need no earlier result travel together."""
 
-    def __init__(self, participants: Participants, random: Chance) -> None:
+    def __init__(self, participants: Participants, random: SeededRandom) -> None:
         self._participants = participants
         self._fiber = participants.fiber
         self._random = random
@@ -85,7 +85,9 @@ class Dispatcher:
         else:
             groups = groups_of(self._group_by_slot, spec, command)
             if groups is not None and len(groups) <= 1:
-                self.queue(min(groups, default=self._participants.home), database, command, take)
+                self.queue(
+                    min(groups, default=self._participants.coordinator), database, command, take
+                )
             else:
                 take(self._across(database, spec, command))
 
@@ -225,7 +227,7 @@ class Dispatcher:
             events: dict[tuple[int, bytes], list[bytes]] = {}
             overlay.notes_changes = True
             overlay.events = EventSink(partial(_take_event, events), overlay.now_ms)
-            overlay.let_go = self._participants.front_end.slices.let_go
+            overlay.lazy_free = self._participants.front_end.slices.lazy_free
             try:
                 result = overlay.whole(overlay.execute_on_clones(database, spec, command))
                 if not copied.missing:

@@ -94,11 +94,11 @@ class InteractiveTransaction:
                 raise Failure(TOO_LATE)
             if front_end.table is not self._table:
                 self._table, self._locks = front_end.table, LockSet()
-            home = self._declare_keys()
+            coordinator = self._declare_keys()
             if front_end.table is not self._table:
                 continue
             kind = Participants if front_end.feature_level >= EFFECTS_LEVEL else Level1Participants
-            participants = kind(front_end, self.fiber, self._locks, home, self._seconds)
+            participants = kind(front_end, self.fiber, self._locks, coordinator, self._seconds)
             try:
                 return self._attempt(participants, seed)
             except ScriptStopped:

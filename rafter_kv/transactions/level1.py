@@ -67,9 +67,9 @@ class Level1Participants(Participants):
     """See `Participants`."""
 
     def __init__(
-        self, front_end: FrontEnd, fiber: Fiber, locks: LockSet, home: int, seconds: int
+        self, front_end: FrontEnd, fiber: Fiber, locks: LockSet, coordinator: int, seconds: int
     ) -> None:
-        super().__init__(front_end, fiber, locks, home, seconds)
+        super().__init__(front_end, fiber, locks, coordinator, seconds)
         self._overlays: dict[int, tuple[Overlay, _RemoteGroup]] = {}
         # By group: commands for the log before the changed keys, and after them.
         self._before: dict[int, Commands] = {}
@@ -89,7 +89,13 @@ class Level1Participants(Participants):
         reads = [*reads, *([[b"DBSIZE"]] if keys is None else [[b"EXISTS", *keys]] if keys else [])]
         if group not in self._prepared:
             self._prepared.append(group)
-        step = [HOLD, self._name, b"%d" % self.home, b"%d" % (not may_wait), b"%d" % len(reads)]
+        step = [
+            HOLD,
+            self._name,
+            b"%d" % self.coordinator,
+            b"%d" % (not may_wait),
+            b"%d" % len(reads),
+        ]
         return self._step(group, [header, step, *reads])
 
     def _ask(self, group: int, reads: Commands, watched: Arguments = ()) -> list[Result]:
@@ -137,7 +143,7 @@ class Level1Participants(Participants):
         if group not in self._overlays:
             remote = _RemoteGroup(self._lanes, self.fiber, partial(self._ask, group))
             overlay = Overlay(remote, self.now_ms, self._number + group, self.fiber)
-            overlay.notes_changes, overlay.let_go = True, self.front_end.slices.let_go
+            overlay.notes_changes, overlay.lazy_free = True, self.front_end.slices.lazy_free
             self._overlays[group] = overlay, remote
         overlay, spec = self._overlays[group][0], DATA_COMMANDS[command[0]]
         if spec.is_keyless and spec.is_write:
@@ -153,12 +159,12 @@ class Level1Participants(Participants):
             changes.setdefault(group, []).extend(restores)
         for group, writes in self._after.items():
             changes.setdefault(group, []).extend(writes)
-        commands = changes.pop(self.home, [])
+        commands = changes.pop(self.coordinator, [])
         for group, of_group in changes.items():
             commands += [[OTHER, b"%d" % group], *of_group]
         if sum(map(size_of, commands)) > self._lanes.bytes_max:
             raise Failure(TOO_LARGE)
-        self._decide(self.home, commands, changes)
+        self._decide(self.coordinator, commands, changes)
         for name, channel, message in self._messages:
             kind = CHANNEL_KINDS[name]
             self.front_end.messages.tell(channel, message, kind)

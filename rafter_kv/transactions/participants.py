@@ -126,17 +126,17 @@ class _Participant:
 class Participants:
     """The groups of one attempt. Its methods wait in `fiber`, and raise Restart or Failure.
 
-    `home` is the coordinator group if it has writes. Messages and scripts for the cache go there:
+    `coordinator` decides if it has writes. Messages and scripts for the cache go there:
     its effects are applied before the client gets its reply. Prepared groups wait `seconds` for the
     decision before they ask for it.
     """
 
     def __init__(
-        self, front_end: FrontEnd, fiber: Fiber, locks: LockSet, home: int, seconds: int
+        self, front_end: FrontEnd, fiber: Fiber, locks: LockSet, coordinator: int, seconds: int
     ) -> None:
         self.front_end = front_end
         self.fiber = fiber
-        self.home = home
+        self.coordinator = coordinator
         self._lanes = front_end.lanes
         self._lane = self._lanes.take()
         if not self._lane:
@@ -260,36 +260,38 @@ class Participants:
         A group that was only read just confirms that, and writes no log entry.
         """
         writers = [group for group, each in self._open.items() if each.has_writes]
-        home = self.home if self.home in writers else max(writers, default=0)
+        coordinator = self.coordinator if self.coordinator in writers else max(writers, default=0)
         answers: list[Answer] = []
-        for group in [group for group in self._open if group != home]:
+        for group in [group for group in self._open if group != coordinator]:
             token = b"%d" % self._open.pop(group).token
             if group in writers:
                 self._prepared.append(group)
-                hold = [HOLD, self._name, b"%d" % home, b"1", b"0"]
+                hold = [HOLD, self._name, b"%d" % coordinator, b"1", b"0"]
                 answers.append(self._step(group, [[TOGETHER], hold, [PREPARED, token]]))
             else:
                 answers.append(self._call(group, [[CLOSE, self._name, token]]))
         self._wait(answers)
         self._check(answers)
-        if home:
-            self._prepared.append(home)
-            self._decide(home, [[PREPARED, b"%d" % self._open.pop(home).token]], {})
+        if coordinator:
+            self._prepared.append(coordinator)
+            self._decide(coordinator, [[PREPARED, b"%d" % self._open.pop(coordinator).token]], {})
 
-    def _decide(self, home: int, commands: Commands, at_finish: Mapping[int, Commands]) -> None:
+    def _decide(
+        self, coordinator: int, commands: Commands, at_finish: Mapping[int, Commands]
+    ) -> None:
         """Have the coordinator group commit, and then the others, without waiting for these."""
-        others = [group for group in self._prepared if group != home]
+        others = [group for group in self._prepared if group != coordinator]
         decide = [DECIDE, self._name, *[b"%d" % group for group in others]]
-        answer = self._step(home, [[TOGETHER], decide, *commands])
+        answer = self._step(coordinator, [[TOGETHER], decide, *commands])
         answer.is_needed = self.needs_outcome
         self._wait([answer])
         if is_unknown(answer.replies[0]):
             self._prepared = []  # their leaders will ask the coordinator group
             raise Failure(answer.replies[0])
         self._check([answer])
-        self.home, self._prepared, self._unfinished = home, [], len(others)
+        self.coordinator, self._prepared, self._unfinished = coordinator, [], len(others)
         if not others:
-            self._lanes.forget(home, self._number)
+            self._lanes.forget(coordinator, self._number)
         for group in others:
             finish = [[TOGETHER], [FINISH, self._name, b"2"], *at_finish.get(group, ())]
             self._unanswered += 1
@@ -299,7 +301,7 @@ class Participants:
         if results[0] == OK:
             self._unfinished -= 1
             if not self._unfinished:
-                self._lanes.forget(self.home, self._number)
+                self._lanes.forget(self.coordinator, self._number)
         self._answered(results)
 
     def close(self) -> None:

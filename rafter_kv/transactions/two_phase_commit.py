@@ -153,12 +153,12 @@ class _Across:
     """
 
     __slots__ = (
+        "_coordinator",
         "_end",
         "_expiry_ms",
         "_failure",
         "_freeing",
         "_holding",
-        "_home",
         "_is_shared",
         "_is_timed",
         "_lane",
@@ -190,7 +190,7 @@ class _Across:
         self._parts = parts
         self._source = source
         self._end: End | None = end
-        self._home = max(parts)
+        self._coordinator = max(parts)
         self._others = sorted(parts)[:-1]
         self._number = 0
         self._holding: list[int] = []
@@ -227,7 +227,7 @@ class _Across:
         self._holding.append(group)
         self._waiting += 1
         may_not_wait = b"0" if may_wait else b"1"
-        words = [HOLD, b"%d" % self._number, b"%d" % self._home, may_not_wait, b"0"]
+        words = [HOLD, b"%d" % self._number, b"%d" % self._coordinator, may_not_wait, b"0"]
         self._submit(group, words, self._parts[group].commands, self._held)
 
     def _held(self, group: int, results: list[Result]) -> None:
@@ -253,7 +253,7 @@ class _Across:
         elif len(self._holding) < len(self._others):
             self._prepare_rest()
         else:
-            self._decide(self._parts[self._home].commands)
+            self._decide(self._parts[self._coordinator].commands)
 
     def _wait_for(self, group: int) -> None:
         """Wait until a group can lock its keys, while none behind it in order does."""
@@ -269,9 +269,9 @@ class _Across:
 
     def _decide(self, commands: list[list[bytes]]) -> None:
         words = [DECIDE, *[b"%d" % number for number in (self._number, *self._others)]]
-        self._submit(self._home, words, commands, self._decided, self._expiry_ms)
+        self._submit(self._coordinator, words, commands, self._decided, self._expiry_ms)
 
-    def _decided(self, home: int, results: list[Result]) -> None:
+    def _decided(self, coordinator: int, results: list[Result]) -> None:
         outcome = results[0]
         if is_unknown(outcome):
             # The leaders of the other groups will ask the coordinator group what has become of it.
@@ -279,7 +279,7 @@ class _Across:
         elif outcome != OK:
             self._give_up(outcome)
         else:
-            part = self._parts[home]
+            part = self._parts[coordinator]
             part.deliver(results[len(results) - len(part.commands) :])
             is_foreseen = all(self._parts[group].is_foreseen for group in self._others)
             for group in self._others:
@@ -304,7 +304,7 @@ class _Across:
             part.deliver(results[len(results) - count :] if is_told else [REPLY_LOST] * count)
         if not self._waiting:
             if self._failure is None:
-                self._lanes.forget(self._home, self._number)
+                self._lanes.forget(self._coordinator, self._number)
             if self._end is None:
                 self._give_back_lane()
             else:

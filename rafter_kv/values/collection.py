@@ -94,8 +94,8 @@ class Collection:
         """
         raise NotImplementedError
 
-    def pieces(self) -> list[Sized]:
-        """Return what it is made of, so that a large one can be freed piece by piece.
+    def allocations(self) -> list[Sized]:
+        """Return what it is made of, so that a large one can be freed part by part.
 
         If it `is_dropped`, other threads may call this.
         """

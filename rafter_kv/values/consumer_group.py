@@ -122,9 +122,9 @@ class ConsumerGroup:
         """
         consumer: Consumer = self.consumers.pop(name)
         self._name_bytes -= len(name)
-        parts = [*consumer.pending.pieces()]
+        parts = [*consumer.pending.allocations()]
         if len(consumer.pending) == len(self.pending):
-            parts += self.pending.pieces()
+            parts += self.pending.allocations()
             self.pending = IdTable(self.generation)
             return parts
         for chunk in consumer.pending.chunks:
@@ -152,13 +152,13 @@ class ConsumerGroup:
         self._take_away(entry_id, old[0])
         return True
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """Return its large parts, so that they can be freed one by one."""
-        pieces = [*self.pending.pieces()]
+        allocations = [*self.pending.allocations()]
         for consumer in self.consumers.values():
-            pieces += consumer.pending.pieces()
+            allocations += consumer.pending.allocations()
         # Last, and so freed first: until then the consumers hold their chunks.
-        return pieces + self.consumers.pieces()
+        return allocations + self.consumers.allocations()
 
     def _take_away(self, entry_id: int, name: bytes) -> None:
         consumer = self.own_consumer(name)

@@ -110,7 +110,7 @@ class EntryOrder:
         other._shared = [True] * len(self._chunks)
         return other
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """Return the chunks, so that they can be freed one by one."""
         return [*self._chunks]
 

@@ -123,9 +123,9 @@ class ExpiringHash(HashValue):
             if deadline_ms:
                 self.set_deadline(field, deadline_ms)
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """See `Collection`."""
-        return self.table.pieces() + self._deadlines.pieces() + self._order.pieces()
+        return self.table.allocations() + self._deadlines.allocations() + self._order.allocations()
 
 
 def as_expiring(fields: HashValue) -> ExpiringHash:

@@ -94,6 +94,6 @@ class HashValue(Collection):
             self.table.restore(field, value)
             self._bytes += len(field) + len(value)
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """See `Collection`."""
-        return self.table.pieces()
+        return self.table.allocations()

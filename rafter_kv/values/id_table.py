@@ -48,7 +48,7 @@ class Chunk:
         other.popped_id = self.popped_id
         return other
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """Return what takes time to be freed."""
         return [self.ids, self.values]
 
@@ -265,7 +265,7 @@ class IdTable:
             raise ValueError(f"the ID {entry_id} is out of order")
         self._add(chunk, entry_id, value)
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """Return the chunks, so that they can be freed one by one."""
         return [*self._chunks]
 

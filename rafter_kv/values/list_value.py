@@ -244,7 +244,7 @@ class ListValue(Collection):
                 raise TypeError("the elements of a list are bytes")
             self.push(element, at_left=False)
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """See `Collection`."""
         return [*self._chunks]
 

@@ -114,6 +114,6 @@ class LongString(Collection):
         """Return what the string consists of. Do not change the list."""
         return self._blocks
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """See `Collection`."""
         return [*self._blocks]

@@ -65,7 +65,7 @@ class PackedCollection(Collection):
         """See `Collection`."""
         yield msgpack.unpackb(self.data)
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """See `Collection`."""
         return [self.data]
 

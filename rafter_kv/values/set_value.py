@@ -10,7 +10,7 @@ from rafter_kv.values.table import Table
 
 EMPTY_BYTES: Final = 350
 MEMBER_BYTES: Final = 95
-"""What a member takes besides its bytes: the header of an object, room in tables. Measured."""
+"""What a member takes besides its bytes: the header of an object, space in tables. Measured."""
 _PACKED_BYTES: Final = 8
 """What a member counts besides its bytes towards the length of a part: most are short."""
 
@@ -80,6 +80,6 @@ class SetValue(Collection):
             self.table.restore(member, True)
             self._bytes += len(member)
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """See `Collection`."""
-        return self.table.pieces()
+        return self.table.allocations()

@@ -27,7 +27,7 @@ EMPTY_BYTES: Final = 420
 MEMBER_BYTES: Final = 95
 """What a member takes besides its bytes, and as much again in the order. Measured."""
 UNSORTED_MAX: Final = 64
-"""Members that are sorted anew each time; half as many are, after there were more."""
+"""Members that are sorted again each time; half as many are, after there were more."""
 SORTED_AT_ONCE_MAX: Final = 2048
 """Members that are sorted in one step: a millisecond."""
 _CHANGES_SHARE: Final = 8
@@ -143,7 +143,7 @@ class SortedSet(Collection):
         self.table = table
         self.is_compact = self.is_compact and self._fits_listpack()
         pages: list[list[Any]] = []
-        for bucket in table.pieces():
+        for bucket in table.allocations():
             assert isinstance(bucket, dict), "a bucket has scores by members"
             self._bytes += sum(map(len, bucket))
             if len(table) > SORTED_AT_ONCE_MAX:
@@ -228,10 +228,10 @@ class SortedSet(Collection):
             elif len(self.table) > SORTED_AT_ONCE_MAX:
                 self.order()
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """See `Collection`."""
         order = self._order
-        return [*self.table.pieces(), *([] if order is None else order.pieces())]
+        return [*self.table.allocations(), *([] if order is None else order.allocations())]
 
     def _order_to_change(self) -> EntryOrder | None:
         """Return the order if it is to take part in a change of one member; it may be given up."""

@@ -138,7 +138,7 @@ class Stream(Collection):
         """Remove a group that is there; return its large parts, to be freed one by one."""
         group: ConsumerGroup = self.groups.pop(name)
         self._groups_bytes -= len(name) + group.counted_bytes
-        return group.pieces()
+        return group.allocations()
 
     # -- how far a group has read
 
@@ -296,12 +296,12 @@ class Stream(Collection):
             name = self._restored_names[number]
             group.deliver(_joined(ms, sequence), name, time_ms, deliveries)
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """See `Collection`."""
-        pieces = [*self.entries.pieces()]
+        allocations = [*self.entries.allocations()]
         for group in self.groups.values():
-            pieces += group.pieces()
-        return pieces
+            allocations += group.allocations()
+        return allocations
 
 
 def _group_segments(name: bytes, group: ConsumerGroup) -> Iterator[list[Any]]:

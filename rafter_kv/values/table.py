@@ -124,7 +124,7 @@ class Table:
             yield from bucket.items()
 
     def pick(self, below: Callable[[int], int]) -> bytes:
-        """Return a member by chance, each as likely; `below(n)` gives an int of 0 to n - 1.
+        """Return a member at random, each as likely; `below(n)` gives an int of 0 to n - 1.
 
         The table must not be empty.
         """
@@ -288,7 +288,7 @@ class Table:
         """The cost of changing one member."""
         return CHANGE_COST if self._owned is None else SHARED_COST
 
-    def pieces(self) -> list[Sized]:
+    def allocations(self) -> list[Sized]:
         """Return the buckets, so that they can be freed one by one."""
         return [*self._buckets]
 

@@ -49,7 +49,7 @@ class ReceiveMachine:
 
     `offer` is None until it has come. `written` is the number of chunks that the sink has,
     `resumed_at` how many of them it had at the beginning. `is_damaged`: a chunk arrived damaged;
-    the chunks that were written before it are sound. `outcome` is set once and stays.
+    the chunks that were written before it are valid. `outcome` is set once and stays.
     """
 
     __slots__ = ("_chunk_bytes", "_is_working", "_limits", "_node", "_peer",

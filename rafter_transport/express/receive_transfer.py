@@ -158,7 +158,7 @@ class ReceiveTransfer:
         counters = self._context.counters
         counters.receives_started_total += 1
         if self.machine.outcome is not None:
-            # Ended before this task ran: no older transfer must make room for this one.
+            # Ended before this task ran: no older transfer must make space for this one.
             return
         try:
             sink = await self._owner.claim(self)

@@ -39,7 +39,7 @@ class ArchiveParts:
     ) -> None:
         """`take_snapshot` has a snapshot of a group taken soon.
 
-        `ahead_ms` tells how far the time of a group is ahead of the time of day.
+        `ahead_ms` tells how far the time of a group is ahead of the wall-clock time.
         `call_soon` runs a function on the loop, and is called by another thread.
         """
         self._replicas = replicas
@@ -49,9 +49,9 @@ class ArchiveParts:
         self._call_soon = call_soon
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="archive-read")
 
-    def answer_log(self, group: int, question: list[Any], answer: Answer) -> None:
+    def answer_log(self, group: int, query: list[Any], answer: Answer) -> None:
         """Answer [index, term, last] with committed entries. Raises PayloadError."""
-        match question:
+        match query:
             case [int(index), int(term), int(last)]:
                 replica = self._replica(group)
                 if replica is None or replica.is_condemned:
@@ -61,9 +61,9 @@ class ArchiveParts:
             case _:
                 raise PayloadError("a log request is malformed")
 
-    def answer_snapshot(self, group: int, question: list[Any], answer: Answer) -> None:
+    def answer_snapshot(self, group: int, query: list[Any], answer: Answer) -> None:
         """Answer [least, chunk] with a part of a snapshot. Raises PayloadError."""
-        match question:
+        match query:
             case [int(least), int(chunk)]:
                 if self._replica(group) is None:
                     answer(f"-TRYAGAIN this node has no replica of group {group}")

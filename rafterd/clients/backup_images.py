@@ -29,7 +29,7 @@ IDLE_SECONDS: Final = 60.0
 PART_BYTES: Final = 256 << 10
 FREE_BYTES_MIN: Final = 256 << 20
 """An image must not fill the disk: then nobody could write any more."""
-LET_GO: Final = -1
+RELEASE: Final = -1
 """The offset that says that an image is not needed any more."""
 
 
@@ -88,9 +88,9 @@ class BackupImages:
             lambda _: self._call_soon(partial(self._written, group, image))
         )
 
-    def answer(self, group: int, question: list[Any], answer: Answer) -> None:
+    def answer(self, group: int, query: list[Any], answer: Answer) -> None:
         """Answer [name, offset] as `read` does. Raises PayloadError."""
-        match question:
+        match query:
             case [bytes(name), int(offset)]:
                 self.read(group, name, offset, answer)
             case _:
@@ -100,7 +100,7 @@ class BackupImages:
         """Answer a part of an image from `offset` on, which may be empty, or an error.
 
         A part is the bytes, the size of the image so far, whether it is complete, and by how many
-        milliseconds the group's time is ahead of the time of day.
+        milliseconds the group's time is ahead of the wall-clock time.
         """
         image = self._images.get(group)
         if image is None:
@@ -111,7 +111,7 @@ class BackupImages:
                 f"-BUSY Another backup of this cluster is under way, and has read {seconds:.0f} s "
                 f"ago; it is given up {IDLE_SECONDS:.0f} s after its client has gone"
             )
-        elif offset == LET_GO:
+        elif offset == RELEASE:
             self._drop(group)
             answer([b"", 0, 1, 0])
         elif image.failure:
@@ -131,7 +131,7 @@ class BackupImages:
                 lambda done: self._call_soon(partial(_answer, done, size_bytes, state, answer))
             )
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Drop what nobody reads. Once a second."""
         before_seconds = self._now_seconds() - IDLE_SECONDS
         for group, image in [*self._images.items()]:

@@ -90,7 +90,7 @@ class ConnectionMover:
         if gatherer is None and self._has_guests:
             guests = [each for each in connections if self._origin(each) != self._shard]
             self._has_guests = bool(guests)
-            self._move([each for each in guests if self._has_room(self._origin(each))])
+            self._move([each for each in guests if self._has_space(self._origin(each))])
         elif gatherer not in (None, self._shard) and commands >= COMMANDS_PER_POLL_MIN:
             since = now_seconds - ACTIVE_SECONDS
             self._move([c for c in connections if c.connected_seconds < since < c.last_seconds])
@@ -117,7 +117,7 @@ class ConnectionMover:
         """Return the shard that accepted a connection: the ids of the shards interleave."""
         return connection.client_id % self._shared.shards
 
-    def _has_room(self, shard: int) -> bool:
+    def _has_space(self, shard: int) -> bool:
         return (
             self._shared.get(shard, Counter.STATE) == ShardState.SERVING
             and self._shared.get(shard, Counter.CLIENTS) < self._front.clients.connections_max
@@ -134,7 +134,7 @@ class ConnectionMover:
         """Pass a connection on. The target is chosen now: its last command may have taken long."""
         gatherer = self._gatherer()
         target = self._origin(connection) if gatherer is None else gatherer
-        if target == self._shard or not self._has_room(target) or self._is_delivering():
+        if target == self._shard or not self._has_space(target) or self._is_delivering():
             return False
         highest = self._mailboxes.highest_id
         highest[self._shard] = max(highest[self._shard], connection.client_id)

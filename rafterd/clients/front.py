@@ -27,7 +27,7 @@ from rafter_kv.front_end.tracked_keys import TrackedKeys
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.password import Password
 from rafter_kv.pubsub.local_hub import LocalHub
-from rafter_kv.server_commands.client_questions import client_answers
+from rafter_kv.server_commands.client_queries import client_answers
 from rafter_kv.server_commands.configuration import WATCH_FIELDS
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list
@@ -37,12 +37,12 @@ from rafter_transport.peer_log import PeerLog
 from rafter_transport.registry import Registry
 from rafterd.clients.counts import ClientCounts
 from rafterd.clients.information import node_information
-from rafterd.clients.node_questions import ShardLinks
 from rafterd.clients.node_status import StatusGatherer
 from rafterd.clients.node_users import NodeUsers
 from rafterd.clients.node_watch import NodeWatch
 from rafterd.clients.part_requests import PartRequests
 from rafterd.clients.quorum_guard import QuorumGuard
+from rafterd.clients.shard_queries import ShardLinks
 from rafterd.cluster_map.node_requests import NodeRequests
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.requests import MapRequests
@@ -250,7 +250,10 @@ class ClientFront:
     def submit_together(
         self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
     ) -> None:
-        """Have commands of one group executed at one moment; see `Router.submit_together`."""
+        """Have commands of one group executed at one point in time.
+
+        See `Router.submit_together`.
+        """
         self._router.submit_together(group, commands, is_write, slot, first)
 
     def login_failed(self, connection: ClientConnection) -> None:

@@ -10,10 +10,10 @@ from weakref import WeakValueDictionary
 
 from rafter_kv.front_end.front_end import ClientRegistry
 from rafter_kv.front_end.redirect import LocalRedirect, Redirect
-from rafterd.clients.node_questions import NodeQuestions
+from rafterd.clients.shard_queries import ShardQueries
 
 PIN: Final = "pin-client"
-"""A question with a client id. The shard that has the client answers with its own number."""
+"""A query with a client id. The shard that has the client answers with its own number."""
 ATTEMPTS: Final = 4
 """No shard has a connection while it moves, so the search is repeated."""
 _RETRY_SECONDS: Final = 0.05
@@ -43,13 +43,13 @@ class NodeRedirects:
         self,
         shard: int,
         clients: ClientRegistry,
-        questions: NodeQuestions,
+        queries: ShardQueries,
         post: Post,
         call_later: Callable[..., Any],
     ) -> None:
         self._shard = shard
         self._clients = clients
-        self._questions = questions
+        self._queries = queries
         self._post = post
         self._call_later = call_later
         self._remote = WeakValueDictionary[int, _RemoteRedirect]()
@@ -67,8 +67,8 @@ class NodeRedirects:
             else:
                 finish(None if shard is None else self._redirect(client_id, shard))
 
-        if not self._questions.ask([PIN, client_id], answered):
-            # A pool may open many connections at once. Each question ends within a second.
+        if not self._queries.ask([PIN, client_id], answered):
+            # A pool may open many connections at once. Each query ends within a second.
             self._call_later(_RETRY_SECONDS, self.find, client_id, finish, attempts)
 
     def _redirect(self, client_id: int, shard: int) -> Redirect:

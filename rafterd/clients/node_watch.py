@@ -15,8 +15,8 @@ from rafter_kv.front_end.redirect import Redirect
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import OK, Result
 from rafter_transport.payload import Channel
-from rafterd.clients.node_questions import NodeQuestions, ShardLinks
 from rafterd.clients.node_redirects import PIN, NodeRedirects
+from rafterd.clients.shard_queries import ShardLinks, ShardQueries
 from rafterd.library.counters import Counter
 from rafterd.library.shared import SharedState
 
@@ -54,9 +54,9 @@ class NodeWatch(CommandWatch):
         self._listening: list[int] = []  # other shards that have monitors
         super().__init__(clients.statistics, clients.pause, settings, shard, shared.shards)
         others = [other for other in range(shared.shards) if other != shard]
-        self._questions = NodeQuestions(node, others, links, self.answer, call_later, schedule)
-        self._redirects = NodeRedirects(shard, clients, self._questions, self._post, call_later)
-        self.look()
+        self._queries = ShardQueries(node, others, links, self.answer, call_later, schedule)
+        self._redirects = NodeRedirects(shard, clients, self._queries, self._post, call_later)
+        self.poll()
 
     @property
     def is_monitored(self) -> bool:
@@ -76,7 +76,7 @@ class NodeWatch(CommandWatch):
         for at, is_forced in enumerate(forced):
             if is_forced:
                 self._words[at] = 0
-        self.look()
+        self.poll()
 
     def changed(self, slot: ReplySlot, position: int) -> Result:
         """Go by the present settings and monitors; answer +OK when all shards of the node do."""
@@ -85,23 +85,23 @@ class NodeWatch(CommandWatch):
         self.use(self.settings)
         return self.ask([_LOOK], lambda _answers: OK, slot, position)
 
-    def ask(self, question: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
+    def ask(self, query: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
         """Answer what `join` makes of the answers of all shards of the node."""
 
         def finish(answers: list[Any]) -> None:
             deliver((slot,), (position,), (join(answers),))
             self._schedule()
 
-        return PENDING if self._questions.ask(question, finish) else _TOO_MANY
+        return PENDING if self._queries.ask(query, finish) else _TOO_MANY
 
-    def answer(self, question: list[Any]) -> Any:  # noqa: ANN401 - each question has its own form
-        """Return what this shard has to say to a question."""
-        if question[0] == _LOOK:
-            self.look()
+    def answer(self, query: list[Any]) -> Any:  # noqa: ANN401 - each query has its own form
+        """Return what this shard has to say to a query."""
+        if query[0] == _LOOK:
+            self.poll()
             return None
-        if question[0] == PIN:
-            return self._redirects.pin(question[1])
-        return super().answer(question)
+        if query[0] == PIN:
+            return self._redirects.pin(query[1])
+        return super().answer(query)
 
     def find_redirect(self, client_id: int, finish: Callable[[Redirect | None], None]) -> None:
         """Search all shards of the node for the target of CLIENT TRACKING REDIRECT."""
@@ -120,7 +120,7 @@ class NodeWatch(CommandWatch):
 
     # Of the other shards ----------------------------------------------------------------------
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Go by the settings and the monitors of the node. Called some times a second."""
         self._redirects.poll()
         words = self._words[: len(self._configured)].tolist()
@@ -150,11 +150,11 @@ class NodeWatch(CommandWatch):
                 case [str(name), int(), bytes(lines)] if name == _LINES:
                     super().show(lines)
                 case _:
-                    self._questions.receive(shard, item)
+                    self._queries.receive(shard, item)
                     self._redirects.receive(shard, item)
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
         """Handle a link that has come up or gone down."""
         if node == self._node and not is_up:
-            self._questions.link_lost(shard)
+            self._queries.link_lost(shard)
             self._redirects.link_lost(shard)

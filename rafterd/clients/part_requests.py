@@ -1,7 +1,7 @@
 """Requests for parts of what nodes have: images for backups, logs and snapshots for archives.
 
-Items of the channel ADMIN: ["part-asks", number, group, question], and ["part-says", number,
-answer]. A question begins with its kind. What is lost on the way is answered with -TRYAGAIN: to
+Items of the channel ADMIN: ["part-asks", number, group, query], and ["part-says", number,
+answer]. A query begins with its kind. What is lost on the way is answered with -TRYAGAIN: to
 read again is safe.
 """
 
@@ -13,7 +13,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.results import Result
 from rafter_transport.payload import Channel, PayloadError
-from rafterd.clients.node_questions import ShardLinks
+from rafterd.clients.shard_queries import ShardLinks
 from rafterd.library.engine.raft_sender import ShardCounts
 from rafterd.rpc import LOCAL, Answers, RpcTracker
 
@@ -26,7 +26,7 @@ Part: TypeAlias = list[Result]
 Answer: TypeAlias = Callable[[Part | str], None]
 """Takes a part, or an error."""
 Reader: TypeAlias = Callable[[int, list[Any], Answer], None]
-"""Answers a question about a group, whose kind is taken off. Raises PayloadError."""
+"""Answers a query about a group, whose kind is taken off. Raises PayloadError."""
 
 
 class _Request(NamedTuple):
@@ -48,7 +48,7 @@ class PartRequests:
         call_later: Callable[..., Any],
         schedule: Callable[[], None],
     ) -> None:
-        """`place` is this shard: (node, shard). `readers` are by the kind of question."""
+        """`place` is this shard: (node, shard). `readers` are by the kind of query."""
         self._place = place
         self._readers = readers
         self._links = links
@@ -57,7 +57,7 @@ class PartRequests:
         self._requests = RpcTracker(self._finish, WAIT_SECONDS, call_later)
 
     def request(
-        self, group: int, node: int, question: list[Any], slot: ReplySlot, position: int
+        self, group: int, node: int, query: list[Any], slot: ReplySlot, position: int
     ) -> None:
         """Fill `slot.replies[position]` with what a node answers, or with an error."""
         shards = self._shard_counts.shard_count(node)
@@ -68,9 +68,9 @@ class PartRequests:
             self._reply(request, "-TRYAGAIN too many snapshot and log chunks are being read")
         elif (node, group % shards) == self._place:
             self._requests.begin(number, [LOCAL], request)
-            self._read(group, question, partial(self._requests.answer, number, LOCAL))
+            self._read(group, query, partial(self._requests.answer, number, LOCAL))
         elif self._links.post(
-            node, group % shards, Channel.ADMIN, [_REQUEST, number, group, question]
+            node, group % shards, Channel.ADMIN, [_REQUEST, number, group, query]
         ):
             self._schedule()
             self._requests.begin(number, [node], request)
@@ -81,15 +81,15 @@ class PartRequests:
         """Handle the ADMIN items that are about parts. Raises PayloadError."""
         for item in items:
             match item:
-                case ["part-asks", int(number), int(group), list(question)]:
-                    self._read(group, question, self._answering(node, shard, number))
+                case ["part-asks", int(number), int(group), list(query)]:
+                    self._read(group, query, self._answering(node, shard, number))
                 case ["part-says", int(number), (str() | list()) as answer]:
                     self._requests.answer(number, node, answer)
                 case ["part-asks" | "part-says", *_]:
                     raise PayloadError("a chunk message is malformed")
 
-    def _read(self, group: int, question: list[Any], answer: Answer) -> None:
-        match question:
+    def _read(self, group: int, query: list[Any], answer: Answer) -> None:
+        match query:
             case [str(kind), *words] if kind in self._readers:
                 self._readers[kind](group, words, answer)
             case [str(), *_]:  # of a later version

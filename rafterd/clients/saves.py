@@ -31,7 +31,7 @@ class Saves:
             self._end(has_failed=True)
         counters[Counter.SAVED_SECONDS] = counters[Counter.SAVED_SECONDS] or int(time.time())
 
-    def begin(self, _question: object = None) -> None:
+    def begin(self, _query: object = None) -> None:
         """Start a save, or extend the one in progress to the present state."""
         self._wanted = {group: applied for group, (applied, _) in self._indexes().items()}
         if not self._counters[Counter.SAVING]:

@@ -1,7 +1,7 @@
 """What has changed since a cluster was founded: nodes that came and went, replicas that moved.
 
 These records are a part of the cluster's map; `rafterd.cluster_map.records` has the rest. A group
-without a `Placement` has its replicas where the configuration of the founders put them.
+without a `Placement` has its replicas where the initial configuration put them.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ class LayoutRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
 class Layout(NamedTuple):
     """All that has changed. The mappings are sorted by id.
 
-    `replication` is 0 while it is that of the founders. `last_node` is the highest id that a node
+    `replication` is 0 while it is the initial one. `last_node` is the highest id that a node
     was added with: no id is used twice.
     """
 

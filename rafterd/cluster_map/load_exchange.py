@@ -118,7 +118,7 @@ class LoadExchange:
         if before is None:
             return
         seconds = max(now_seconds - before[0], 1e-3)
-        # The counters begin anew with the process of their shard.
+        # The counters begin again with the process of their shard.
         load = Load(
             words[GroupCounter.DATA_BYTES] // _MEBIBYTE,
             round(max(0, writes - before[2]) / seconds),

@@ -10,10 +10,10 @@ from rafterd.library.placement import SYSTEM_GROUP, group_members, node_of
 
 
 class Places:
-    """The places of all data groups: those of the founders, and those that the map has changed.
+    """The places of all data groups: the initial ones, and those that the map has changed.
 
     `unsettled` are the placements that the members of their groups do not match yet. `version` is
-    that of the map. The groups are 1 to `count`; `created` are the founding members of those that
+    that of the map. The groups are 1 to `count`; `created` are the initial members of those that
     were created at run time.
     """
 
@@ -69,7 +69,7 @@ class Places:
         return founded
 
     def placement(self, group: int) -> Placement:
-        """Return the placement of a group; it has version 0 while it is that of the founders."""
+        """Return the placement of a group; it has version 0 while it is the initial one."""
         return self._moved.get(group) or Placement(group, 0, [*self.members(group)])
 
     def holders(self, group: int) -> tuple[int, ...]:

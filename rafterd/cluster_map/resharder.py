@@ -29,10 +29,10 @@ from rafterd.cluster_map.sharding import (
     SpreadSlots,
     StartMigration,
 )
-from rafterd.cluster_map.sharding_changes import goal_refusal, possible_founders, table_of
+from rafterd.cluster_map.sharding_changes import goal_refusal, possible_members, table_of
 from rafterd.library.placement import members_across_zones, node_of
+from rafterd.sharding.free_space import NoSpaceError
 from rafterd.sharding.moves import Move, is_even
-from rafterd.sharding.room import NoRoomError
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -51,13 +51,13 @@ class MoveAdvisor(Protocol):
     """
 
     def fit(self, table: SlotTable, move: Move, members: Members) -> Move | None:
-        """Return as much of a move as there is room for. Raises NoRoomError."""
+        """Return as much of a move as there is space for. Raises NoSpaceError."""
 
     def next_even(self, table: SlotTable, count: int, members: Members) -> Move | None:
-        """Return the next move toward even groups, if one is known. Raises NoRoomError."""
+        """Return the next move toward even groups, if one is known. Raises NoSpaceError."""
 
     def plan_even(self, table: SlotTable, count: int, members: Members) -> list[Move] | None:
-        """Return all moves toward even groups. Raises NoRoomError."""
+        """Return all moves toward even groups. Raises NoSpaceError."""
 
     def next_automatic(
         self, table: SlotTable, members: Members, zones: Mapping[int, str]
@@ -108,7 +108,7 @@ class Resharder:
         if sharding.goal is not None:
             try:
                 return self._toward(state, sharding.goal)
-            except NoRoomError as error:
+            except NoSpaceError as error:
                 return EndGoal(str(error)[:TEXT_LENGTH_MAX])
         if sharding.mode is Mode.AUTO:
             return self._automatic(state)
@@ -155,7 +155,7 @@ class Resharder:
             return refusal
         try:
             moves = self._advisor.plan_even(table_of(state), count, partial(self._members, state))
-        except NoRoomError as error:
+        except NoSpaceError as error:
             return str(error)[:TEXT_LENGTH_MAX]
         if moves is None:
             return None
@@ -241,7 +241,7 @@ class Resharder:
 
     def _zones(self, state: MapState) -> dict[int, str]:
         """Return the nodes for new groups with their zones: connected ones, if there are enough."""
-        possible, present = possible_founders(state), self._present()
+        possible, present = possible_members(state), self._present()
         nodes = [node for node in possible if node in present]
         if len(nodes) < replication_of(state):
             nodes = possible

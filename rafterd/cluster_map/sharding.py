@@ -22,11 +22,11 @@ TEXT_LENGTH_MAX: Final = 1024
 Slot = Annotated[int, Meta(ge=0, lt=SLOT_COUNT)]
 Text = Annotated[str, Meta(max_length=TEXT_LENGTH_MAX)]
 PackedTable = Annotated[bytes, Meta(max_length=16 * SLOT_COUNT)]
-Founders = Annotated[
+InitialMembers = Annotated[
     list[Annotated[list[NodeId], Meta(min_length=1, max_length=NODES_MAX)]],
     Meta(max_length=GROWN_GROUPS_MAX),
 ]
-"""The founding members of consecutive groups, each with its preferred leader first."""
+"""The initial members of consecutive groups, each with its preferred leader first."""
 
 
 class Mode(IntEnum):
@@ -75,7 +75,7 @@ class CreateGroups(_Record, frozen=True, tag="groups"):
     """Create groups without slots, with numbers from `first` on."""
 
     first: Group
-    members: Founders
+    members: InitialMembers
 
 
 class StartMigration(_Record, frozen=True, tag="migrate"):
@@ -137,7 +137,7 @@ class Sharding(_Record, frozen=True):
     version: Uint64 = 0
     mode: Mode = Mode.FOUNDED
     table: PackedTable = b""
-    created: Founders = []
+    created: InitialMembers = []
     goal: Goal | None = None
     migration: MigrationRecord | None = None
     number: Uint64 = 1
@@ -151,9 +151,9 @@ class Sharding(_Record, frozen=True):
         """Whether slots are moving, or are about to."""
         return self.goal is not None or self.migration is not None
 
-    def slot_table(self, founding_groups: int) -> SlotTable:
+    def slot_table(self, initial_groups: int) -> SlotTable:
         """Return the table, for a cluster that was founded with so many groups."""
-        return unpack_table(self.table) if self.table else initial_table(founding_groups)
+        return unpack_table(self.table) if self.table else initial_table(initial_groups)
 
 
 NEVER_RESHARDED: Final = Sharding()

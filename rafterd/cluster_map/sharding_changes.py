@@ -68,7 +68,7 @@ def unused_groups(state: MapState) -> set[int]:
     return unused
 
 
-def possible_founders(state: MapState) -> list[int]:
+def possible_members(state: MapState) -> list[int]:
     """Return the nodes on which a group may be created.
 
     A node that is being replaced is not among them: its replacement does not cover the new group,
@@ -132,7 +132,7 @@ def _create_groups(state: MapState, command: CreateGroups) -> Sharding | str:
         return f"the next group is {len(state.groups) + 1}, not {command.first}"
     if len(state.groups) + len(command.members) > GROWN_GROUPS_MAX:
         return f"a cluster can grow to at most {GROWN_GROUPS_MAX} groups"
-    possible = {*possible_founders(state)}
+    possible = {*possible_members(state)}
     for members in command.members:
         if len(possible.intersection(members)) < len(members):
             return f"these are not serving nodes of the cluster, each once: {members}"

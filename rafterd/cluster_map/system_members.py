@@ -36,7 +36,7 @@ class SystemMembers:
         self._replica = replica
         self._hand_over = hand_over
 
-    def look(self, state: MapState) -> ForgetNode | None:
+    def poll(self, state: MapState) -> ForgetNode | None:
         """Take the next step; return a node that has left, so that the map can forget it."""
         members = self._replica.node.membership
         if members.is_joint or state.replacements or not state.groups:
@@ -70,7 +70,7 @@ class SystemMembers:
         return None
 
     def _remove(self, node: int, staying: list[int]) -> None:
-        """Let go of a member. If a learner is to vote in its place, both are one change.
+        """Release a member. If a learner is to vote in its place, both are one change.
 
         The group could otherwise lose its majority with the next node, before the learner votes.
         """

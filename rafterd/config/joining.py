@@ -1,4 +1,4 @@
-"""The token with which a new node joins a cluster: its own id, and what all founders know.
+"""The token with which a new node joins a cluster: its own id, and what all initial members know.
 
 `rafter-cli node add` prints it. It is no password: who may join is settled by who reaches the peer
 ports, and by the certificates there.

@@ -278,7 +278,7 @@ class ClusterSection(HostCluster, frozen=True):
 class OpenCluster(ClusterSection, frozen=True):
     """[cluster] without a number of groups. `groups` is the number that it was founded with.
 
-    That is 1, unless `rafterd.supervisor.founding` finds that an earlier version has founded it.
+    That is 1, unless `rafterd.supervisor.bootstrap` finds that an earlier version has founded it.
     """
 
     @property
@@ -402,7 +402,7 @@ class Config(HostConfig, frozen=True):
         return Address(host, self.peer.announce_port or self.peer.port)
 
     def members(self, group: int) -> tuple[int, ...]:
-        """Return the founders that got a replica of a group, preferred leader first."""
+        """Return the initial members that got a replica of a group, preferred leader first."""
         return group_members(group, self.founders, self.cluster.replication)
 
 

@@ -84,18 +84,18 @@ class Checker:
                 del self._recheck_seconds[group]
                 self._request(group)
 
-    def answer(self, group: int, question: list[Any], reply: Callable[[Any], None]) -> None:
+    def answer(self, group: int, query: list[Any], reply: Callable[[Any], None]) -> None:
         """Reply to RAFTER.CHECK with [state, detail, node]. Raises PayloadError.
 
-        The question is [1] to start a check, or [0] for its result. Besides those of a `Verdict`,
+        The query is [1] to start a check, or [0] for its result. Besides those of a `Verdict`,
         the state may be "running", or "elsewhere" with the leader if that is known.
         """
-        if len(question) != 1:
+        if len(query) != 1:
             raise PayloadError("a check request is malformed")
         if self._shared.feature_level < LEVEL:
             reply(f"-ERR checks need feature level {LEVEL}: upgrade and start all nodes")
             return
-        if question[0]:
+        if query[0]:
             self._verdicts.pop(group, None)
             self._request(group)
         replica = self._host.engine.replicas.get(group)

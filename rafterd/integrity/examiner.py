@@ -1,6 +1,6 @@
-"""A replica's side of a check: it answers the questions of the group's leader.
+"""A replica's side of a check: it answers the queries of the group's leader.
 
-A question is a name, which the leader repeats until it has the answer:
+A query is a name, which the leader repeats until it has the answer:
 
 `check-files TOKEN`
     1 if the log is damaged, else 0.
@@ -9,7 +9,7 @@ A question is a name, which the leader repeats until it has the answer:
 `check-map INDEX VERSION`
     The digest of group 0, if it is at this index and the node runs this version.
 
-Work starts with the first question, so marks in a replayed log cost almost nothing.
+Work starts with the first query, so marks in a replayed log cost almost nothing.
 """
 
 import asyncio
@@ -46,8 +46,8 @@ PAUSE_SECONDS: Final = 0.005
 _MARK: Final = re.compile(KEYS + rb" (\d{1,4}) (\d{1,4}) ")
 
 
-def map_question(replica: Replica) -> bytes:
-    """Return the question for the present state of a replica of group 0."""
+def map_query(replica: Replica) -> bytes:
+    """Return the query for the present state of a replica of group 0."""
     return b"check-map %d %s" % (replica.node.applied, __version__.encode())
 
 
@@ -91,11 +91,13 @@ class Examiner:
             return
         assert isinstance(machine, KeyValueMachine), "only data groups have marks"
         job = self._add(replica, KEYS, name)
-        job.digest = StateDigest(machine.databases, machine.stamp_ms, int(found[1]), int(found[2]))
+        job.digest = StateDigest(
+            machine.databases, machine.timestamp_ms, int(found[1]), int(found[2])
+        )
 
     def answer(self, replica: Replica, name: bytes) -> int:
-        """Return the answer to a question, WORKING or UNKNOWN."""
-        if replica.group == SYSTEM_GROUP and name == map_question(replica):
+        """Return the answer to a query, WORKING or UNKNOWN."""
+        if replica.group == SYSTEM_GROUP and name == map_query(replica):
             return UNKNOWN if replica.is_busy or replica.is_installing else replica.machine.hash()
         kind = name.partition(b" ")[0]
         job = self._jobs.get((replica.group, kind))

@@ -9,7 +9,7 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import Result, is_error
 from rafter_kv.state.keyspace import BUCKET_COUNT
-from rafterd.integrity.examiner import FILES, KEYS, UNKNOWN, WORKING, map_question
+from rafterd.integrity.examiner import FILES, KEYS, UNKNOWN, WORKING, map_query
 from rafterd.integrity.verdict import INCOMPLETE, Verdict, judge, partition
 from rafterd.kv_service.lanes import NO_CLIENT
 from rafterd.library.engine.replica import Replica
@@ -28,7 +28,7 @@ class _Interrupted(Exception):
 
 
 class GroupCheck:
-    """Questions all replicas. `ask(node, name)` returns False if the node is unreachable."""
+    """Queries all replicas. `ask(node, name)` returns False if the node is unreachable."""
 
     def __init__(
         self, replica: Replica, lanes: TransactionLanes, ask: Callable[[int, bytes], bool]
@@ -40,7 +40,7 @@ class GroupCheck:
         self._now_seconds = asyncio.get_running_loop().time
         self._term = replica.node.term
         self._membership = replica.node.membership
-        # The nodes that have answered all questions so far.
+        # The nodes that have answered all queries so far.
         self._nodes = [*replica.members]
         self._name = b""
         self._answers: dict[int, int] = {}
@@ -87,7 +87,7 @@ class GroupCheck:
         differing: dict[range, dict[int, int]] = {}
         for part in parts:
             is_map = self.group == SYSTEM_GROUP
-            name = map_question(self._replica) if is_map else await self._mark(part)
+            name = map_query(self._replica) if is_map else await self._mark(part)
             digests = await self._gather(name)
             if len({*digests.values()}) > 1:
                 differing[part] = digests
@@ -114,7 +114,7 @@ class GroupCheck:
         return name
 
     async def _gather(self, name: bytes) -> dict[int, int]:
-        """Return the answers to a question by node."""
+        """Return the answers to a query by node."""
         self._name, self._answers = name, {}
         self._awaited = dict.fromkeys(self._nodes, self._now_seconds())
         pause_seconds = POLL_SECONDS_MIN

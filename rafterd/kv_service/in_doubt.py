@@ -28,32 +28,32 @@ class InDoubtTransactions:
     def __init__(self, lanes: TransactionLanes, services: Mapping[int, KvService]) -> None:
         self._lanes = lanes
         self._services = services
-        self._under_way: set[tuple[int, int]] = set()
+        self._in_flight: set[tuple[int, int]] = set()
         # Group and number of prepared parts whose transactions had committed at the last check.
         self._executed: set[tuple[int, int]] = set()
         # The groups that had leases at the last look. No other lease expires before the next.
         self._leasing: list[int] = []
-        self.holding_count = 0
+        self.locking_count = 0
         """Transactions that locked keys at the last look."""
         self.waiting_count = 0
         """Batches that waited for such keys then."""
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Begin to end what has grown old. Called once a second."""
-        self.holding_count = self.waiting_count = 0
+        self.locking_count = self.waiting_count = 0
         executed, self._executed = self._executed, set()
         self._leasing = []
         for group, service in self._services.items():
             if service.has_transactions:
-                self.holding_count += service.holding_count
+                self.locking_count += service.locking_count
                 self.waiting_count += service.waiting_count
-                if service.holding_count and service.has_leases:
+                if service.locking_count and service.has_leases:
                     self._leasing.append(group)
                 self._resolve_expired(group, service, executed)
                 for number, outcome in service.old_outcomes(OUTCOME_MILLISECONDS):
                     if self._may_begin(group, number):
                         ending = _Ending(self._lanes, group, number, self._ended)
-                        ending.finish(outcome, outcome.stamp_ms - service.time.ahead_ms)
+                        ending.finish(outcome, outcome.timestamp_ms - service.time.ahead_ms)
 
     def tick(self) -> None:
         """Begin to end the prepared parts whose leases have expired since the last look."""
@@ -65,23 +65,23 @@ class InDoubtTransactions:
     def _resolve_expired(
         self, group: int, service: KvService, executed: set[tuple[int, int]]
     ) -> None:
-        for number, home in service.expired_locks():
+        for number, coordinator in service.expired_locks():
             if self._may_begin(group, number):
                 ending = _Ending(self._lanes, group, number, self._ended)
                 is_patient = not service.has_leases and (group, number) not in executed
-                ending.resolve(home, self._found_executed if is_patient else None)
+                ending.resolve(coordinator, self._found_executed if is_patient else None)
 
     def _may_begin(self, group: int, number: int) -> bool:
-        if (group, number) in self._under_way:
+        if (group, number) in self._in_flight:
             return False
-        self._under_way.add((group, number))
+        self._in_flight.add((group, number))
         return True
 
     def _found_executed(self, group: int, number: int) -> None:
         self._executed.add((group, number))
 
     def _ended(self, group: int, number: int) -> None:
-        self._under_way.discard((group, number))
+        self._in_flight.discard((group, number))
 
 
 class _Ending:
@@ -116,16 +116,16 @@ class _Ending:
         self._others: list[int] = []
         self._commands: Mapping[int, Sequence[Arguments]] = {}
 
-    def resolve(self, home: int, found_executed: Callable[[int, int], None] | None) -> None:
+    def resolve(self, coordinator: int, found_executed: Callable[[int, int], None] | None) -> None:
         """Ask the coordinator group about a prepared part, and finish as it says.
 
         If the transaction was executed, only call `found_executed`, unless that is None.
         """
         self._found_executed = found_executed
         words = [RESOLVE, b"%d" % self._number, b"%d" % self._group]
-        self._submit(home, words, self._resolved)
+        self._submit(coordinator, words, self._resolved)
 
-    def _resolved(self, _home: int, results: list[Result]) -> None:
+    def _resolved(self, _coordinator: int, results: list[Result]) -> None:
         answer, timestamp_ms = results[1], results[-1]
         self._timestamp_ms = timestamp_ms if isinstance(timestamp_ms, int) else 0
         if isinstance(answer, list) and answer[0] and self._found_executed is not None:

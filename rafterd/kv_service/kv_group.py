@@ -220,13 +220,13 @@ class KvService(GroupService):
     def keep_time(self) -> None:
         """Keep the group's time; several times a second."""
         if self.replica.is_leader:
-            self.time.approach(self.machine.stamp_ms)
+            self.time.approach(self.machine.timestamp_ms)
             if not self.locked_keys.is_idle:
                 self.enqueue(self.locked_keys.end_waits(self.now_ms()))
             if self._queue:
                 self._scheduler.mark(self.replica)  # one may wait for a change of members
         else:
-            self.time.follow(self.machine.stamp_ms)
+            self.time.follow(self.machine.timestamp_ms)
 
     def expire_due_keys(self) -> None:
         """Propose an entry without commands if keys are due and no other entry brings the time."""
@@ -247,7 +247,7 @@ class KvService(GroupService):
         return self._is_settled and bool(self.machine.holds or self.machine.outcomes)
 
     @property
-    def holding_count(self) -> int:
+    def locking_count(self) -> int:
         """The number of transactions that lock keys."""
         return len(self.machine.holds)
 
@@ -264,7 +264,7 @@ class KvService(GroupService):
         """Return the transactions that were decided before that."""
         before_ms = self.now_ms() - age_ms
         outcomes = self.machine.outcomes.items()
-        return [(number, known) for number, known in outcomes if known.stamp_ms < before_ms]
+        return [(number, known) for number, known in outcomes if known.timestamp_ms < before_ms]
 
     def due_ms(self) -> int | None:
         """Return the clock's elapsed time at which the next key is due; None for never."""
@@ -303,7 +303,7 @@ class KvService(GroupService):
 
     def entry_applied(self, writes: list[Request]) -> None:
         """Wake blocked clients, and propose in the next round what waited for the entry."""
-        self.waiting.look()
+        self.waiting.poll()
         self._may_expire_more = not writes  # an entry removes only so many keys
         super().entry_applied(writes)
 
@@ -362,7 +362,7 @@ class KvService(GroupService):
         will be the timestamp of the entry.
         """
         header = request.batch.commands[0]
-        if header[0] != TOGETHER or len(header) == 1 or request.stamp_ms:
+        if header[0] != TOGETHER or len(header) == 1 or request.timestamp_ms:
             return True
         if not self.machine.are_unchanged(header[1:], now_ms):
             refuse(request, CHANGED)
@@ -391,7 +391,9 @@ class KvService(GroupService):
         return super()._append(payload, entry, now_ms)
 
     def _in_group_time(self, request: Request) -> Batch:
-        ahead_ms = 0 if request.stamp_ms else self.time.ahead_ms  # evaluation converts the times
+        ahead_ms = (
+            0 if request.timestamp_ms else self.time.ahead_ms
+        )  # evaluation converts the times
         return with_group_times(request.batch, ahead_ms) if ahead_ms else request.batch
 
     def _in_wall_time(self, request: Request, results: list[Any], start: int, /) -> list[Any]:

@@ -103,15 +103,15 @@ class KvHost(GroupHost):
         """Also close idle lanes, and recover in-doubt transactions."""
         super().housekeep()
         self.lanes.housekeep()
-        self._in_doubt.look()
-        self._counters[Counter.TRANSACTIONS_HOLDING] = self._in_doubt.holding_count
+        self._in_doubt.poll()
+        self._counters[Counter.TRANSACTIONS_HOLDING] = self._in_doubt.locking_count
         self._counters[Counter.WAITING_FOR_KEYS] = self._in_doubt.waiting_count
 
     def publish(self) -> None:
         """Also store the numbers of blocked clients and transactions."""
         self._counters[Counter.BLOCKING_KEYS] = self.key_waits.key_count
         self._counters[Counter.CLIENTS_BLOCKED] = len(self.key_waits)
-        self._counters[Counter.TRANSACTIONS] = self.lanes.under_way
+        self._counters[Counter.TRANSACTIONS] = self.lanes.in_flight
         super().publish()
 
     def begin_round(self) -> None:

@@ -62,7 +62,7 @@ class RouterLanes(TransactionLanes):
         self._renewed_ms = 0
 
     @property
-    def under_way(self) -> int:
+    def in_flight(self) -> int:
         """The number of lanes that are taken."""
         return self._count - len(self._free)
 
@@ -109,27 +109,27 @@ class RouterLanes(TransactionLanes):
         """See `TransactionLanes`."""
         self._router.call_on_lane(lane, group, commands, slot)
 
-    def forget(self, home: int, number: int) -> None:
+    def forget(self, coordinator: int, number: int) -> None:
         """See `TransactionLanes`."""
-        self._finished.setdefault(home, []).append(number)
+        self._finished.setdefault(coordinator, []).append(number)
 
     def tick(self) -> None:
         """Renew leases, and tell the groups which of their transactions are finished."""
         if self._leases and self.has_timing():
             self._renew(self._clock.elapsed_ms())
-        for home in [*self._finished]:
+        for coordinator in [*self._finished]:
             lane = self.take()
             if not lane:
                 return
-            numbers = self._finished[home]
+            numbers = self._finished[coordinator]
             told, rest = numbers[:FORGOTTEN_MAX], numbers[FORGOTTEN_MAX:]
             if rest:
-                self._finished[home] = rest
+                self._finished[coordinator] = rest
             else:
-                del self._finished[home]
+                del self._finished[coordinator]
             words = [b"%d" % number for number in told]
-            slot = StepResults(NO_CLIENT, home, 2, self._told(lane))
-            self.submit(lane, home, [[TOGETHER], [FORGET, *words]], slot)
+            slot = StepResults(NO_CLIENT, coordinator, 2, self._told(lane))
+            self.submit(lane, coordinator, [[TOGETHER], [FORGET, *words]], slot)
 
     def _renew(self, now_ms: int) -> None:
         if now_ms < self._renewed_ms + RENEWAL_MILLISECONDS:

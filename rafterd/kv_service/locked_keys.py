@@ -219,9 +219,10 @@ class LockedKeys:
     def expired(self, now_ms: int) -> list[tuple[int, int]]:
         """Return number and coordinator group of prepared transactions with expired leases."""
         return [
-            (number, hold.home)
+            (number, hold.coordinator)
             for number, hold in self._machine.holds.items()
-            if self._renewed_ms.get(number, hold.stamp_ms) + 1000 * hold_seconds(number) < now_ms
+            if self._renewed_ms.get(number, hold.timestamp_ms) + 1000 * hold_seconds(number)
+            < now_ms
         ]
 
     def expiry_ms(self, databases: Databases, now_ms: int) -> int:
@@ -270,8 +271,8 @@ class LockedKeys:
                 keys = None
             elif keys is not None:
                 keys.update(dict.fromkeys(hold.taken))
-            self._locks.hold(None, number, keys, hold.stamp_ms)
-            self._renewed_ms[number] = max(hold.stamp_ms, now_ms - _INHERITED_AGE_MS)
+            self._locks.hold(None, number, keys, hold.timestamp_ms)
+            self._renewed_ms[number] = max(hold.timestamp_ms, now_ms - _INHERITED_AGE_MS)
 
     def clear(self) -> list[Request]:
         """Forget all, and return the requests that waited: another node leads."""
@@ -297,7 +298,7 @@ def refuse(request: Request, error: str) -> None:
 
 def may_touch(request: Request, keys: Iterable[bytes] | None) -> bool:
     """Return whether a request may touch one of some keys; None stands for all keys."""
-    if keys is None or request.stamp_ms or request.size_bytes > _INSPECTED_BYTES_MAX:
+    if keys is None or request.timestamp_ms or request.size_bytes > _INSPECTED_BYTES_MAX:
         return True
     if request.keys_batch is not request.batch:
         request.keys_batch, request.keys = request.batch, keys_of(request.batch.commands)

@@ -48,7 +48,7 @@ def _read_incrementally(
 ) -> Work:
     for request in requests:
         yield from _read_rest(service, machine, request, 0, service.now_ms())
-        machine.let_go(request.batch.commands)
+        machine.lazy_free(request.batch.commands)
     service.count_keys()
 
 
@@ -99,7 +99,7 @@ def answer_in_pages(
                 page = [PAGE, result.mark, position, values]
                 service.answer(request, status, [page], start + at, is_last=False)
             yield max(STEPS_PER_SLICE, len(values))
-        machine.let_go_of_source(result)
+        machine.lazy_free_source(result)
     service.answer(request, status, results[done:], start + done, is_last)
 
 

@@ -18,8 +18,8 @@ class ScriptHooks:
     def evaluate(self, queue: Iterable[Request], now_ms: int) -> None:
         """Replace the scripts of the first writes of the queue with their effects.
 
-        No entry may be in flight. Evaluated requests get `now_ms` as their `stamp_ms`. They depend
-        on each other: the service proposes them next, in order and with that timestamp.
+        No entry may be in flight. Evaluated requests get `now_ms` as their `timestamp_ms`. They
+        depend on each other: the service proposes them next, in order and with that timestamp.
         """
         raise NotImplementedError
 

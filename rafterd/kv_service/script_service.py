@@ -69,7 +69,7 @@ class ScriptService(ScriptHooks):
     def _evaluator(self, now_ms: int, fiber: Fiber, claim: Claim) -> Evaluator:
         base = AppliedState(self._machine.databases)
         overlay = Overlay(base, now_ms, self._new_number(), fiber)
-        overlay.let_go = self._slices.let_go
+        overlay.lazy_free = self._slices.lazy_free
         table = self._machine.migration.table
         return Evaluator(
             self._environment,
@@ -93,7 +93,7 @@ class ScriptService(ScriptHooks):
         while not requests[-1].has_scripts:
             requests.pop()
         for request in requests:
-            request.stamp_ms = now_ms
+            request.timestamp_ms = now_ms
         self.is_evaluating = True
         fiber = self._fiber = Fiber(self._slices)
         fiber.start(partial(self._evaluate, requests, now_ms, fiber))
@@ -111,10 +111,10 @@ class ScriptService(ScriptHooks):
                 batch = request.batch
                 size_bytes = overlay.written_bytes + evaluator.reply_bytes
                 if not is_certain or size_bytes > ENTRY_BYTES_MAX:
-                    request.stamp_ms = 0
+                    request.timestamp_ms = 0
                     continue
                 last = last_sequences.get(batch.session) or sessions.last_sequence(batch.session)
-                is_certain = sessions.has_room(batch.session, batch.acknowledged_below, now_ms)
+                is_certain = sessions.has_space(batch.session, batch.acknowledged_below, now_ms)
                 if batch.sequence == last + 1 or not is_certain:
                     last_sequences[batch.session] = batch.sequence
                     request.replace(_evaluated(evaluator, batch))

@@ -240,7 +240,7 @@ class WaitingList:
         self._reserving.clear()
         self._late_nodes.clear()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Call those who may try, after entries were applied."""
         if self._unsure:
             for number in [each for each in self._unsure if each not in self._machine.holds]:

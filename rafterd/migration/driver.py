@@ -210,7 +210,7 @@ class Driver:
         raise _Abort("the keys are written or locked too much to hand them over; retry later")
 
     def _begin_import(self, mask: bytes) -> None:
-        """Prepare the target. Deadlines are moments of group time, so the clocks have to agree."""
+        """Prepare the target. Deadlines are points in group time, so the clocks have to agree."""
         self._chunks, earliest_ms = 0, self._service.now_ms()
         self._in_flight.clear()
         (target_ms,) = self._execute(self._target, IMPORT, mask)

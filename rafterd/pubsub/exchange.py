@@ -186,8 +186,8 @@ class MessageExchange(LocalHub):
                 self._announcements.acknowledge(peer, version)
             case [Item.HEARD, int(version)]:
                 self._announcements.heard(peer, version)
-            case [Item.QUESTION, int(number), int(kind), about] if 0 <= kind < KINDS:
-                self._surveys.question(peer, number, kind, about)
+            case [Item.QUERY, int(number), int(kind), about] if 0 <= kind < KINDS:
+                self._surveys.query(peer, number, kind, about)
             case [Item.ANSWER, int(number), int(is_last), list(values)]:
                 self._surveys.answer(peer, number, bool(is_last), values)
             case [Item.FORGET, None]:

@@ -27,7 +27,7 @@ class Item(IntEnum):
     """number or UNCOUNTED, kind, channel, message"""
     RECEIVERS = 4
     """number, count, number, count, …: how many connections got each message"""
-    QUESTION = 5
+    QUERY = 5
     """number, kind, pattern or names: see `rafterd.pubsub.surveys`"""
     ANSWER = 6
     """number, is_last, names or counts"""

@@ -1,6 +1,6 @@
 """PUBSUB: asks the other shards for their names and subscribers, and joins the answers.
 
-A question is for the names of a kind that match a pattern, or for the number of subscribers of each
+A query is for the names of a kind that match a pattern, or for the number of subscribers of each
 of some names. Names come in pages, since there may be many.
 """
 
@@ -90,8 +90,8 @@ class Surveys:
         self.requests.answer(number, LOCAL)
         return PENDING
 
-    def question(self, peer: Peer, number: int, kind: int, about: object) -> None:
-        """Answer a question of another shard. Raises PayloadError."""
+    def query(self, peer: Peer, number: int, kind: int, about: object) -> None:
+        """Answer a query of another shard. Raises PayloadError."""
         if type(about) is bytes:
             work = self._hub.search(
                 kind,
@@ -125,7 +125,7 @@ class Surveys:
 
     def _ask(self, survey: _Survey, peers: Iterable[Peer], kind: int, about: object) -> int:
         number, connected = self.requests.next_number(), self._peers.connected
-        query = [Item.QUESTION, number, kind, about]
+        query = [Item.QUERY, number, kind, about]
         asked = [peer for peer in peers if peer in connected and self._peers.post(peer, query)]
         self.requests.begin(number, [*asked, LOCAL], survey)
         return number

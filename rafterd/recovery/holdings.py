@@ -52,7 +52,7 @@ class Holding(NamedTuple):
     holds: Mapping[int, Hold]
     outcomes: Mapping[int, Outcome]
     libraries: Mapping[bytes, bytes]
-    stamp_ms: int
+    timestamp_ms: int
 
 
 def may_have_migrated(group: Salvaged, files: FileSystem) -> bool:
@@ -103,4 +103,6 @@ def _holding_of(machine: KeyValueMachine, group: int, founding: SlotTable) -> Ho
             keys.update(map(slot_of, bucket))
     holds, outcomes = {**machine.holds}, {**machine.outcomes}
     libraries = {**machine.databases.scripts.libraries}
-    return Holding(table, state.number, copies, keys, holds, outcomes, libraries, machine.stamp_ms)
+    return Holding(
+        table, state.number, copies, keys, holds, outcomes, libraries, machine.timestamp_ms
+    )

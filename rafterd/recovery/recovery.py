@@ -55,7 +55,7 @@ class FoundGroup(NamedTuple):
     """What there is of a group, and the configuration after its last entry.
 
     `own_id` is the id in raft of the replica that the files belong to, 0 if it is gone.
-    `membership` is None for a group that the map does not know, since that has the founders.
+    `membership` is None for a group that the map does not know, since that has the initial members.
     """
 
     salvaged: Salvaged

@@ -49,7 +49,7 @@ def replacement_for(log: CopiedLog, index: int) -> Replacement:
     """
     payload = _payload_at(log, index)
     try:
-        stamp_ms, items, expiry_ms = unpack_payload(payload)
+        timestamp_ms, items, expiry_ms = unpack_payload(payload)
     except PayloadError:
         return Replacement(b"", [f"{len(payload)} bytes that are not commands"] if payload else [])
     batches: list[Batch] = []
@@ -68,7 +68,7 @@ def replacement_for(log: CopiedLog, index: int) -> Replacement:
             refused = [_REFUSAL]
             dropped.append("a batch whose commands cannot be read")
         batches.append(Batch(0, session, sequence, acknowledged_below, refused))
-    payload = pack_payload(stamp_ms, batches)
+    payload = pack_payload(timestamp_ms, batches)
     if unpack_payload(payload).expiry_ms != expiry_ms:
         payload = with_expiry(payload, expiry_ms)
     return Replacement(payload, dropped)

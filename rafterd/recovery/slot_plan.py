@@ -61,17 +61,20 @@ class SlotPlan:
     def proposals(self, group: int) -> list[Proposal]:
         """Return the entries after which a group has its slots of `table`, and no other keys."""
         holding = self._holdings.get(group)
-        stamp_ms = 0 if holding is None else holding.stamp_ms
+        timestamp_ms = 0 if holding is None else holding.timestamp_ms
         numbers = [b"%d" % each for each in (self.table.epoch, LAST_ATTEMPT, group)]
         batches = [] if holding is None else [*self._resolutions(group, holding)]
         batches.append([[TOGETHER], [MIGRATE, b"1"], [ADOPT, *numbers, self.table.pack()]])
         if group in self.table.groups and (holding is None or Copy.OWNED not in holding.copies):
             for name, source in self._libraries().items():
                 writes = pack_commands([[SET_LIBRARY, name, source]])
-                batches.append([pack_effects(stamp_ms, None, None, [writes])])
+                batches.append([pack_effects(timestamp_ms, None, None, [writes])])
         session = secrets.randbits(63)
         return [
-            (EntryKind.NORMAL, pack_payload(stamp_ms, [Batch(group, session, at, at, commands)]))
+            (
+                EntryKind.NORMAL,
+                pack_payload(timestamp_ms, [Batch(group, session, at, at, commands)]),
+            )
             for at, commands in enumerate(batches, 1)
         ]
 
@@ -133,21 +136,25 @@ class SlotPlan:
         if not handover and all(owners[slot] == group for slot in owned):
             return
         for number, hold in holding.holds.items():
-            home = self._holdings.get(hold.home)
-            outcome = None if home is None or number == handover else home.outcomes.get(number)
+            coordinator = self._holdings.get(hold.coordinator)
+            outcome = (
+                None
+                if coordinator is None or number == handover
+                else coordinator.outcomes.get(number)
+            )
             step = [FINISH, b"%d" % number, b"0" if outcome is None else b"1"]
             yield [[TOGETHER], step, *(() if outcome is None else outcome.commands.get(group, ()))]
 
     def _libraries(self) -> Mapping[bytes, bytes]:
         """Return the newest functions. Only groups with slots have them."""
         owners = [each for each in self._holdings.values() if Copy.OWNED in each.copies]
-        return max(owners, key=lambda each: each.stamp_ms).libraries if owners else {}
+        return max(owners, key=lambda each: each.timestamp_ms).libraries if owners else {}
 
     def _named_groups(self) -> Iterator[int]:
         yield from self._holdings
         yield from (table.groups[-1] for table in self._tables)
         for holding in self._holdings.values():
-            yield from (hold.home for hold in holding.holds.values())
+            yield from (hold.coordinator for hold in holding.holds.values())
             for outcome in holding.outcomes.values():
                 yield from outcome.groups
 

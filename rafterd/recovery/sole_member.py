@@ -55,7 +55,7 @@ from rafterd.cluster_map.records import (
 )
 from rafterd.cluster_map.settings import ChangeSettings, Settings
 from rafterd.cluster_map.sharding import CreateGroups, ForceTable
-from rafterd.cluster_map.sharding_changes import possible_founders
+from rafterd.cluster_map.sharding_changes import possible_members
 from rafterd.config.schema import Config
 from rafterd.library.placement import SYSTEM_GROUP, replica_on
 from rafterd.library.snapshot.taker import IMAGE_NAME
@@ -103,7 +103,7 @@ def without_others(
 ) -> list[Proposal]:
     """Return the changes, each a simple one, after which `own_id` is the only member.
 
-    That also holds for a replica that replays the log with `guessed` as the founding members.
+    That also holds for a replica that replays the log with `guessed` as the initial members.
     """
     changes: list[ConfChange] = []
     if membership.is_joint:
@@ -204,7 +204,7 @@ class AloneMap:
         if slots.groups > known:
             for node in self.state.nodes:
                 self._register(node, incarnations[node])
-            nodes = sorted(possible_founders(self.state), key=lambda node: node != self._node)
+            nodes = sorted(possible_members(self.state), key=lambda node: node != self._node)
             members = nodes[: replication_of(self.state)]
             self._add(CreateGroups(known + 1, [members] * (slots.groups - known)))
         self._add(ForceTable(slots.table.pack()))

@@ -103,11 +103,11 @@ class _Connection(asyncio.Protocol):
             self._serve(is_paused=False)
 
     def _serve(self, is_paused: bool) -> None:
-        """Answer the next piece of input. A long pipeline takes several turns of the loop."""
-        piece = bytes(self._input[:_BYTES_PER_TURN])
+        """Answer the next chunk of input. A long pipeline takes several turns of the loop."""
+        chunk = bytes(self._input[:_BYTES_PER_TURN])
         del self._input[:_BYTES_PER_TURN]
         try:
-            for command in self._parser.feed(piece):
+            for command in self._parser.feed(chunk):
                 if not self._is_ending:
                     self._execute(command)
         except ProtocolError as error:

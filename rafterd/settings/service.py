@@ -45,7 +45,7 @@ from rafterd.settings.writer import COMMIT_SECONDS, SettingsWriter
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-_QUESTION: Final = "settings?"
+_QUERY: Final = "settings?"
 _ANSWER: Final = "settings"
 
 
@@ -329,14 +329,14 @@ class ShardSettings:
             and self._links.is_up(record.node, 0)
         ]
         for node in behind:
-            self._links.post(node, 0, Channel.ADMIN, [_QUESTION, 0])
+            self._links.post(node, 0, Channel.ADMIN, [_QUERY, 0])
             self._schedule()
         return not behind and self._own_version() >= version
 
     def receive(self, node: int, shard: int, items: list[Any]) -> None:
         """Handle ADMIN items about applied versions. `StatusGatherer` has checked their form."""
         for item in items:
-            if item[0] == _QUESTION:
+            if item[0] == _QUERY:
                 self._links.post(node, shard, Channel.ADMIN, [_ANSWER, self._own_version()])
                 self._schedule()
             elif item[0] == _ANSWER:

@@ -63,24 +63,24 @@ class DataGroups:
 
     def open(self, group: int, own_id: int) -> None:
         """Open a group while the shard starts. `own_id` is the id of its replica in raft."""
-        founding = initial_membership(self._config, group, self._places.created)
+        initial = initial_membership(self._config, group, self._places.created)
         if group > self._config.cluster.groups:
-            self._host.groups.introduce(group, founding)
+            self._host.groups.introduce(group, initial)
         with contextlib.suppress(Unservable):
-            opened = self._host.groups.open(group, KeyValueMachine, founding, own_id=own_id)
+            opened = self._host.groups.open(group, KeyValueMachine, initial, own_id=own_id)
             self._connect(group, opened.machine)
 
     async def open_beside(self, group: int, own_id: int) -> None:
         """Open a group that has come here while others are served. Raises Unservable."""
-        founding = initial_membership(self._config, group, self._places.created)
+        initial = initial_membership(self._config, group, self._places.created)
         connect = partial(self._connect, group)
-        await self._host.groups.open_beside(group, KeyValueMachine, founding, own_id, connect)
+        await self._host.groups.open_beside(group, KeyValueMachine, initial, own_id, connect)
         if group > self._config.cluster.groups:
             self._host.first_election.begin()
 
     def _connect(self, group: int, machine: KeyValueMachine) -> None:
         """Let a state machine use what the shard has for all of them."""
-        machine.free_with(self._host.engine.slices.let_go)
+        machine.free_with(self._host.engine.slices.lazy_free)
         machine.may_stop = True
         machine.slices = self._host.engine.slices
         machine.has_new_formats = self._has_new_formats

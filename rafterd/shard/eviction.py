@@ -63,7 +63,7 @@ class Debt:
 
 
 class _Pressed:
-    """A group that is led here and was asked to evict. It has one eviction under way at most."""
+    """A group that is led here and was asked to evict. It has one eviction in flight at most."""
 
     def __init__(self, replica: Replica, hand: int) -> None:
         self.replica = replica
@@ -114,7 +114,7 @@ class Evictor:
             is_tracked = self.is_on or (is_leader and machine.key_count <= self._idle_time_keys_max)
             machine.databases.track_usage(self.rules if is_tracked else None)
 
-    def makes_room(self, group: int) -> bool:
+    def makes_space(self, group: int) -> bool:
         """Tell whether a group may grow on a full node, since eviction keeps up."""
         pressed = self._pressed.get(group)
         return self.is_on and (pressed is None or not pressed.falls_short)

@@ -1,7 +1,7 @@
 """Gives a shard the replicas that the cluster's map wants here, at its start and while it runs.
 
 A replica that is not wanted any more is closed, and its files are removed. That is safe, since the
-map lets go of a replica only when its group has: see `rafterd.cluster_map.placing`. The marks of
+map releases a replica only when its group has: see `rafterd.cluster_map.placing`. The marks of
 `rafter_storage.replica_marks` hold for good which replica the files belong to, and which is gone.
 So a crash between any two steps leaves nothing behind that the next start cannot finish.
 
@@ -120,7 +120,7 @@ class GroupKeeper:
             group for group in groups if group in self._groups or group in self._founded
         )
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Go on with the groups that are due, one after the other. Some times a second."""
         if self._due and self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._settle_all())

@@ -146,7 +146,7 @@ class ShardMap:
             mark=self._engine.mark,
             is_disk_full=lambda: self._engine.is_disk_full,
             next_layout_change=lambda state, present: (
-                members.look(state)
+                members.poll(state)
                 or resharder.next_change(state)
                 or planner.next_change(state, present)
             ),

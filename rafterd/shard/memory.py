@@ -8,7 +8,7 @@ The limit is for the whole node, so the sum over its shards counts. A group may 
 every node with a replica of the group is below its limit. A node above its limit tells the leaders
 of its groups once a second. Older versions ignore this message.
 
-Caches give way to data. Log tails and unpacked collections may each take a third of the room that
+Caches give way to data. Log tails and unpacked collections may each take a third of the space that
 the data leaves, so they are gone before a write is refused.
 
 A node near its limit also asks the leaders of its groups to evict. A group that does so may grow.
@@ -30,7 +30,7 @@ SLACK_BYTES: Final = 24 << 20
 """The memory that a shard needs for buffers and snapshots, besides its data and log tails.
 
 All shards together reserve at most a quarter of the limit. Under a limit, a shard also reserves no
-more than it has grown beyond the peak of its data: otherwise deleted data would make no room.
+more than it has grown beyond the peak of its data: otherwise deleted data would make no space.
 """
 FULL_SECONDS: Final = 3.0
 """How long a node counts as full after it has said so."""
@@ -123,8 +123,8 @@ class ShardMemory:
         if full or self._full_nodes:
             self._full_nodes = frozenset(full)
             for group, service in self._services.items():
-                has_room = full.isdisjoint(self._members(group))
-                service.may_grow = has_room or self._evictor.makes_room(group)
+                has_space = full.isdisjoint(self._members(group))
+                service.may_grow = has_space or self._evictor.makes_space(group)
 
     def _is_full(self) -> bool:
         used_bytes = self._shared.total(Counter.MEMORY_USED_BYTES)
@@ -143,7 +143,7 @@ class ShardMemory:
         for node, shard in sorted(shards):
             self._links.post(node, shard, Channel.ADMIN, [_NAME, 1])
 
-    def ask_for_room(self, replicas: Iterable[Replica]) -> bool:
+    def ask_for_space(self, replicas: Iterable[Replica]) -> bool:
         """Ask the leaders to evict this node's excess, in proportion to the sizes of the groups.
 
         Call it after `publish`. Returns whether there is an excess.

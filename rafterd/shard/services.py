@@ -147,7 +147,7 @@ class ShardServices:
         if group != SYSTEM_GROUP:
             self._data_groups.open(group, own_id)
             return
-        founding = initial_membership(self._config, SYSTEM_GROUP)
+        initial = initial_membership(self._config, SYSTEM_GROUP)
         resharder = Resharder(
             self._sharding.advisor,
             is_automatic=self._config.cluster.is_automatic,
@@ -157,10 +157,10 @@ class ShardServices:
         )
         start = partial(self._map.start_system_group, resharder=resharder)
         with contextlib.suppress(Unservable):  # `tell` hears of it
-            self.host.groups.open(SYSTEM_GROUP, ClusterMapMachine, founding, start, own_id)
+            self.host.groups.open(SYSTEM_GROUP, ClusterMapMachine, initial, start, own_id)
 
     def _neighbours(self, owned: range, stored: Iterable[int]) -> dict[int, tuple[int, ...]]:
-        """Return the groups that may have a replica here, with their founding members."""
+        """Return the groups that may have a replica here, with their initial members."""
         config, own = self._config, self._config.node.id
         founded = [group for group in owned if group <= config.cluster.groups]
         found = {group: initial_membership(config, group).nodes for group in founded}
@@ -571,20 +571,20 @@ class ShardServices:
         """Replace nodes and move replicas: take the next steps."""
         self._map.advance_members()
         self.repairs.poll()
-        self._keeper.look()
+        self._keeper.poll()
 
     def publish(self) -> None:
         """Publish the counters that are not written when they change."""
         self.front.coordinator.tick()
         self.front.counts.publish()
         self.front.counts.sample(self._loop.time())
-        self.front.watch.look()
+        self.front.watch.poll()
         self._listeners.poll()
         self._sentinel.poll()
         self._group_metrics.publish(self._loop.time())
         self._evictor.poll(self.front.settings, self._shared.feature_level, self._loop.time())
         self._memory.publish()
-        if self._evictor.is_on and self._memory.ask_for_room(self.engine.replicas.values()):
+        if self._evictor.is_on and self._memory.ask_for_space(self.engine.replicas.values()):
             self.engine.schedule()
         self.host.publish()
         if self.host.groups.is_replayed():
@@ -615,9 +615,9 @@ class ShardServices:
             self._former.call_founder(present, self.host.registry, self._loop)
         self._memory.tell_leaders(self.engine.replicas.values())
         if not self._evictor.is_on:  # the configuration of a leader may have a policy
-            self._memory.ask_for_room(self.engine.replicas.values())
+            self._memory.ask_for_space(self.engine.replicas.values())
         self._messages.housekeep()
-        self._images.look()
+        self._images.poll()
         self._saves.publish()
         self.repairs.housekeep()
         self.checker.housekeep()

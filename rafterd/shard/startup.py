@@ -20,7 +20,7 @@ def initial_membership(
 ) -> Membership:
     """Return the membership with which a group starts. Later changes are in its log.
 
-    `created` are the founding members of the groups created at run time, from the committed map.
+    `created` are the initial members of the groups created at run time, from the committed map.
     """
     if group > config.cluster.groups:
         return Membership(tuple(sorted(created[group - config.cluster.groups - 1])))

@@ -10,10 +10,10 @@ from typing import Final
 from rafter_core.log_event import LogEvent
 from rafter_kv.slot_table import SlotTable
 from rafterd.config.schema import ShardingSection
+from rafterd.sharding.free_space import Members, fitted, fitted_plan
 from rafterd.sharding.moves import Move, even_moves, slot_sizes
 from rafterd.sharding.policy import Decision, Policy
 from rafterd.sharding.reports import Figures
-from rafterd.sharding.room import Members, fitted, fitted_plan
 from rafterd.sharding.survey import ROUND_SECONDS_MAX, Survey
 from rafterd.sharding.targets import Cluster
 
@@ -50,7 +50,7 @@ class Advisor:
         self._logged_seconds: dict[tuple[int, str], float] = {}
 
     def fit(self, table: SlotTable, move: Move, members: Members) -> Move | None:
-        """Return the first step of a move that fits on the target's nodes. Raises NoRoomError."""
+        """Return the first step of a move that fits on the target's nodes. Raises NoSpaceError."""
         figures = self._gather(table, FRESH_SECONDS)
         if figures is None or move.source not in figures.sizes:
             return None
@@ -58,12 +58,12 @@ class Advisor:
         return fitted(move, by_slot, members(move.target), figures.rooms)
 
     def next_even(self, table: SlotTable, count: int, members: Members) -> Move | None:
-        """Return the next step toward `count` even groups, if any is left. Raises NoRoomError."""
+        """Return the next step toward `count` even groups, if any is left. Raises NoSpaceError."""
         move = next(even_moves(table, count), None)
         return None if move is None else self.fit(table, move, members)
 
     def plan_even(self, table: SlotTable, count: int, members: Members) -> list[Move] | None:
-        """Return all steps toward `count` even groups. Raises NoRoomError."""
+        """Return all steps toward `count` even groups. Raises NoSpaceError."""
         figures = self._gather(table, FRESH_SECONDS)
         if figures is None:
             return None

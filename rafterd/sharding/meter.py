@@ -1,4 +1,4 @@
-"""Measures one shard: its CPU time, its sampled commands, its groups and the room on its node."""
+"""Measures one shard: its CPU time, its sampled commands, its groups and the space on its node."""
 
 from __future__ import annotations
 

@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 
 from rafterd.config.schema import ShardingSection
 from rafterd.sharding.cuts import PART_MIN, best_cut, linked_share, slot_loads, slots_of
+from rafterd.sharding.free_space import FreeSpace, NoSpaceError, capacity_bytes, fitted
 from rafterd.sharding.moves import Move, slot_sizes
 from rafterd.sharding.reports import REVERSALS_MAX, History, Place, newest, thinned
-from rafterd.sharding.room import NoRoomError, Room, capacity_bytes, fitted
 from rafterd.sharding.targets import Cluster, Target, coolest_places, new_target, usable_nodes
 from rafterd.sharding.trends import SPLIT_ROUNDS, Trend, follow
 
@@ -108,7 +108,7 @@ class Policy:
         plan = self._split if reason in (LOAD, SIZE) else self._merge
         try:
             outcome = plan(cluster, group, reason, facts)
-        except NoRoomError as error:
+        except NoSpaceError as error:
             outcome = str(error)
         if isinstance(outcome, Move):
             self._record(outcome, table.epoch)
@@ -233,7 +233,7 @@ class Policy:
         for partner in partners[:_PARTNERS_MAX]:
             source, target = sorted((group, partner), key=lambda each: (sizes[each], -each))
             added = {*cluster.members(target)} - {*cluster.members(source)}
-            # With less room, the merged group would crowd its nodes and split again.
+            # With less space, the merged group would crowd its nodes and split again.
             needed_bytes = sizes[source] + sizes[target] / 4
             if (
                 nodes.issuperset(cluster.members(target))
@@ -280,7 +280,7 @@ def _crowded_nodes(cluster: Cluster, group: int) -> set[int]:
     crowded = {
         node
         for node in members
-        if (free := figures.rooms.get(node, Room()).memory_bytes) is not None
+        if (free := figures.rooms.get(node, FreeSpace()).memory_bytes) is not None
         and max(0, free) < figures.sizes[group] / 4
     }
     others = _roomy_nodes(cluster, group, cluster.zones.keys() - crowded) if crowded else []

@@ -12,7 +12,7 @@ from msgspec import Meta
 from rafter_kv.front_end.key_sampler import SAMPLES_MAX, SLOTS_MAX
 from rafter_kv.slots import SLOT_COUNT
 from rafterd.library.settings import GROUPS_MAX
-from rafterd.sharding.room import Room
+from rafterd.sharding.free_space import FreeSpace
 
 LARGE_SLOTS_MAX: Final = 128
 """Slots whose size one report states."""
@@ -101,14 +101,14 @@ class Figures:
         return self.reports[place].cpu_cores
 
 
-def _room(report: Report, nodes: int) -> Room:
+def _room(report: Report, nodes: int) -> FreeSpace:
     """Divide what is free among the nodes of a machine, as each may receive a copy."""
     memory, disk = (
         None if free is None else free // max(1, nodes)
         for free in (report.machine_memory_bytes, report.disk_bytes)
     )
     limits = [free for free in (memory, report.below_maxmemory_bytes) if free is not None]
-    return Room(min(limits, default=None), disk)
+    return FreeSpace(min(limits, default=None), disk)
 
 
 def thinned(uses: Sequence[Use], count: int) -> list[Use]:

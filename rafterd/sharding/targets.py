@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 
 from rafter_kv.slot_table import SlotTable
 from rafterd.library.placement import groups_of_shard, shard_of_group
+from rafterd.sharding.free_space import STEPS_MAX, Members, capacity_bytes
 from rafterd.sharding.reports import Figures, Place
-from rafterd.sharding.room import STEPS_MAX, Members, capacity_bytes
 
 GROUP_NUMBER_MAX: Final = 1024
 
@@ -31,7 +31,7 @@ class Target(NamedTuple):
 
 
 def usable_nodes(cluster: Cluster, size_bytes: float) -> list[int]:
-    """Return the serving nodes that have reported, and have room to begin a move of this size."""
+    """Return the serving nodes that have reported, and have space to begin a move of this size."""
     figures = cluster.figures
     return [
         node

@@ -118,8 +118,8 @@ class HttpServer:
         self._listener.close()
 
     def _accept_again(self) -> None:
-        has_room = len(self._connections) < self._limits.connections_max
-        if has_room and not self._is_accepting and self._listener.fileno() >= 0:
+        has_space = len(self._connections) < self._limits.connections_max
+        if has_space and not self._is_accepting and self._listener.fileno() >= 0:
             self._selector.register(self._listener, selectors.EVENT_READ, self._on_listener)
             self._is_accepting = True
 

@@ -39,10 +39,10 @@ from rafterd.config.warnings import config_warnings
 from rafterd.library.declarations import Change
 from rafterd.library.shared import SharedState
 from rafterd.settings.files import change_files, read_files
-from rafterd.supervisor.founding import (
-    FoundingWatch,
+from rafterd.supervisor.bootstrap import (
+    BootstrapWatch,
     correct_identity,
-    with_founding_groups,
+    with_initial_groups,
     with_stored_groups,
 )
 from rafterd.supervisor.http_handler import make_http_handler
@@ -125,7 +125,7 @@ def _serve(
     """Run the node on its locked directory. Return its exit code, or None to start it again."""
     notifier = Notifier(os.environ)
     try:
-        config = with_founding_groups(config, directory)
+        config = with_initial_groups(config, directory)
         identity = _load_identity(config, directory)
         ports = listening_ports(config)
         check_ports_are_free(ports)
@@ -170,7 +170,7 @@ def _serve(
             data_dir=config.node.data_dir,
         )
     )
-    watch = FoundingWatch(config, shared, tls)
+    watch = BootstrapWatch(config, shared, tls)
     status = _run(supervisor, watch, lambda: probation.poll(shared))
     if probation.has_stood_down:
         return EXIT_STOOD_DOWN
@@ -184,7 +184,7 @@ def _serve(
     return None
 
 
-def _run(supervisor: Supervisor, watch: FoundingWatch, must_end: Callable[[], bool]) -> int:
+def _run(supervisor: Supervisor, watch: BootstrapWatch, must_end: Callable[[], bool]) -> int:
     # Garbage collections write to all objects that they look at. They pass over these from now on,
     # so the shards go on sharing them with the supervisor.
     gc.collect()

@@ -100,7 +100,7 @@ def _cause(
         where = _where(calls, "clock")
         return f"a clock is read{where}: put the time into the command", []
     if _outcome(make, steps, seed=1) != usual:
-        where = _where(calls, "chance")
+        where = _where(calls, "random")
         return f"a random number is drawn{where}: draw it first and put it into the command", []
     if difference.begun_at:
         begun_at = difference.begun_at
@@ -162,7 +162,7 @@ def _has_same_parts(one: bytes, other: bytes) -> bool:
 def _outcome(
     make: MachineFactory, steps: Sequence[Step], *, seconds: float = 0.0, seed: int = 0
 ) -> object:
-    """Execute all steps on a new machine, with a clock that stands still, and a seed of chance."""
+    """Execute all steps on a new machine, with a clock that stands still, and a random seed."""
     with _conditions(1.8e9 + seconds, seed):
         try:
             with new_machine(make) as machine:
@@ -194,7 +194,7 @@ def _conditions(seconds: float, seed: int) -> Iterator[None]:
 
 
 def calls_in_apply(make: MachineFactory, steps: Sequence[Step]) -> list[tuple[str, str]]:
-    """Return the calls for time and chance that `apply` makes: their kind, and name and place."""
+    """Return the clock and random calls in `apply`: their kind, and name and location."""
     found: dict[tuple[str, str], None] = {}
 
     def look(frame: FrameType, event: str, function: Any) -> None:
@@ -239,7 +239,7 @@ def _kind(function: Any) -> str:
     if (owner is time and name in _CLOCK_NAMES) or (is_date and name in ("now", "utcnow", "today")):
         return "clock"
     if owner is random.random.__self__ or name == "urandom":  # type: ignore[attr-defined]
-        return "chance"
+        return "random"
     return ""
 
 

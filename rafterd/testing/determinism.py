@@ -1,4 +1,4 @@
-"""Nothing but the seed decides: while a simulation runs, the machine's clocks and chance are its.
+"""Replaces clocks and randomness during a simulation, so that only the seed decides.
 
 What the code takes from its environment or its loop is simulated anyway. This is for the rest: the
 seeds of segments, the time that a thread rests between chunks, the measure of a long turn.
@@ -36,7 +36,7 @@ def _no_last_words() -> Iterator[None]:
 
 @contextlib.contextmanager
 def determined_by(world: World) -> Iterator[None]:
-    """Put the world's time and chance in the place of the machine's; keep quiet meanwhile."""
+    """Put the world's time and randomness in the place of the machine's; keep quiet meanwhile."""
     kept = (
         os.urandom, secrets.randbits, time.time, time.monotonic, time.perf_counter,
         time.time_ns, time.sleep,

@@ -216,7 +216,7 @@ class WatchedMachine:
             return [header, *state]
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Begin anew with a snapshot."""
+        """Replace the state with a snapshot."""
         rest = iter(chunks)
         header = b""
         while len(header) < NUMBER_BYTES:
@@ -311,7 +311,7 @@ class _WatchedCapture:
             self._machine.changed_while_read()
 
     def close(self) -> None:
-        """Let go of the state."""
+        """Release the state."""
         self._state.close()
 
 

@@ -127,7 +127,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             self.world.at(due, self._turn, self._generation)
 
     def replan(self) -> None:
-        """Plan anew: the clock has changed."""
+        """Plan again: the clock has changed."""
         self._plan()
 
     def _turn(self, generation: int) -> None:

@@ -63,7 +63,7 @@ class Trace:
 
 
 class World:
-    """The one clock and the one source of chance of a simulation."""
+    """The one clock and the one source of randomness of a simulation."""
 
     def __init__(self, seed: int, show: Callable[[str], None] | None = None) -> None:
         self.seed = seed
@@ -109,7 +109,7 @@ class World:
             self.run_until(min(self.now + WAIT_STEP_SECONDS, end))
 
     def end(self) -> None:
-        """Let go of everything that happened and would have; nothing can be planned any more."""
+        """Release everything that happened and would have; nothing can be planned any more."""
         self._is_over = True
         for loop in self.loops:
             loop.end_tasks()

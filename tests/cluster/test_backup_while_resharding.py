@@ -58,7 +58,7 @@ def test_backups_and_restore_points_have_every_key_once(tmp_path: Path) -> None:
                     wait_for_the_end(client)
             run(cluster, "archive", "--once", archive.path)
             folder = opened(archive.path)
-            for point_ms in folder.pieces:
+            for point_ms in folder.chunks:
                 with open_restore_point(folder, point_ms) as point:
                     found = [
                         e for image in point.groups() for e in snapshot_content(image.chunks, 0)

@@ -166,7 +166,7 @@ class Machine:
             assert self.process.wait(STOP_SECONDS) == 0
             self.process = None
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Run the commands that look at a configuration, and at the data of a stopped node."""
         check = example("deployment", "rafterd config")
         verify = example("recovery", "rafterd wal verify")
@@ -237,7 +237,7 @@ def test_three_machines_with_tls_and_a_password_whose_certificates_are_renewed(
             machine.run(recipe.replace("-m 0640", "-m 0600"))
             wait_for(machine.shows_what_is_deployed, "the new certificate is shown")
     machines[0].stop()
-    machines[0].look()
+    machines[0].poll()
     # Its links are new, and so is the authority.
     machines[0].start(configuration)
     shutil.copy(tmp_path / "new/ca.crt", tmp_path / "tls/ca.crt")

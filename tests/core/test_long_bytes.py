@@ -10,10 +10,10 @@ import pytest
 
 from rafter_core.long_bytes import (
     LONG_BYTES_MIN,
-    PIECE_BYTES,
+    STRING_CHUNK_BYTES,
     Assembly,
+    ChunkReader,
     LongBytes,
-    PieceReader,
     array_header,
     pack_array,
 )
@@ -45,7 +45,7 @@ def test_the_bytes_are_those_of_msgpack_and_long_ones_are_not_copied(items: list
     assert len(packed) == len(packed.whole())
     rows = [item if isinstance(item, list | tuple) else [item] for item in items]
     long_ones = sum(item is LONG for row in rows for item in row)
-    assert sum(piece is LONG for piece in packed.pieces) == long_ones
+    assert sum(piece is LONG for piece in packed.chunks) == long_ones
 
 
 def test_bytes_in_pieces_are_packed_as_whole_ones() -> None:
@@ -55,7 +55,7 @@ def test_bytes_in_pieces_are_packed_as_whole_ones() -> None:
     assert packed.whole() == msgpack.packb([1, [2, inner.whole()]])
 
 
-@pytest.mark.parametrize("length", [0, 1, 5 * PIECE_BYTES + 3])
+@pytest.mark.parametrize("length", [0, 1, 5 * STRING_CHUNK_BYTES + 3])
 def test_a_string_is_assembled_in_slices_and_in_its_own_memory(length: int) -> None:
     data = (b"0123456" * length)[:length]
     tracemalloc.start()
@@ -67,8 +67,8 @@ def test_a_string_is_assembled_in_slices_and_in_its_own_memory(length: int) -> N
     finally:
         tracemalloc.stop()
     assert whole == data
-    assert len(slices) == -(-length // PIECE_BYTES)
-    assert peak_bytes < length + PIECE_BYTES
+    assert len(slices) == -(-length // STRING_CHUNK_BYTES)
+    assert peak_bytes < length + STRING_CHUNK_BYTES
 
 
 @pytest.mark.parametrize("added", [b"", b"abc", b"abcde"])
@@ -80,7 +80,7 @@ def test_memory_that_was_not_written_is_never_handed_out(added: bytes) -> None:
 
 
 def test_pieces_are_read_across_their_borders_and_a_look_takes_nothing() -> None:
-    reader = PieceReader([b"ab", b"", b"cde", memoryview(b"fg")])
+    reader = ChunkReader([b"ab", b"", b"cde", memoryview(b"fg")])
     assert reader.peek(4) == b"abcd"
     assert b"".join(reader.take(3)) == b"abc"
     assert reader.peek(9) == b"defg"

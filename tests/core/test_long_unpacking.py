@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafter_core.long_bytes import PIECE_BYTES
+from rafter_core.long_bytes import STRING_CHUNK_BYTES
 from rafter_core.long_unpacking import DEPTH_MAX, WINDOW_BYTES, unpacking
 from rafter_kv.results import finish
 
@@ -29,7 +29,7 @@ def test_any_value_in_any_pieces_is_that_of_msgpack(value: Any, size: int, use_l
 
 
 @pytest.mark.parametrize(
-    "value", [[b"SET", b"k", bytes(20 * PIECE_BYTES)], [[[b"member"] * (3 * WINDOW_BYTES)]]]
+    "value", [[b"SET", b"k", bytes(20 * STRING_CHUNK_BYTES)], [[[b"member"] * (3 * WINDOW_BYTES)]]]
 )
 def test_long_strings_and_arrays_take_many_slices(value: list[Any]) -> None:
     assert len([*unpacking([msgpack.packb(value)], use_list=True)]) >= 20

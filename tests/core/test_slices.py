@@ -105,7 +105,7 @@ def test_large_things_are_let_go_of_part_by_part() -> None:
     loop = Loop()
     parts = [Part(range(STEPS_PER_SLICE)) for _ in range(20)]
     alive = [weakref.ref(part) for part in parts]
-    loop.slices.let_go(parts)
+    loop.slices.lazy_free(parts)
     del parts
     left = sum(part() is not None for part in alive)
     assert left == 20 - STEPS_PER_TURN // STEPS_PER_SLICE

@@ -63,7 +63,7 @@ class FakeScheduler(RoundScheduler):
 
     def __init__(self) -> None:
         self.rounds_asked = 0
-        self.has_room = True
+        self.has_space = True
         self.timers: list[tuple[float, Callable[[], object]]] = []
 
     def schedule(self) -> None:
@@ -85,7 +85,7 @@ class FakeScheduler(RoundScheduler):
 
     @property
     def is_disk_full(self) -> bool:
-        return not self.has_room
+        return not self.has_space
 
     def take(self) -> bool:
         """Begin the next round; return whether one was asked for."""

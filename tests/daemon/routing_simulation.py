@@ -209,7 +209,7 @@ class Shard(RoundScheduler):
         for service in self.services.values():
             service.keep_time()
         if self.cluster.fabric.now % STEPS_PER_LOOK == 0:
-            self.unfinished.look()
+            self.unfinished.poll()
             self.coordinator.tick()
 
     def run(self) -> None:

@@ -264,7 +264,7 @@ class TransactionCluster(Cluster):
                 assert not machine.holds, f"group {group} holds keys for ever"
                 assert not machine.outcomes, f"group {group} never forgets an outcome"
                 assert process.services[group].locked_keys.is_idle, f"group {group} keeps locks"
-            assert not process.lanes.under_way
+            assert not process.lanes.in_flight
 
     def check_transactions(self) -> None:
         """Check the history of all transactions and plain commands."""

@@ -78,7 +78,7 @@ def run(target: Target, inputs: int, seed: int, write: Callable[[str], object]) 
                 accepted += is_accepted
                 fed += 1
                 if not fed % GROWTH_EVERY:
-                    growth.look(fed)
+                    growth.poll(fed)
     except (Exception, HangError) as error:  # noqa: BLE001 - whatever gets out is what is looked for
         write(f"{target.name}: FAILED at input {fed + 1} of seed {seed}\n")
         write("".join(traceback.format_exception(error)))
@@ -151,7 +151,7 @@ class Growth:
         self._begin = inputs * WARM_UP_SHARE
         self._before_bytes = 0
 
-    def look(self, fed: int) -> None:
+    def poll(self, fed: int) -> None:
         """Measure. Raises FuzzError above the limit."""
         if fed < self._begin:
             return

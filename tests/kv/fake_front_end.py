@@ -49,7 +49,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.script_requests import EFFECTS_LEVEL, has_scripts
 from rafter_kv.scripting.level1.engine import ScriptEngine
-from rafter_kv.server_commands.client_questions import client_answers
+from rafter_kv.server_commands.client_queries import client_answers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list
 from rafter_kv.slot_table import MOVED, initial_table
@@ -104,7 +104,7 @@ class FakeKeyWaits(KeyWaits):
     def end(self, waiter: KeyWaiter) -> None:
         self.waiting = [item for item in self.waiting if item[0] is not waiter]
 
-    def look(self) -> None:
+    def poll(self) -> None:
         for item in list(self.waiting):
             if item in self.waiting and item[1] not in self.silent:
                 self._call(*item)
@@ -286,7 +286,7 @@ class FakeFrontEnd:
                     if result is None:
                         result = self.execute(group, [*command], now_ms)
                     fill(slot, position, result)
-                    self.key_waits.look()
+                    self.key_waits.poll()
         touched, self._touched = self._touched, []
         for connection in touched:
             self.flushes += 1

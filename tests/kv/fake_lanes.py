@@ -94,7 +94,7 @@ class FakeLanes(TransactionLanes):
             results = self._answer(group, commands)
         self.traffic.append((group, commands, results))
         deliver([slot] * count, range(count), results)
-        self._front.key_waits.look()
+        self._front.key_waits.poll()
 
     def _step(self, group: int, commands: list[list[bytes]]) -> list[Result]:
         front, now_ms = self._front, self.now_ms()

@@ -134,7 +134,7 @@ MUTANTS = (
             ),
         ),
         Script(
-            (AGAIN + "test_a_read_that_was_overtaken_is_not_taken_from_a_repetition_under_way",)
+            (AGAIN + "test_a_read_that_was_overtaken_is_not_taken_from_a_repetition_in_flight",)
         ),
     ),
     Mutant(

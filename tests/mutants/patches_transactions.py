@@ -107,7 +107,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.kv_service.locked_keys:LockedKeys.begin",
-                "self._locks.hold(None, number, keys, hold.stamp_ms)",
+                "self._locks.hold(None, number, keys, hold.timestamp_ms)",
                 "pass",
             ),
         ),
@@ -154,7 +154,7 @@ MUTANTS = (
         "home keeps an outcome that the shard which has sent the steps did not make it forget",
         (
             Change(
-                "rafterd.kv_service.in_doubt:InDoubtTransactions.look",
+                "rafterd.kv_service.in_doubt:InDoubtTransactions.poll",
                 "service.old_outcomes(OUTCOME_MILLISECONDS)",
                 "()",
             ),

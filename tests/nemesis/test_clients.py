@@ -127,7 +127,7 @@ def test_a_client_goes_on_at_another_node_after_a_while() -> None:
     assert run_client(store(), 2 * PIPELINE_MAX * TURNS_OF_CONNECTION[1]).connections > 1
 
 
-def test_a_lost_connection_leaves_what_was_under_way_unknown_and_is_replaced() -> None:
+def test_a_lost_connection_leaves_what_was_in_flight_unknown_and_is_replaced() -> None:
     count = 0
     answers = store()
 

@@ -60,7 +60,7 @@ class Growth:
         self.invitation = None
         self._world.after(self._world.between(*STOP_SECONDS), node.start)
 
-    def look(self, state: MapState) -> None:
+    def poll(self, state: MapState) -> None:
         """Take those out of the nodes which the newest map does not have any more."""
         if state.version < self._version:
             return

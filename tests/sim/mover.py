@@ -25,7 +25,7 @@ from tests.sim.growth import Growth
 from tests.sim.intents import Intent
 from tests.sim.nodes import SimNode, newest_map
 from tests.sim.plans import Plan
-from tests.sim.steps import under_way
+from tests.sim.steps import in_flight
 
 PAUSE_SECONDS = (0.2, 2.0)
 LOOK_SECONDS = 0.05
@@ -104,7 +104,7 @@ class Mover:
             self._growth.welcome(self._client.answered[invitation.command])
         state = newest_map(self._nodes)
         if state is not None:
-            self._growth.look(state)
+            self._growth.poll(state)
             self._count(state)
         self._world.after(LOOK_SECONDS, self._look)
 
@@ -119,7 +119,7 @@ class Mover:
     def steps(self) -> set[str]:
         """Return what is under way, by the newest map."""
         state = newest_map(self._nodes)
-        return set() if state is None else under_way(state)
+        return set() if state is None else in_flight(state)
 
     def finish(self) -> None:
         """Let all nodes serve that are not to leave, and see that it comes to that."""

@@ -89,9 +89,9 @@ class Ownership:
         elif now.table.epoch > before.table.epoch:
             self.on_step(FINISHED, node, group)
         elif now.handover not in (0, before.handover):
-            is_source = machine.holds[now.handover].home != group
+            is_source = machine.holds[now.handover].coordinator != group
             if is_source:
-                self._locked[now.handover] = _contents(machine), machine.stamp_ms
+                self._locked[now.handover] = _contents(machine), machine.timestamp_ms
             self.on_step(SOURCE_LOCKED if is_source else TARGET_LOCKED, node, group)
         elif now.chunks > before.chunks:
             self.on_step(COPIED if now.handover else COPYING, node, group)
@@ -137,14 +137,14 @@ class Ownership:
             self._world.violated(f"migration {table.epoch} commits without locking its source")
             return
         at_source, source_ms = self._locked.pop(handover)
-        if target.stamp_ms < source_ms:
+        if target.timestamp_ms < source_ms:
             self._world.violated(f"migration {table.epoch} sets the time of its keys back")
         sent, arrived = (
             {
                 (database, key): (value, deadline_ms)
                 for (database, key), (value, deadline_ms) in contents.items()
                 if old[slot_of(key)] != new[slot_of(key)]
-                and (deadline_ms is None or deadline_ms > target.stamp_ms)
+                and (deadline_ms is None or deadline_ms > target.timestamp_ms)
             }
             for contents in (at_source, _contents(target))
         )

@@ -24,7 +24,7 @@ REPLACING = "a lost node is replaced"
 STEPS = (JOINING, FILLING, MOVING, SHRINKING, DRAINING, REMOVING, GIVING_UP, REPLACING)
 
 
-def under_way(state: MapState) -> set[str]:
+def in_flight(state: MapState) -> set[str]:
     """Return the steps that a map has begun and not ended."""
     return {*_of_nodes(state), *_of_replicas(state)}
 

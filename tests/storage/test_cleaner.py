@@ -272,7 +272,7 @@ def test_one_job_rewrites_a_bounded_part() -> None:
     manager.close()
 
 
-def test_nothing_is_rewritten_while_a_job_is_under_way() -> None:
+def test_nothing_is_rewritten_while_a_job_is_in_flight() -> None:
     _, manager = on_fake_disk()
     append(manager, IDLE, entries(1, 3))
     busy = Busy(manager)

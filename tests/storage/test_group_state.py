@@ -135,7 +135,7 @@ def test_a_long_payload_is_not_copied_into_its_record() -> None:
     written = [Entry(3, 1, EntryKind.NORMAL, b"x"), Entry(3, 2, EntryKind.NORMAL, bytes(1 << 20))]
     (draft,) = state.begin_write(GroupWrite(1, HardState(3, 0, 0), written))
     assert isinstance(draft.body, LongBytes)
-    assert any(piece is written[1].payload for piece in draft.body.pieces)
+    assert any(piece is written[1].payload for piece in draft.body.chunks)
     assert bytes_of(draft) == pack_entries(written)
 
 

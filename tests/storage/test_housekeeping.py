@@ -278,7 +278,7 @@ def test_stalled_job_gets_a_spare_that_fits_it() -> None:
     files = FakeFileSystem()
     keeper = keeper_of(files)
     do_all(keeper)
-    assert keeper.note_no_room_for_segment(SEGMENT_BYTES) == spare_path(files.base, 1)
+    assert keeper.note_no_space_for_segment(SEGMENT_BYTES) == spare_path(files.base, 1)
     assert keeper.is_disk_full
     assert keeper.disk_bytes == 0
 
@@ -298,7 +298,7 @@ def test_stalled_job_gets_the_room_of_spares_that_do_not_fit_it() -> None:
     keeper = keeper_of(files, spares_max=2)
     do_all(keeper)
     files.fail("unlink", 1, EIO)
-    assert keeper.note_no_room_for_segment(3 * SEGMENT_BYTES) is None
+    assert keeper.note_no_space_for_segment(3 * SEGMENT_BYTES) is None
     # One cannot be removed: it is found again at the next start.
     assert len(names(files)) == 1
     assert keeper.take_spare() is None
@@ -309,7 +309,7 @@ def test_stalled_job_gets_the_room_of_the_spare_that_is_being_made() -> None:
     keeper = keeper_of(files, segment_bytes=2 * STEP_BYTES)
     do(keeper)
     assert len(names(files)) == 1
-    assert keeper.note_no_room_for_segment(2 * STEP_BYTES) is None
+    assert keeper.note_no_space_for_segment(2 * STEP_BYTES) is None
     assert names(files) == []
     assert keeper.disk_bytes == 0
     # And no other takes it, while segments that leave and dumps go on.
@@ -325,5 +325,5 @@ def test_room_of_a_spare_that_was_never_begun_need_not_be_given_up() -> None:
     files = FakeFileSystem()
     keeper = keeper_of(files)
     assert keeper.chore() is not None
-    assert keeper.note_no_room_for_segment(SEGMENT_BYTES) is None
+    assert keeper.note_no_space_for_segment(SEGMENT_BYTES) is None
     assert names(files) == []

@@ -61,12 +61,12 @@ def test_mark_is_written_behind_a_sync_and_synced_itself() -> None:
     writer.close()
 
 
-@pytest.mark.parametrize(("room_bytes", "is_marked"), [(88, False), (96, True), (104, True)])
+@pytest.mark.parametrize(("free_bytes", "is_marked"), [(88, False), (96, True), (104, True)])
 def test_mark_needs_room(
-    room_bytes: int,
+    free_bytes: int,
     is_marked: bool,
 ) -> None:
-    files, position, writer = make(SEGMENT_BYTES - HEADER_BYTES - 96 - room_bytes)
+    files, position, writer = make(SEGMENT_BYTES - HEADER_BYTES - 96 - free_bytes)
     write_mark(writer, position, 1)
     assert position.is_marked == is_marked
     assert position.offset <= SEGMENT_BYTES
@@ -87,8 +87,8 @@ def test_direct_log_begins_at_a_block_wherever_it_ended() -> None:
 
 
 def test_direct_log_does_not_outgrow_a_segment_that_is_nearly_full() -> None:
-    for room_bytes in range(0, 8400, 56):
-        files, position, buffered = make(SEGMENT_BYTES - HEADER_BYTES - 96 - room_bytes)
+    for free_bytes in range(0, 8400, 56):
+        files, position, buffered = make(SEGMENT_BYTES - HEADER_BYTES - 96 - free_bytes)
         writer, position = reopen_direct(files, files.base, position, buffered)
         write_mark(writer, position, 1)
         assert position.offset <= SEGMENT_BYTES

@@ -229,7 +229,7 @@ def test_recycled_segment_shows_nothing_of_what_it_was(tmp_path: Path) -> None:
     manager.close()
 
 
-def test_mark_of_a_job_under_way_is_in_the_header_of_the_segment_behind_it(tmp_path: Path) -> None:
+def test_mark_of_a_job_in_flight_is_in_the_header_of_the_segment_behind_it(tmp_path: Path) -> None:
     manager = open_manager(tmp_path, NO_SYNC)
     fill(manager, 2, 1, 6)
     change(manager, GroupChange(2, snapshot=(5, 1), compact_to=5))

@@ -246,7 +246,7 @@ def test_jobs_begun_ahead_run_in_order_on_another_thread() -> None:
     manager.close()
 
 
-def test_overlap_with_a_write_still_under_way_replaces_its_entries() -> None:
+def test_overlap_with_a_write_still_in_flight_replaces_its_entries() -> None:
     files, manager = on_fake_disk()
     first = manager.begin([GroupWrite(1, HardState(1, 0, 0), entries(1, 5))])
     second = manager.begin([GroupWrite(1, HardState(2, 0, 0), entries(3, 4, term=2))])

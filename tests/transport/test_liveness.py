@@ -8,7 +8,7 @@ from typing import cast
 import pytest
 
 from rafter_transport.handshake import decode_answer, encode_accepted, encode_hello
-from rafter_transport.liveness import PULSE, IdleError, Liveness
+from rafter_transport.liveness import KEEPALIVE, IdleError, Liveness
 from tests.transport.support import (
     QUICK,
     LogRecorder,
@@ -71,7 +71,7 @@ class FakeLink:
         self.error: Exception | None = None
 
     def send(self, payload: bytes) -> None:
-        assert payload == PULSE
+        assert payload == KEEPALIVE
         self.pulses.append(self.clock.time())
 
     def abort(self, error: Exception | None = None) -> None:
@@ -187,13 +187,13 @@ def test_a_peer_that_says_nothing_is_given_up_where_it_accepts_and_where_it_dial
                 counters = peer.exchanger.counters
                 accepting = await accept(server)
                 await peer.until_up(2)
-                assert await accepting.read() == PULSE
+                assert await accepting.read() == KEEPALIVE
                 await peer.until_down(2)
                 assert counters.connections_idle_total == 1
                 dialling = await RawPeer.dial(peer.port)
                 dialling.write(encode_hello(make_hello(2)))
                 decode_answer(await dialling.read())
-                assert await dialling.read() == PULSE
+                assert await dialling.read() == KEEPALIVE
                 await dialling.until_closed()
                 await log.until(
                     'connection closed peer=2 peer_shard=0 address=127.0.0.1 error="nothing came'
@@ -219,8 +219,8 @@ def test_pulses_alone_keep_a_link_at_both_its_ends(loop_kind: str) -> None:
             decode_answer(await dialling.read())
             for _ in range(4):
                 for other in (accepting, dialling):
-                    assert await other.read() == PULSE
-                    other.write(PULSE)
+                    assert await other.read() == KEEPALIVE
+                    other.write(KEEPALIVE)
             assert peer.exchanger.is_up(2, 0)
             assert peer.exchanger.counters.frames_received_total == 0
             await dialling.close()
@@ -239,7 +239,7 @@ def test_whatever_else_comes_on_a_dialled_link_closes_it(loop_kind: str, payload
         ):
             accepted = await accept(server)
             await peer.until_up(2)
-            accepted.write(PULSE)
+            accepted.write(KEEPALIVE)
             accepted.write(payload)
             await peer.until_down(2)
 

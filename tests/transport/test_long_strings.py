@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from rafter_core.long_bytes import PIECE_BYTES, LongBytes
+from rafter_core.long_bytes import STRING_CHUNK_BYTES, LongBytes
 from rafter_transport import Channel, Counters
 from rafter_transport.framing import Budget
-from rafter_transport.handshake import PIECES_VERSION, encode_hello
+from rafter_transport.handshake import CHUNKS_VERSION, encode_hello
 from rafter_transport.long_strings import (
     PIECES,
     WHOLE_BYTES_MAX,
@@ -35,11 +35,11 @@ from tests.transport.test_outbox import RecordingLink
 
 LONG = random.Random(1).randbytes(WHOLE_BYTES_MAX + 1)
 OTHER = LONG[::-1] + b"more"
-PIECES_OF_LONG = len(LONG) // PIECE_BYTES + 1
+PIECES_OF_LONG = len(LONG) // STRING_CHUNK_BYTES + 1
 
 
 @every_loop
-@pytest.mark.parametrize("version", [PIECES_VERSION - 1, PIECES_VERSION])
+@pytest.mark.parametrize("version", [CHUNKS_VERSION - 1, CHUNKS_VERSION])
 def test_items_arrive_whole_and_in_order_and_older_nodes_get_no_pieces(
     loop_kind: str, version: int
 ) -> None:
@@ -55,7 +55,7 @@ def test_items_arrive_whole_and_in_order_and_older_nodes_get_no_pieces(
             await second.recorder.until(lambda: len(second.recorder.of(Channel.REPLY)) == 5)
             assert second.recorder.of(Channel.REPLY) == [1, [2, [LONG, b"x"], OTHER], 3, LONG, 4]
             frames = second.exchanger.counters.frames_received_total
-            assert (frames > 3 * PIECES_OF_LONG) if version == PIECES_VERSION else (frames == 1)
+            assert (frames > 3 * PIECES_OF_LONG) if version == CHUNKS_VERSION else (frames == 1)
             await eventually(lambda: not first.exchanger.has_pending(2, 0))
             first.send(2, 0, Channel.REPLY, 5)
             await second.recorder.until(lambda: len(second.recorder.of(Channel.REPLY)) == 6)
@@ -75,7 +75,7 @@ def test_pieces_leave_one_in_a_turn_and_not_while_the_link_is_full(loop_kind: st
         for count in range(3):
             assert len(link.sent) == count
             await asyncio.sleep(0)
-        link.pending_bytes = PIECE_BYTES + 1
+        link.pending_bytes = STRING_CHUNK_BYTES + 1
         for _ in range(10):
             await asyncio.sleep(0)
         assert len(link.sent) == 3
@@ -129,7 +129,7 @@ def test_strings_count_for_the_limit_of_a_frame(loop_kind: str) -> None:
 @every_loop
 def test_the_room_of_an_unfinished_string_is_free_when_its_link_is_lost(loop_kind: str) -> None:
     async def main() -> None:
-        size = len(LONG) + PIECE_BYTES + 1000
+        size = len(LONG) + STRING_CHUNK_BYTES + 1000
         limits = QUICK._replace(frame_bytes_max=size, pending_bytes_max=size, node_bytes_max=size)
         async with Peer(make_hello(1), addresses(1, 2), limits=limits) as peer:
             counters = peer.exchanger.counters
@@ -168,7 +168,7 @@ def test_pieces_that_make_no_sense_or_have_no_room_are_refused(
     for bytes_max, budget in ((2 * len(LONG), Budget(1 << 30)), (1 << 30, Budget(2 * len(LONG)))):
         arriving = ArrivingStrings(bytes_max, budget)
         with pytest.raises(PayloadError, match=message):
-            arriving.take_pieces(items)
+            arriving.take_chunks(items)
         arriving.clear()
         assert budget.held_bytes == 0
 
@@ -178,7 +178,7 @@ def test_a_place_without_a_whole_string_is_refused() -> None:
     frame = pack_item([[int(Channel.REPLY), [without_long_strings(LONG, strings)]]])
     [(channel, items)] = unpack_payload(next(frames_ahead(strings)))
     assert channel == PIECES
-    arriving.take_pieces(items)
+    arriving.take_chunks(items)
     with pytest.raises(PayloadError, match="stands for no string"):
         unpack_payload(frame, arriving.fill_place)
 
@@ -187,11 +187,11 @@ def test_a_place_without_a_whole_string_is_refused() -> None:
 def test_large_replies_do_not_pile_up_in_the_link(loop_kind: str) -> None:
     async def main() -> None:
         nodes = addresses(1, 2)
-        replies = [LONG[start : start + PIECE_BYTES] for start in range(10)]
+        replies = [LONG[start : start + STRING_CHUNK_BYTES] for start in range(10)]
         async with Peer(make_hello(1), nodes) as first, Peer(make_hello(2), nodes) as second:
             await first.until_up(2)
             first.send(2, 0, Channel.REPLY, *replies, 1)
-            assert first.exchanger.counters.bytes_sent_total < 2 * PIECE_BYTES
+            assert first.exchanger.counters.bytes_sent_total < 2 * STRING_CHUNK_BYTES
             await second.recorder.until(lambda: len(second.recorder.of(Channel.REPLY)) == 11)
             assert second.recorder.of(Channel.REPLY) == [*replies, 1]
 

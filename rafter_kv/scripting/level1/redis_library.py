@@ -1,4 +1,4 @@
-"""What the library `redis` does for the script that runs: its commands, its log, its chance.
+"""The `redis` library of a running script: commands, logging and random numbers.
 
 Steps are what a script is measured by: an instruction of Lua is one, a command some hundred. They
 are the same at all replicas.
@@ -226,7 +226,7 @@ class RedisLibrary:
         self._string_bytes = {}
 
     def end(self) -> None:
-        """Let go of what the script has worked on, which may be gone before the next one comes."""
+        """Release what the script has worked on, which may be gone before the next one comes."""
         self._context = self._keyspace = None
 
     def finish_command(self) -> Incremental[None]:
@@ -317,7 +317,7 @@ class RedisLibrary:
         return TOO_LONG.format(self.steps_max // 1_000_000)
 
     def check_memory(self, size: int) -> None:
-        """End the script unless Lua has room for so many more bytes."""
+        """End the script unless Lua has space for so many more bytes."""
         if self._get_used_bytes() + size > self.bytes_max:
             raise ScriptEnded(self.memory_is_short())
 
@@ -345,13 +345,13 @@ class RedisLibrary:
         return b"ERR internal error", True
 
     def seed(self) -> int:
-        """Return a number by chance: the same at all replicas."""
+        """Return a number at random: the same at all replicas."""
         if self._seed is None:
             assert self._context is not None
             keyspace = self._context.keyspace
             is_logged = self._context.is_logged
-            chance = keyspace.chance_of_write() if is_logged else keyspace.chance_of_read()
-            self._seed = chance.below(1 << 32)
+            rng = keyspace.rng_for_write() if is_logged else keyspace.rng_for_read()
+            self._seed = rng.below(1 << 32)
         return self._seed
 
     def setresp(self, *arguments: LuaValue) -> None:

@@ -17,16 +17,16 @@ _UNKNOWN = "-TIMEOUT"
 class Call(Completion):
     """One command, and the future that gets its result."""
 
-    def __init__(self, future: asyncio.Future[Any], size_bytes: int, room: Room) -> None:
+    def __init__(self, future: asyncio.Future[Any], size_bytes: int, budget: ByteBudget) -> None:
         # Nothing is known of the order in which a program makes calls: each stands for itself.
         super().__init__(object(), 1)
         self.future = future
         self._size_bytes = size_bytes
-        self._room = room
+        self._budget = budget
 
     def complete(self) -> None:
         """Hand over the result; perhaps nobody waits for it any more."""
-        self._room.give_back(self._size_bytes)
+        self._budget.give_back(self._size_bytes)
         if not self.future.done():
             self.future.set_result(self.replies[0])
 
@@ -45,7 +45,7 @@ def value_of(answer: object) -> Any:  # noqa: ANN401 - a value of any kind
     raise NotExecuted(reason)
 
 
-class Room:
+class ByteBudget:
     """Bounds what waits to be executed, in bytes. Callers get space in order of arrival.
 
     A call that is larger than all space is let in alone.
@@ -58,7 +58,7 @@ class Room:
 
     async def take(self, size_bytes: int) -> None:
         """Wait until there is space."""
-        if not self._waiting and self._has_room(size_bytes):
+        if not self._waiting and self._has_space(size_bytes):
             self._taken_bytes += size_bytes
             return
         let_in: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -76,11 +76,11 @@ class Room:
         while self._waiting:
             size_bytes, let_in = self._waiting[0]
             if not let_in.cancelled():
-                if not self._has_room(size_bytes):
+                if not self._has_space(size_bytes):
                     return
                 self._taken_bytes += size_bytes
                 let_in.set_result(None)
             self._waiting.popleft()
 
-    def _has_room(self, size_bytes: int) -> bool:
+    def _has_space(self, size_bytes: int) -> bool:
         return not self._taken_bytes or self._taken_bytes + size_bytes <= self._bytes_max

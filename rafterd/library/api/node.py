@@ -16,7 +16,7 @@ from rafter_storage.snapshot_transfer import export_snapshot
 from rafter_transport.handshake import VERSION_MAX, Hello
 from rafter_transport.registry import NodeInfo
 from rafterd.library.address import Address
-from rafterd.library.api.calls import Call, Room
+from rafterd.library.api.calls import ByteBudget, Call
 from rafterd.library.api.config import NodeConfig
 from rafterd.library.api.errors import GroupFailed, NodeClosed
 from rafterd.library.api.events import EventStream, Notices
@@ -59,7 +59,7 @@ class Node:
     def __init__(self, config: NodeConfig, *, environment: Environment | None = None) -> None:
         """Take the configuration; nothing is opened before `start`."""
         self.config = config
-        self.room = Room(config.pending_bytes)
+        self.budget = ByteBudget(config.pending_bytes)
         self._host_config = config.host_config()
         self._environment = environment or Environment()
         self._notices = Notices(self.check_loop)
@@ -172,7 +172,7 @@ class Node:
             and self._loop.time() < deadline_seconds
         ):
             leadership.hand_over()
-            await self._host.groups.next_look()
+            await self._host.groups.next_poll()
 
     def _fail(self, error: BaseException) -> None:
         """Stop at once: what this node has in memory cannot be trusted any more."""
@@ -215,20 +215,20 @@ class Node:
         self._check_open()
         if not 1 <= number <= GROUPS_MAX:
             raise ValueError(f"group {number}: must be from 1 to {GROUPS_MAX}")
-        founders = tuple(sorted(self.config.peers if members is None else members))
-        if not founders:
+        initial_members = tuple(sorted(self.config.peers if members is None else members))
+        if not initial_members:
             raise ValueError(f"group {number} has no members")
         groups = self._host.groups
 
         def make_machine() -> SessionMachine:
             machine = SessionMachine(
-                number, make(), founders, functools.partial(self._hear_wanted, number)
+                number, make(), initial_members, functools.partial(self._hear_wanted, number)
             )
             machine.read_members = lambda: [*map(list, groups.find(number).node.membership[:4])]
             return machine
 
         try:
-            await groups.open_beside(number, make_machine, Membership(founders))
+            await groups.open_beside(number, make_machine, Membership(initial_members))
         except Unservable as error:
             self._check_open()
             raise GroupFailed(f"group {number}: {error}") from error
@@ -266,7 +266,7 @@ class Node:
     def _submit_own(self, number: int, command: list[bytes]) -> asyncio.Future[Any]:
         """Send a command that no caller waits for."""
         outcome = self._loop.create_future()
-        self.submit(number, command, True, Call(outcome, 0, self.room))
+        self.submit(number, command, True, Call(outcome, 0, self.budget))
         return outcome
 
     def replica_of(self, number: int) -> Replica:
@@ -306,10 +306,10 @@ class Node:
         with store.read(info):  # so that it is not removed meanwhile
             await self._loop.run_in_executor(None, export_snapshot, info, path)
 
-    async def next_look(self) -> None:
+    async def next_poll(self) -> None:
         """Wait until this node has looked again at what has changed. Raises NodeClosed."""
         self._check_open()
-        await self._host.groups.next_look()
+        await self._host.groups.next_poll()
         self._check_open()
 
     def _check_open(self) -> None:
@@ -374,7 +374,7 @@ class Node:
         host = self._host
         host.look_at_clock()
         host.publish()
-        self._settler.look()
+        self._settler.poll()
         if host.groups.is_replayed():
             host.engine.release_sleeping()
         host.engine.schedule()

@@ -111,23 +111,23 @@ def pack_nodes(nodes: Iterable[int]) -> bytes:
 class SessionMachine(ServedMachine):
     """Implements `rafter_core.StateMachine` for the machine of a user.
 
-    `founders` are those that this node was told; an entry says who they are for all. `on_wanted`
-    hears what a node is to be, from entries and from snapshots.
+    `initial_members` are those that this node was told; an entry says who they are for all.
+    `on_wanted` hears what a node is to be, from entries and from snapshots.
     """
 
     def __init__(
         self,
         group: int,
         machine: Machine | DurableMachine,
-        founders: Iterable[int],
+        initial_members: Iterable[int],
         on_wanted: Callable[[int, Wanted], None],
     ) -> None:
         self.group = group
         self.machine = machine
         self.wanted: dict[int, Wanted] = {}
-        self.founders = b""
+        self.initial_members = b""
         """As the log says, empty until it does."""
-        self.configured_members = pack_nodes(founders)
+        self.configured_members = pack_nodes(initial_members)
         """By this node's own program."""
         self.snapshot_failure = ""
         """What the machine raised in the last snapshot, empty if it raised nothing."""
@@ -135,7 +135,7 @@ class SessionMachine(ServedMachine):
         self.read_members: Callable[[], list[Any]] = list
         """Returns the members by what the replica has applied, for WANTED."""
         self._sessions = Sessions()
-        self._stamp_ms = 0
+        self._timestamp_ms = 0
         self._index = 0
         self._stored_index = machine.applied_index() if isinstance(machine, DurableMachine) else 0
 
@@ -153,16 +153,16 @@ class SessionMachine(ServedMachine):
         self._index = update.index
         if not update.payload:
             return []
-        stamp_ms, items, _ = unpack_payload(update.payload)
-        self._stamp_ms = max(self._stamp_ms, stamp_ms)
-        self._sessions.evict(self._stamp_ms)
+        timestamp_ms, items, _ = unpack_payload(update.payload)
+        self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
+        self._sessions.evict(self._timestamp_ms)
         outcomes: list[BatchOutcome] = []
         commands: list[bytes] = []
         places: list[tuple[list[Any], int]] = []
         for at in range(0, len(items), 4):
             identity, sequence, acknowledged_below, blob = items[at : at + 4]
             status, session = self._sessions.admit(
-                identity, sequence, acknowledged_below, self._stamp_ms
+                identity, sequence, acknowledged_below, self._timestamp_ms
             )
             if session is None:
                 outcomes.append(BatchOutcome(status, []))
@@ -210,8 +210,8 @@ class SessionMachine(ServedMachine):
         """Take in a command that is not for the machine of the user."""
         if command[0] == WANT:
             self._want(int(command[1]), Wanted(command[2].decode(), command[3].decode()))
-        elif not self.founders:
-            self.founders = command[1]
+        elif not self.initial_members:
+            self.initial_members = command[1]
             self._check_initial_members()
 
     def _want(self, node: int, wanted: Wanted) -> None:
@@ -219,10 +219,10 @@ class SessionMachine(ServedMachine):
         self._on_wanted(node, wanted)
 
     def _check_initial_members(self) -> None:
-        if self.founders and self.founders != self.configured_members:
+        if self.initial_members and self.initial_members != self.configured_members:
             raise MachineError(
                 self.group,
-                f"the group has the initial members {self.founders.decode()}, "
+                f"the group has the initial members {self.initial_members.decode()}, "
                 "and was opened here "
                 f"with members={self.configured_members.decode()}: must be the same on all nodes",
             )
@@ -269,9 +269,9 @@ class SessionMachine(ServedMachine):
     # What the service of the group asks ---------------------------------------------------------
 
     @property
-    def stamp_ms(self) -> int:
+    def timestamp_ms(self) -> int:
         """The log's time: the latest timestamp of an applied entry."""
-        return self._stamp_ms
+        return self._timestamp_ms
 
     @property
     def session_count(self) -> int:
@@ -291,7 +291,7 @@ class SessionMachine(ServedMachine):
                 identity,
                 session.last_sequence,
                 session.acknowledged_below,
-                session.last_stamp_ms,
+                session.last_timestamp_ms,
                 [session.results[sequence] for sequence in sorted(session.results)],
             ]
             for identity, session in self._sessions.items()
@@ -301,8 +301,8 @@ class SessionMachine(ServedMachine):
         forgotten = self._sessions.forgotten
         header = msgpack.packb(
             [
-                FORMAT, FORMAT_VERSION, self._index, self._stamp_ms, self.founders, wanted,
-                sessions, forgotten,
+                FORMAT, FORMAT_VERSION, self._index, self._timestamp_ms, self.initial_members,
+                wanted, sessions, forgotten,
             ]
         )  # fmt: skip
         self.snapshot_failure = ""
@@ -331,17 +331,17 @@ class SessionMachine(ServedMachine):
         name, version, *fields = msgpack.unpackb(header)
         if (name, version) != (FORMAT, FORMAT_VERSION):
             raise SnapshotError(f"the snapshot has the form {name} {version}, unknown here")
-        index, stamp_ms, founders, wanted, sessions, forgotten = fields
+        index, timestamp_ms, initial_members, wanted, sessions, forgotten = fields
         machine = self.machine
         if not isinstance(machine, DurableMachine) or machine.applied_index() < index:
             machine.restore(rest)
         else:
             for _ in rest:
                 pass  # its checksums are still to be seen
-        self._index, self._stamp_ms, self.founders = index, stamp_ms, founders
+        self._index, self._timestamp_ms, self.initial_members = index, timestamp_ms, initial_members
         self._sessions = Sessions()
-        for identity, last_sequence, acknowledged_below, last_stamp_ms, results in sessions:
-            session = Session(last_sequence - len(results), acknowledged_below, last_stamp_ms)
+        for identity, last_sequence, acknowledged_below, last_timestamp_ms, results in sessions:
+            session = Session(last_sequence - len(results), acknowledged_below, last_timestamp_ms)
             for sequence, kept in enumerate(results, session.last_sequence + 1):
                 session.record(sequence, kept)
             self._sessions.restore(identity, session)

@@ -32,28 +32,28 @@ class Settler:
         self._submit = submit
         self._unsettled: set[int] = set()
         # By group: ends when the log has its initial members, or nobody knows whether it does.
-        self._founding: dict[int, asyncio.Future[Any]] = {}
+        self._bootstrap: dict[int, asyncio.Future[Any]] = {}
 
     def add(self, group: int) -> None:
         """Look at a group from now on, until it is as ordered: it was opened, or has an order."""
         self._unsettled.add(group)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Take the next step in each group that needs one. Called some times a second."""
         for group in sorted(self._unsettled):
             replica = self._replicas.get(group)
             if replica is None or self._is_settled(replica):
                 self._unsettled.discard(group)
-                self._founding.pop(group, None)
+                self._bootstrap.pop(group, None)
 
     def _is_settled(self, replica: Replica) -> bool:
         machine = replica.machine
         assert isinstance(machine, SessionMachine), "a node has no others"
-        if machine.founders:
+        if machine.initial_members:
             return self._keeper.look_at(replica, machine.wanted)
-        founding = self._founding.get(replica.group)
-        if replica.is_leader and (founding is None or founding.done()):
+        bootstrap = self._bootstrap.get(replica.group)
+        if replica.is_leader and (bootstrap is None or bootstrap.done()):
             # The other members compare this with what their programs say.
             command = [FOUND, machine.configured_members]
-            self._founding[replica.group] = self._submit(replica.group, command)
+            self._bootstrap[replica.group] = self._submit(replica.group, command)
         return False

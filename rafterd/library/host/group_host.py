@@ -313,7 +313,7 @@ class GroupHost(EngineOwner):
         counters[Counter.PEER_LINKS_UP] = transport.links_up_total - transport.links_down_total
         self.snapshots.publish()
         self.snapshots.poll()
-        self.groups.look()
+        self.groups.poll()
 
     def begin_round(self) -> None:
         """Let the router form its batches, unless a wave of them is in flight."""

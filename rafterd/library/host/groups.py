@@ -82,46 +82,46 @@ class Groups:
         # Groups whose files are in use, though no replica runs or will go on to run.
         self._opening: dict[int, asyncio.Future[Any]] = {}
         self._closing: dict[int, asyncio.Task[None]] = {}
-        self._look: asyncio.Future[None] = self._loop.create_future()
+        self._poll: asyncio.Future[None] = self._loop.create_future()
         self._is_ended = False
 
     # Opening ----------------------------------------------------------------------------------
 
-    def introduce(self, group: int, founding: Membership) -> None:
+    def introduce(self, group: int, initial: Membership) -> None:
         """Prepare for `open` a group that the host was not built with. Raises StorageError."""
         self._snapshot_store.open([group])
-        self._router.add_group(group, nodes_of(founding.nodes))
-        self._watch_members(group, nodes_of(founding.nodes))
+        self._router.add_group(group, nodes_of(initial.nodes))
+        self._watch_members(group, nodes_of(initial.nodes))
 
     def open(
         self,
         group: int,
         make_machine: Callable[[], Machine],
-        founding: Membership,
+        initial: Membership,
         make_listener: MakeListener[Machine] | None = None,
         own_id: int = 0,
     ) -> RecoveredReplica[Machine]:
         """Recover the state machine of a group, and take part in the group from now on.
 
         For a process that starts and has nothing else to do: the loop stands still meanwhile.
-        `founding` is the configuration until the log knows another. Without `make_listener` the
+        `initial` is the configuration until the log knows another. Without `make_listener` the
         routers of all nodes may send commands to the machine, which is a `ServedMachine` then.
         `own_id` is the id of this replica in raft, by default that of the node.
         Raises Unservable, and the owner hears of that as well.
         """
         try:
-            recovered = self.recover(group, make_machine, founding, own_id)
+            recovered = self.recover(group, make_machine, initial, own_id)
         except Unservable as error:
             self._stopped(group, str(error))
             raise
-        self._begin(recovered, founding, make_listener)
+        self._begin(recovered, initial, make_listener)
         return recovered
 
     async def open_beside(
         self,
         group: int,
         make_machine: Callable[[], Machine],
-        founding: Membership,
+        initial: Membership,
         own_id: int = 0,
         prepare: Callable[[Machine], None] | None = None,
     ) -> RecoveredReplica[Machine]:
@@ -134,9 +134,9 @@ class Groups:
         """
         if group in self._engine.replicas or group in self._opening or group in self._closing:
             raise ValueError(f"group {group} is open already, or about to be")
-        self.introduce(group, founding)
+        self.introduce(group, initial)
         recovering = self._loop.run_in_executor(
-            None, self.recover, group, make_machine, founding, own_id
+            None, self.recover, group, make_machine, initial, own_id
         )
         self._opening[group] = recovering
         try:
@@ -159,10 +159,10 @@ class Groups:
             raise
         if prepare is not None:
             prepare(recovered.machine)
-        self._begin(recovered, founding)
+        self._begin(recovered, initial)
         try:
             while not (self._is_ended or self.is_group_replayed(group)):
-                await self.next_look()
+                await self.next_poll()
         except asyncio.CancelledError:
             await self.close(group)
             raise
@@ -172,7 +172,7 @@ class Groups:
         self,
         group: int,
         make_machine: Callable[[], Machine],
-        founding: Membership,
+        initial: Membership,
         own_id: int = 0,
     ) -> RecoveredReplica[Machine]:
         """Recover the state machine of a group, and make a replica on it that nobody runs yet.
@@ -186,7 +186,7 @@ class Groups:
             return make_replica(
                 surroundings.config,
                 group,
-                founding,
+                initial,
                 own_id=own_id or self._node,
                 store=surroundings.store,
                 snapshot_store=self._snapshot_store,
@@ -203,7 +203,7 @@ class Groups:
     def _begin(
         self,
         recovered: RecoveredReplica[Machine],
-        founding: Membership,
+        initial: Membership,
         make_listener: MakeListener[Machine] | None = None,
     ) -> None:
         replica, machine, _ = recovered
@@ -215,7 +215,7 @@ class Groups:
             replica.listener = make_listener(recovered)
         self._reasons.pop(group, None)
         members = replica.node.membership
-        if members != founding:
+        if members != initial:
             self._take_members(group, nodes_of(members.nodes))
         self._told[group] = members, replica.snapshot_index
         self._replay_targets[group] = replica.hard_state.commit
@@ -249,7 +249,7 @@ class Groups:
             del targets[group]
         return not targets
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Publish what has changed in the groups that are awake. Called some times a second."""
         told = self._told
         is_replayed = self.is_replayed()
@@ -267,15 +267,15 @@ class Groups:
                 self._owner.tell(MembershipChanged(group, members))
             if snapshot_index != known_index:
                 self._owner.tell(SnapshotTaken(group, snapshot_index))
-        self._end_look()
+        self._end_poll()
 
-    async def next_look(self) -> None:
+    async def next_poll(self) -> None:
         """Wait until it was seen again what has changed, or until the host ends."""
         if not self._is_ended:
-            await asyncio.shield(self._look)
+            await asyncio.shield(self._poll)
 
-    def _end_look(self) -> None:
-        look, self._look = self._look, self._loop.create_future()
+    def _end_poll(self) -> None:
+        look, self._poll = self._poll, self._loop.create_future()
         look.set_result(None)
 
     def _take_members(self, group: int, nodes: tuple[int, ...]) -> None:
@@ -332,7 +332,7 @@ class Groups:
         try:
             if replica.is_leader:
                 self._leadership.hand_over_one(replica)
-                await self.next_look()
+                await self.next_poll()
             if replica.is_condemned:
                 return
             self._forget(group)
@@ -347,7 +347,7 @@ class Groups:
         """Let nobody wait for anything to change: the host does not go on."""
         if not self._is_ended:
             self._is_ended = True
-            self._end_look()
+            self._end_poll()
 
     async def close_machines(self) -> None:
         """Let all state machines release what they have, once the engine has stopped."""

@@ -31,7 +31,7 @@ class RecoveredReplica(NamedTuple, Generic[Machine]):
 def make_replica(
     config: HostConfig,
     group: int,
-    founding: Membership,
+    initial: Membership,
     *,
     own_id: int,
     store: SegmentManager,
@@ -44,7 +44,7 @@ def make_replica(
 ) -> RecoveredReplica[Machine]:
     """Recover a group's state machine and put a replica on it.
 
-    `founding` is the configuration until the log knows another one. `own_id` is the id of the
+    `initial` is the configuration until the log knows another one. `own_id` is the id of the
     replica in raft. `progress` is called while a
     snapshot is read; `generator` draws the election timeouts. Raises Unservable, and StorageError
     as `recover` does.
@@ -52,7 +52,7 @@ def make_replica(
     damage = store.damage_of(group)
     if damage is not None:
         raise Unservable(f"its log is damaged: {damage}")
-    log = store.group_log(group, founding)
+    log = store.group_log(group, initial)
     recovered = recover(snapshot_store, log, make_machine, progress)
     if recovered is None:
         raise Unservable(
@@ -66,7 +66,7 @@ def make_replica(
             f"its state machine has the entries up to {machine_index}, and the log ends at "
             f"{log.last_index()}: the log was lost"
         )
-    log = store.group_log(group, founding, position.index, membership)
+    log = store.group_log(group, initial, position.index, membership)
     hard_state, _ = log.initial_state()
     node = RawNode(core_config(config, own_id, position.index), log, generator)
     replica = Replica(group, node, machine, hard_state, words, on_leader, position, machine_index)

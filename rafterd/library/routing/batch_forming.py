@@ -4,7 +4,7 @@ from collections.abc import Callable
 from itertools import chain
 from typing import Final
 
-from rafter_core.long_bytes import PIECE_BYTES, LongBytes, array_header, pieces_of
+from rafter_core.long_bytes import STRING_CHUNK_BYTES, LongBytes, array_header, chunks_of
 from rafter_core.sessions.batch import Batch, blob_of, pack_commands
 from rafter_transport.payload import pack_item
 from rafterd.library.routing.outbound import OutboundBatch, Route
@@ -32,12 +32,12 @@ def pack_unit(route: Route) -> bool:
         return True
     begin = end = route.packed_count
     size_bytes = 0
-    while end < count and size_bytes < PIECE_BYTES:
+    while end < count and size_bytes < STRING_CHUNK_BYTES:
         for argument in route.commands[end]:
             size_bytes += len(argument) + _ARGUMENT_BYTES
         end += 1
     if end - begin < count:
-        head, *rest = pieces_of(blob_of(route.commands[begin:end], pack_item))
+        head, *rest = chunks_of(blob_of(route.commands[begin:end], pack_item))
         route.packed += (head[len(array_header(end - begin)) :], *rest)
         route.packed_count = end
     return end == count

@@ -5,7 +5,7 @@ One entry would be copied whole many times on its way to the replicas, each time
 
 from typing import Final
 
-from rafter_core.long_bytes import PieceReader, pieces_of
+from rafter_core.long_bytes import ChunkReader, chunks_of
 from rafter_core.sessions.batch import Batch, pack_chunk
 
 ENTRY_CHUNK_BYTES: Final = 64 << 10
@@ -25,7 +25,7 @@ class EntryChunks:
     def __init__(self, asked: Batch, batch: Batch, chunk_bytes: int) -> None:
         self.asked = asked
         self.batch = batch
-        self._reader = PieceReader(pieces_of(batch.blob))
+        self._reader = ChunkReader(chunks_of(batch.blob))
         self._chunk_bytes = chunk_bytes
         self._offset = 0
 
@@ -34,9 +34,9 @@ class EntryChunks:
         """Whether all chunks are in the log: the entry of the batch itself is next."""
         return self._offset >= len(self.batch.blob)
 
-    def payload(self, stamp_ms: int) -> bytes:
+    def payload(self, timestamp_ms: int) -> bytes:
         """Return the payload of the entry with the next chunk."""
-        return pack_chunk(stamp_ms, self._offset, self._reader.peek(self._chunk_bytes))
+        return pack_chunk(timestamp_ms, self._offset, self._reader.peek(self._chunk_bytes))
 
     def advance(self) -> None:
         """Record that this entry was proposed."""

@@ -229,7 +229,7 @@ class GroupService(ReplicaListener):
     def _queued_attempt(self, request: Request) -> Request | None:
         for waiting in self._queue:
             is_same = waiting.ticket == request.ticket and waiting.origin == request.origin
-            if is_same and not waiting.stamp_ms:
+            if is_same and not waiting.timestamp_ms:
                 return waiting
         return None
 
@@ -325,7 +325,7 @@ class GroupService(ReplicaListener):
         first = next(request for request in self._queue if not request.is_read)
         if not self._begin_entry(first):
             return False
-        now_ms = first.stamp_ms or self.now_ms()
+        now_ms = first.timestamp_ms or self.now_ms()
         taken: list[Request] = []
         before: list[Request] = []
         writes: list[Request] = []
@@ -346,7 +346,7 @@ class GroupService(ReplicaListener):
                 size_bytes += request.size_bytes
                 if writes and (size_bytes > ENTRY_BYTES_MAX or self._chunks is not None):
                     break
-                if request.has_scripts or request.stamp_ms != first.stamp_ms:
+                if request.has_scripts or request.timestamp_ms != first.timestamp_ms:
                     break
                 if not writes:
                     chunks = self._chunks = self._chunks_of(request)
@@ -375,7 +375,9 @@ class GroupService(ReplicaListener):
             self._queue.extendleft(reversed(taken))
             return
         self._chunks = None
-        while any(request.stamp_ms for request in self._queue):  # they depend on the dropped ones
+        while any(
+            request.timestamp_ms for request in self._queue
+        ):  # they depend on the dropped ones
             taken.append(self._queue.popleft())
         self._counters[Counter.PROPOSALS_DROPPED_TOTAL] += 1
         for request in taken:
@@ -557,7 +559,7 @@ class GroupService(ReplicaListener):
 
     def now_ms(self) -> int:
         """Return the group's time."""
-        return self.time.now_ms(self._machine.stamp_ms)
+        return self.time.now_ms(self._machine.timestamp_ms)
 
     # Extension points -------------------------------------------------------------------------
 

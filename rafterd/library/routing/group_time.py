@@ -27,7 +27,7 @@ class GroupTime:
         "_is_led",
         "_latest_ms",
         "_looked_ms",
-        "_stamp_ms",
+        "_timestamp_ms",
         "ahead_ms",
     )
 
@@ -38,29 +38,29 @@ class GroupTime:
         self._is_led = False
         self._latest_ms = 0
         self._looked_ms = 0
-        self._stamp_ms = 0
+        self._timestamp_ms = 0
         self.ahead_ms = 0
         """How far the group's time is ahead of the wall clock; 0 if the difference is small."""
 
-    def now_ms(self, stamp_ms: int) -> int:
-        """Return the time for a leader whose replica has applied `stamp_ms`. It never goes back."""
-        if not self._is_led or stamp_ms > self._latest_ms:
-            self._take_over(stamp_ms)
+    def now_ms(self, timestamp_ms: int) -> int:
+        """Return the time for a leader that has applied `timestamp_ms`. It never goes back."""
+        if not self._is_led or timestamp_ms > self._latest_ms:
+            self._take_over(timestamp_ms)
         now_ms = self._clock.elapsed_ms() + self._epoch_ms
         if now_ms > self._latest_ms:
             self._latest_ms = now_ms
         return self._latest_ms
 
-    def follow(self, stamp_ms: int) -> None:
+    def follow(self, timestamp_ms: int) -> None:
         """Take in the latest timestamp that the replica has applied, while another node leads."""
         self._is_led = False
-        if stamp_ms != self._stamp_ms:
-            self._stamp_ms = self._latest_ms = stamp_ms
-            self._epoch_ms = stamp_ms - self._clock.elapsed_ms()
+        if timestamp_ms != self._timestamp_ms:
+            self._timestamp_ms = self._latest_ms = timestamp_ms
+            self._epoch_ms = timestamp_ms - self._clock.elapsed_ms()
 
-    def approach(self, stamp_ms: int) -> None:
+    def approach(self, timestamp_ms: int) -> None:
         """Take a step towards the wall-clock time while leading; several times a second."""
-        self._stamp_ms = stamp_ms
+        self._timestamp_ms = timestamp_ms
         elapsed_ms = self._clock.elapsed_ms()
         step_ms = min(elapsed_ms - self._looked_ms, STEP_MILLISECONDS_MAX) // SLOWNESS
         if self._is_led and step_ms > 0:
@@ -77,12 +77,12 @@ class GroupTime:
         """Return the clock's elapsed time when the group's time is `time_ms`."""
         return time_ms - self._epoch_ms
 
-    def _take_over(self, stamp_ms: int) -> None:
+    def _take_over(self, timestamp_ms: int) -> None:
         """Begin to lead, or continue from a later timestamp of the leader before."""
         elapsed_ms = self._clock.elapsed_ms()
-        epoch_ms = max(self._epoch_ms, stamp_ms - elapsed_ms)
+        epoch_ms = max(self._epoch_ms, timestamp_ms - elapsed_ms)
         if not self._is_led:
-            epoch_ms = max(epoch_ms, self._clock.epoch_after(stamp_ms))
+            epoch_ms = max(epoch_ms, self._clock.epoch_after(timestamp_ms))
             self._is_led = True
             self._looked_ms = elapsed_ms
         self._epoch_ms = epoch_ms

@@ -42,7 +42,7 @@ class InboundRequests:
         self._submit = submit
         self._slices = slices
         self._rules = rules
-        self._room_bytes = waiting_bytes_max
+        self._free_bytes = waiting_bytes_max
         # By node, shard and group; the first item is being decoded.
         self._waiting: dict[tuple[int, int, int], deque[Any]] = {}
 
@@ -61,9 +61,9 @@ class InboundRequests:
             self._submit(decode_request(item, (node, shard), self._rules))
 
     def _add(self, place: tuple[int, int, int], item: object, size_bytes: int) -> None:
-        if size_bytes > self._room_bytes:
+        if size_bytes > self._free_bytes:
             raise PayloadError("too many requests wait to be decoded")
-        self._room_bytes -= size_bytes
+        self._free_bytes -= size_bytes
         if place in self._waiting:
             self._waiting[place].append(item)
         else:
@@ -80,7 +80,7 @@ class InboundRequests:
                 logger.error(LogEvent("bad request", peer=node, peer_shard=shard, error=error))
             else:
                 self._submit(request)
-            self._room_bytes += _bytes_of(waiting.popleft())
+            self._free_bytes += _bytes_of(waiting.popleft())
         del self._waiting[place]
 
 

@@ -55,8 +55,8 @@ class Request:
     `ticket` and `attempt` are that router's and go back unchanged. `prepares` is the transaction
     that it is to lock keys for, 0 if it is no HOLD. While a step waits for keys, `waits_until_ms`
     is the group's time at which it has waited for long enough. `opens` is the transaction that an
-    OPEN locks keys for. While it `has_scripts` it cannot be proposed; `stamp_ms` is the time of its
-    evaluation, 0 before. `epoch` is that of the slot table which has routed it. Requests of one
+    OPEN locks keys for. While it `has_scripts` it cannot be proposed; `timestamp_ms` is the time of
+    its evaluation, 0 before. `epoch` is that of the slot table which has routed it. Requests of one
     `origin` and `detour` keep their order; `reported_ms` is when it was last reported as BLOCKED.
 
     Reads may have a `confirmation`: the id and the term of the follower in the router's shard, at a
@@ -79,8 +79,8 @@ class Request:
         "refusal",
         "reported_ms",
         "size_bytes",
-        "stamp_ms",
         "ticket",
+        "timestamp_ms",
         "waits_since_ms",
         "waits_until_ms",
     )
@@ -104,7 +104,7 @@ class Request:
         self.detour = 0
         self.opens = 0
         self.has_scripts = False
-        self.stamp_ms = 0
+        self.timestamp_ms = 0
         self.keys: dict[bytes, None] | None = None
         self.keys_batch: Batch | None = None
 

@@ -489,7 +489,7 @@ class Router:
         self._arriving.clear()
 
     def _finish(self, outbound: OutboundBatch, results: list[Any]) -> None:
-        """Hand the results to the slots and make room for the route's next batch."""
+        """Hand the results to the slots and make space for the route's next batch."""
         ticket = outbound.ticket
         del self._tickets[ticket]
         if ticket > self.newest_answered:

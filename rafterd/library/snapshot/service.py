@@ -166,7 +166,7 @@ class SnapshotService:
         self._on_fatal = on_fatal
         self._executor = ThreadPoolExecutor(THREADS, thread_name_prefix="snapshot")
         self._files = ExpressFiles(store, loop.time)
-        self._snapshot_sender = courier = SnapshotSender(
+        self._snapshot_sender = sender = SnapshotSender(
             engine=engine,
             store=store,
             files=self._files,
@@ -179,19 +179,19 @@ class SnapshotService:
             on_fatal=on_fatal,
             buggify=buggify,
         )
-        self._express = courier.express = Express(
+        self._express = sender.express = Express(
             hello=hello,
             registry=registry,
             limits=express_limits,
             link_limits=link_limits,
-            open_sink=courier.open_sink,
-            on_sent=courier.sent,
-            on_received=courier.received,
+            open_sink=sender.open_sink,
+            on_sent=sender.sent,
+            on_received=sender.received,
             loop=loop,
             generator=generator,
             tls=tls,
         )
-        engine.snapshots = courier
+        engine.snapshots = sender
         exchanger.serve_lane(Lane.EXPRESS, self._express.open_lane)
         self._taker = SnapshotTaker(
             engine=engine,

@@ -92,7 +92,7 @@ def test_all_keys_are_invalidated_after_a_full_link() -> None:
     redirect.send([b"key"])
     for is_full in (True, False, False):
         node.is_full = is_full
-        node.watches[0].look()
+        node.watches[0].poll()
     node.step()
     assert target.seen == b">2\r\n$10\r\ninvalidate\r\n_\r\n"
 

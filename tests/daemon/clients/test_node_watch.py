@@ -100,7 +100,7 @@ def test_a_monitor_sees_the_commands_of_all_shards_until_it_goes() -> None:
     node.watches[1].show(b"too much")
     assert not node.mail
     node.watches[0].end_monitor(monitor)
-    node.watches[1].look()
+    node.watches[1].poll()
     assert node.thresholds == [500, 500]
 
 

@@ -15,8 +15,8 @@ from rafterd.cluster_map.sharding import (
     SpreadSlots,
 )
 from rafterd.cluster_map.sharding_changes import table_of
+from rafterd.sharding.free_space import NoSpaceError
 from rafterd.sharding.moves import Move, even_moves, is_even
-from rafterd.sharding.room import NoRoomError
 from tests.daemon.cluster_map.test_sharding_changes import CREATE, after, founded, migrating
 
 
@@ -90,7 +90,7 @@ def test_a_lack_of_room_ends_the_goal_and_refuses_the_dry_run() -> None:
     assert bench.resharder.plan(bench.state, 2) == [
         {b"source": 1, b"target": 2, b"slots": 8192, b"data_bytes": 0}
     ]
-    bench.advisor.next_even = bench.advisor.plan_even = Mock(side_effect=NoRoomError("full"))
+    bench.advisor.next_even = bench.advisor.plan_even = Mock(side_effect=NoSpaceError("full"))
     assert bench.resharder.plan(bench.state, 2) == "full"
     sharding = bench.run(SpreadSlots(2)).sharding
     assert (sharding.is_running, sharding.error, sharding.created) == (False, "full", [])

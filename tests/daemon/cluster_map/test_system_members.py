@@ -32,7 +32,7 @@ class System:
         for _ in range(40):
             leader = self.cluster.leader
             members = SystemMembers(leader, _transfer)
-            forgotten = members.look(state)
+            forgotten = members.poll(state)
             found += [] if forgotten is None else [forgotten]
             for member in self.cluster.members.values():
                 member.replica.node.tick()

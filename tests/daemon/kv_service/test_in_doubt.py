@@ -27,7 +27,7 @@ class Service:
         self.waiting_count = 0
 
     @property
-    def holding_count(self) -> int:
+    def locking_count(self) -> int:
         return len(self.holds)
 
     def expired_locks(self) -> list[tuple[int, int]]:
@@ -76,22 +76,22 @@ def test_a_hold_ends_as_home_says() -> None:
     for answer, last in cases:
         shard = Shard()
         shard.service.holds = [(7, 3)]
-        shard.unfinished.look()
-        shard.unfinished.look()
+        shard.unfinished.poll()
+        shard.unfinished.poll()
         if answer[0]:  # its shard has another second
             assert shard.answer(answer) == [(3, [[RESOLVE, b"7", b"1"]])]
             assert not shard.steps
-            shard.unfinished.look()
+            shard.unfinished.poll()
         assert shard.answer(answer) == [(3, [[RESOLVE, b"7", b"1"]])]
         assert shard.answer() == [(1, last)]
-        assert shard.lanes.under_way == 0
+        assert shard.lanes.in_flight == 0
 
 
 def test_home_is_asked_again_if_it_has_no_room_to_remember() -> None:
     shard = Shard()
     shard.service.holds = [(7, 3)]
     for _ in range(2):
-        shard.unfinished.look()
+        shard.unfinished.poll()
         assert shard.answer(NO_SPACE) == [(3, [[RESOLVE, b"7", b"1"]])]
         assert not shard.steps
 
@@ -99,7 +99,7 @@ def test_home_is_asked_again_if_it_has_no_room_to_remember() -> None:
 def test_an_outcome_is_told_to_all_others_and_forgotten() -> None:
     shard = Shard()
     shard.service.outcomes = [(7, Outcome(0, [3, 4], {3: [(b"DEL", b"k")]}))]
-    shard.unfinished.look()
+    shard.unfinished.poll()
     assert shard.answer(UNKNOWN) == [(4, [[FINISH, b"7", b"1"]])]
     assert shard.answer() == [(3, [[FINISH, b"7", b"1"], [b"DEL", b"k"]])]
     shard.lanes.tick()
@@ -111,9 +111,9 @@ def test_without_a_free_lane_it_is_tried_later() -> None:
     lanes = [shard.lanes.take() for _ in range(LANES_MAX)]
     shard.service.holds = [(7, 3)]
     shard.service.outcomes = [(8, Outcome(0, [3], {})), (9, Outcome(0, [], {}))]
-    shard.unfinished.look()
+    shard.unfinished.poll()
     assert not shard.steps
-    assert shard.lanes.under_way == LANES_MAX
+    assert shard.lanes.in_flight == LANES_MAX
     shard.lanes.give_back(lanes[0])
     assert shard.lanes.take() == lanes[0]
     assert not shard.lanes.take()

@@ -107,7 +107,7 @@ class Cluster:
     def push(self, leader: int, key: bytes, size: int) -> None:
         service = self.sides[leader].service
         service.sizes.set(key, size)
-        service.waiting.look()
+        service.waiting.poll()
         self.deliver()
 
 

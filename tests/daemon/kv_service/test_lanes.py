@@ -50,10 +50,10 @@ def test_finished_transactions_are_told_of_together() -> None:
         (4, [[TOGETHER], [FORGET, words[0], words[2]]]),
         (5, [[TOGETHER], [FORGET, words[1]]]),
     ]
-    assert own.under_way == 2
+    assert own.in_flight == 2
     for *_, slot in router.steps:
         slot.complete()
-    assert own.under_way == 0
+    assert own.in_flight == 0
     own.tick()
     assert len(router.steps) == 2
 

@@ -81,7 +81,7 @@ class Line:
         """Let a key have so many members, and return who is called."""
         self.machine.set(key, size, kind)
         self.called.clear()
-        self.list.look()
+        self.list.poll()
         return self.called
 
 
@@ -152,7 +152,7 @@ def test_who_begins_while_transactions_hold_a_key_is_told_nothing_before_they_en
     for key in (b"b", b"a"):
         del line.machine.held[line.held_by.pop(key)]
         line.machine.set(key, 1, "zset")  # in which they find an error
-        line.list.look()
+        line.list.poll()
         assert line.called == ([] if key == b"b" else [2, 1])
 
 
@@ -196,7 +196,7 @@ def test_waiters_for_a_key_that_has_moved_are_called_even_if_they_register_later
     line.begin(1, b"stays")
     line.begin(2, b"stays", b"moves")
     line.machine.moved.add(b"moves")
-    line.list.look()
+    line.list.poll()
     line.begin(3, b"moves")
     line.begin(4, b"stays")
     assert line.called == [2, 3]

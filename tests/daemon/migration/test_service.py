@@ -28,7 +28,7 @@ def test_the_next_leader_ends_a_migration_from_any_step(tmp_path: Path, is_cance
             if outcomes[-1]:
                 await shard.move(LOWER, 1)
         assert (outcomes[0], outcomes[-1]) == (not is_cancelled, True)
-        await shard.tick_until(lambda: not shard.host.lanes.under_way)
+        await shard.tick_until(lambda: not shard.host.lanes.in_flight)
 
     on_shard(tmp_path, test)
 

@@ -26,7 +26,7 @@ def test_only_shards_that_want_a_message_get_it() -> None:
     assert world.result(world.shards[1, 0].publish(b"news", b"x")) == 1
 
 
-def test_a_message_that_is_not_confirmed_in_time_counts_as_under_way_for_a_while() -> None:
+def test_a_message_that_is_not_confirmed_in_time_counts_as_in_flight_for_a_while() -> None:
     world = World(NODES)
     publisher = world.shards[1, 0]
     world.result(world.shards[2, 0].subscribe(Listener(), b"news"))

@@ -44,7 +44,7 @@ class Bench:
         self.evicting: set[int] = set()
         self.demands: list[tuple[int, ...]] = []
 
-    def makes_room(self, group: int) -> bool:
+    def makes_space(self, group: int) -> bool:
         return group in self.evicting
 
     def demand(self, *numbers: int) -> None:
@@ -165,11 +165,11 @@ def test_an_excess_is_divided_by_size_and_a_group_that_evicts_may_grow() -> None
     bench.memory.count(2, 40 * MIB)
     bench.grow(95 * MIB)
     assert bench.growing() == [1, 2]
-    assert not bench.memory.ask_for_room(replicas)
+    assert not bench.memory.ask_for_space(replicas)
     bench.grow(190 * MIB)
     bench.evicting = {2}
     assert bench.growing() == [2]
-    assert bench.memory.ask_for_room(replicas)
+    assert bench.memory.ask_for_space(replicas)
     ((leader, _, _, item),) = bench.sent
     bench.memory.receive(5, [item])
     assert (leader, bench.demands) == (2, [(1, 2, 7, 10 * MIB), (5, 1, 7, 40 * MIB)])

@@ -4,8 +4,8 @@ import pytest
 
 from rafter_kv.machine.machine import KeyValueMachine
 from rafterd.library.counters import Counter
+from rafterd.sharding.free_space import NoSpaceError
 from rafterd.sharding.policy import LOAD, LOW
-from rafterd.sharding.room import NoRoomError
 from tests.daemon.sharding.kit import MIB, Fake, World, members
 
 
@@ -58,5 +58,5 @@ def test_requested_moves_fit_the_current_memory_of_every_node() -> None:
     assert len(advisor.plan_even(table, 2, members) or ()) == 3
     world.nodes[2].shared.set_counter(0, Counter.MEMORY_USED_BYTES, 101 * MIB)
     world.seconds += 1
-    with pytest.raises(NoRoomError, match="node 2"):
+    with pytest.raises(NoSpaceError, match="node 2"):
         advisor.next_even(table, 2, members)

@@ -40,7 +40,7 @@ def lost(directory: Path) -> list[tuple[int, bool]]:
 def test_a_sound_archive_is_one_stretch(directory: Path) -> None:
     check = ArchiveCheck(opened(directory))
     (stretch,) = check.stretches()
-    pieces = [*opened(directory).pieces]
+    pieces = [*opened(directory).chunks]
     assert (stretch.first_ms, stretch.last_ms) == (pieces[0], pieces[-1])
     assert (stretch.moments, stretch.is_lost) == (6, False)
     assert stretch.longest_ms >= HOUR_MS
@@ -52,7 +52,7 @@ def test_what_a_piece_leads_to_is_lost_up_to_the_next_copies(
     directory: Path, is_missing: bool
 ) -> None:
     folder = opened(directory)
-    second_ms, second = [*folder.pieces.items()][1]
+    second_ms, second = [*folder.chunks.items()][1]
     if is_missing:
         (directory / second).unlink()
         assert lost(directory) == [(1, False), (1, True), (3, False)]

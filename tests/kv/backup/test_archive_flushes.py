@@ -11,8 +11,8 @@ from rafter_kv.backup.archive_flushes import find_flushes
 from rafter_kv.machine.effects import pack_effects
 
 
-def entry(stamp_ms: int, *command: bytes) -> bytes:
-    return pack_payload(stamp_ms, [Batch(1, 1, 1, 1, [[*command]])])
+def entry(timestamp_ms: int, *command: bytes) -> bytes:
+    return pack_payload(timestamp_ms, [Batch(1, 1, 1, 1, [[*command]])])
 
 
 def test_flushes_are_found_in_batches_scripts_and_chunks_but_not_in_values() -> None:

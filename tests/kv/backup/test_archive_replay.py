@@ -52,7 +52,7 @@ def rewrite(path: Path, **changes: object) -> None:
 def test_a_piece_of_something_else_is_refused(
     directory: Path, changes: dict[str, object], reason: str
 ) -> None:
-    rewrite(directory / [*opened(directory).pieces.values()][-1], **changes)
+    rewrite(directory / [*opened(directory).chunks.values()][-1], **changes)
     with pytest.raises(BackupError, match=reason):
         restored(directory)
 
@@ -66,6 +66,6 @@ def test_a_copy_with_the_name_of_another_group_is_refused(directory: Path) -> No
 
 
 def test_a_missing_piece_is_named_by_what_is_missing(directory: Path) -> None:
-    (directory / next(iter(opened(directory).pieces.values()))).unlink()
+    (directory / next(iter(opened(directory).chunks.values()))).unlink()
     with pytest.raises(BackupError, match=r"the log of group 1 is missing from entry \d+ to \d+"):
         restored(directory)

@@ -41,7 +41,7 @@ def test_marks_are_of_a_moment_that_has_passed(
 ) -> None:
     mark = source.mark(2)
     assert mark.indexes == {number: group.commit for number, group in cluster.groups.items()}
-    assert mark.moment_ms >= cluster.groups[1].machine.stamp_ms
+    assert mark.moment_ms >= cluster.groups[1].machine.timestamp_ms
     with pytest.raises(ServerError, match="only 2 of 3 groups were asked"):
         source.mark(3)
 

@@ -133,7 +133,7 @@ def test_logs_that_were_cut_too_early_make_full_copies_begin_anew(tmp_path: Path
     assert len(opened(tmp_path).copies) == 2
     first, last = names_of_marks(cluster)[0], names_of_marks(cluster)[-1]
     assert restored(tmp_path) == cluster.expected(last)
-    first_ms = next(iter(opened(tmp_path).pieces))
+    first_ms = next(iter(opened(tmp_path).chunks))
     assert restored(tmp_path, first_ms) == cluster.expected(first)
 
 
@@ -156,7 +156,7 @@ def test_another_cluster_is_not_joined_to_the_one_before(
         assert restored(tmp_path, newest_ms) == other.expected(names_of_marks(other)[-1])
     with pytest.raises(BackupError, match=r"restore points of 2 clusters .* choose one with --to"):
         restored(tmp_path)
-    first_ms = next(iter(opened(tmp_path).pieces))
+    first_ms = next(iter(opened(tmp_path).chunks))
     assert restored(tmp_path, first_ms) == cluster.expected(names_of_marks(cluster)[0])
 
 
@@ -172,7 +172,7 @@ def test_a_cluster_that_is_replaced_within_a_step_gets_no_restore_point(
     cluster.handlers[b"EXEC"] = replace
     with archiving(cluster, tmp_path) as archiver, pytest.raises(Unavailable, match="has replaced"):
         archiver.step()
-    assert not opened(tmp_path).pieces
+    assert not opened(tmp_path).chunks
 
 
 def test_a_cluster_that_went_on_with_an_older_log_is_noticed(
@@ -218,7 +218,7 @@ def test_damage_at_the_end_of_an_archive_makes_full_copies_begin_anew(
     with archiving(cluster, tmp_path) as archiver:
         archiver.step()
     folder = opened(tmp_path)
-    name = folder.pieces[folder.newest_chunk_ms]
+    name = folder.chunks[folder.newest_chunk_ms]
     if not is_piece:
         (tmp_path / name).unlink()
         name = folder.copies[folder.newest_copies_ms][1]

@@ -89,10 +89,10 @@ def test_full_copies_forced_by_write_bursts_push_out_no_recent_restore_point(
             cluster.write(1, b"RPUSH a 1")
             cluster.groups[1].cut = cluster.groups[1].commit
             archiver.step()
-    points = [*opened(tmp_path).pieces]
+    points = [*opened(tmp_path).chunks]
     assert len(opened(tmp_path).copies) == 7
     prune_archive(opened(tmp_path), 2, 2 * HOUR_MS)
-    assert [*opened(tmp_path).pieces] == points[1:]
+    assert [*opened(tmp_path).chunks] == points[1:]
     assert not any(each.is_lost for each in ArchiveCheck(opened(tmp_path)).stretches())
 
 
@@ -101,7 +101,7 @@ def test_copies_without_a_restore_point_do_not_count(
 ) -> None:
     archive_hourly(cluster, tmp_path, 4)
     folder = opened(tmp_path)
-    (tmp_path / [*folder.pieces.values()][2]).unlink()
+    (tmp_path / [*folder.chunks.values()][2]).unlink()
     (tmp_path / copy_name(next(iter(folder.copies)), 1)).write_bytes(b"damaged")
     prune_archive(opened(tmp_path), 2, 0)
     assert [*opened(tmp_path).copies] == [*folder.copies][1:]

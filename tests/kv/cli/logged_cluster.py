@@ -48,14 +48,14 @@ class LoggedGroup:
     def commit(self) -> int:
         return len(self.entries)
 
-    def write(self, stamp_ms: int, *batches: Sequence[Sequence[bytes]]) -> Any:
+    def write(self, timestamp_ms: int, *batches: Sequence[Sequence[bytes]]) -> Any:
         """Append an entry, apply it, and return the results of its batches."""
         # Each batch in a session of its own: others may be forgotten before.
         made = [
             Batch(self.group, self.commit << 8 | at, 1, 1, [[*command] for command in commands])
             for at, commands in enumerate(batches)
         ]
-        payload = pack_payload(stamp_ms, made)
+        payload = pack_payload(timestamp_ms, made)
         self.entries.append((self.term, payload))
         outcomes: Any = self.machine.update([Update(self.commit, payload, None)])
         return [outcome.results for outcome in outcomes[0]]

@@ -35,7 +35,7 @@ def test_old_copies_and_what_follows_them_go(cluster: LoggedCluster, tmp_path: P
         )
         assert done.returncode == 0, done.stderr
     folder = opened(tmp_path)
-    assert (len(folder.copies), len(folder.pieces)) == (2, 2)
+    assert (len(folder.copies), len(folder.chunks)) == (2, 2)
     assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
 
 
@@ -56,7 +56,7 @@ def test_a_service_goes_on_after_faults_and_after_it_was_killed(
     archive.mkdir()
 
     def archived(count: int) -> bool:
-        return len(opened(archive).pieces) >= count
+        return len(opened(archive).chunks) >= count
 
     for number in (1, 2):
         cluster.write(1, b"RPUSH a 1")

@@ -40,7 +40,7 @@ def test_the_moments_of_a_sound_archive_are_listed(directory: Path) -> None:
 
 
 def test_damage_is_told_with_the_moments_that_it_costs(directory: Path) -> None:
-    name = [*opened(directory).pieces.values()][1]
+    name = [*opened(directory).chunks.values()][1]
     damage(directory / name)
     done = run(NOWHERE, "backup", "verify", str(directory))
     assert done.returncode == 1

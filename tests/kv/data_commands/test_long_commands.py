@@ -263,7 +263,7 @@ def test_what_a_long_pop_has_returned_is_kept_for_a_repetition() -> None:
     replica.run((b"SCARD", b"s1"))
     (kept,) = freed
     assert isinstance(kept, PagedArray)
-    assert sum(map(len, kept.pieces())) == 9000
+    assert sum(map(len, kept.allocations())) == 9000
 
 
 @pytest.mark.parametrize("key", [b"s1", b"z1", b"l1", b"h1"])
@@ -340,7 +340,7 @@ def test_the_long_result_of_a_read_is_freed_in_parts() -> None:
     assert isinstance(pending, PagedArray)
     parts: list[Sized] = []
     replica.machine.free_with(parts.extend)
-    replica.machine.let_go_of_source(pending)
+    replica.machine.lazy_free_source(pending)
     assert sum(map(len, parts)) == MEMBERS - 1
     assert max(map(len, parts)) <= PAGE_VALUES
 

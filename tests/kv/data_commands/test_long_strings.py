@@ -5,7 +5,7 @@ import tracemalloc
 
 import pytest
 
-from rafter_core.long_bytes import PIECE_BYTES
+from rafter_core.long_bytes import STRING_CHUNK_BYTES
 from rafter_kv.costs import BYTES_PER_STEP
 from rafter_kv.results import LongCommand, Result
 from tests.kv.data_commands.test_long_commands import Replica, split
@@ -55,7 +55,7 @@ def test_a_long_part_is_read_in_slices(is_divided: bool) -> None:
     replica = Replica()
     replica.run((b"APPEND" if is_divided else b"SET", b"k", LONG))
     assert replica.run((b"GETRANGE", b"k", b"3", b"-2")) == [LONG[3:-1]]
-    assert len(replica.slices) >= SIZE // PIECE_BYTES
+    assert len(replica.slices) >= SIZE // STRING_CHUNK_BYTES
 
 
 WHATEVER_THE_VALUE = """

@@ -307,7 +307,7 @@ def test_a_blocked_command_follows_its_keys(groups: int, waiting: bytes, feeding
         front_end.move([slot_of(b"b")], 2)
         command = feeding.split()
         front_end.execute(front_end.group_of(command[1]), command, 5)
-        front_end.key_waits.look()
+        front_end.key_waits.poll()
 
     with serving(front_end) as server, RawClient(server.port) as client:
         for key in (b"a", b"b") if b"STREAMS" in waiting else ():

@@ -113,7 +113,7 @@ def test_a_fiber_that_runs_slices_while_it_is_cancelled_does_not_resume_itself()
         try:
             fiber.pause()
         finally:
-            loop.slices.let_go([[1]])
+            loop.slices.lazy_free([[1]])
 
     fiber.start(work)
     fiber.cancel()

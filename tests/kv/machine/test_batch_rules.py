@@ -72,7 +72,7 @@ def test_long_arguments_are_copied_first_for_the_entry() -> None:
     commands = [[b"SET", b"k", bytes(1 << 20)], [b"DEL", b"k"]]
     blob = blob_of(commands)
     assert isinstance(blob, LongBytes)
-    assert any(piece is commands[0][2] for piece in blob.pieces)
+    assert any(piece is commands[0][2] for piece in blob.chunks)
     long, short = Batch(1, 5, 1, 1, commands, None, blob), Batch(1, 6, 1, 1, [SET])
     items = [5, 1, 1, pack_commands(commands), 6, 1, 1, pack_commands([SET])]
     assert pack_payload(9, [long, short]) == msgpack.packb([9, items])
@@ -167,8 +167,8 @@ def test_repeated_positions_are_refused() -> None:
 
 def test_a_payload_carries_the_blobs_as_they_are() -> None:
     batches = [Batch(1, 2, 3, 2, [SET]), Batch(1, 9, 1, 1, [GET, SET], [1])]
-    stamp_ms, items, _ = unpack_payload(pack_payload(77, batches))
-    assert stamp_ms == 77
+    timestamp_ms, items, _ = unpack_payload(pack_payload(77, batches))
+    assert timestamp_ms == 77
     assert items == [2, 3, 2, batches[0].blob, 9, 1, 1, batches[1].blob]
 
 

@@ -46,10 +46,10 @@ class Log:
         all_writes = len(positions) == len(commands)
         return Batch(1, session, self.sequence, 1, commands, None if all_writes else positions)
 
-    def entry(self, stamp_ms: int, *batches: Batch, is_leader: bool = True) -> Update:
+    def entry(self, timestamp_ms: int, *batches: Batch, is_leader: bool = True) -> Update:
         self.index += 1
         context = list(batches) if is_leader else None
-        return Update(self.index, pack_payload(stamp_ms, batches), context)
+        return Update(self.index, pack_payload(timestamp_ms, batches), context)
 
 
 def apply(machine: KeyValueMachine, update: Update) -> list[BatchOutcome]:
@@ -57,8 +57,8 @@ def apply(machine: KeyValueMachine, update: Update) -> list[BatchOutcome]:
     return cast("list[BatchOutcome]", outcomes)
 
 
-def write(machine: KeyValueMachine, log: Log, stamp_ms: int, *lines: bytes) -> list[Result]:
-    (outcome,) = apply(machine, log.entry(stamp_ms, log.batch(*lines)))
+def write(machine: KeyValueMachine, log: Log, timestamp_ms: int, *lines: bytes) -> list[Result]:
+    (outcome,) = apply(machine, log.entry(timestamp_ms, log.batch(*lines)))
     assert outcome.status is BatchStatus.RUN
     return outcome.results
 
@@ -152,7 +152,7 @@ def test_time_never_goes_back() -> None:
     machine, log = KeyValueMachine(), Log()
     write(machine, log, 5000, b"SET k v")
     write(machine, log, 3000, b"PEXPIRE k 10")
-    assert machine.stamp_ms == 5000
+    assert machine.timestamp_ms == 5000
     assert read(machine, 5009, b"GET k", b"PTTL k") == [b"v", 1]
     assert read(machine, 5010, b"GET k") == [None]
     write(machine, log, 9000)

@@ -20,14 +20,14 @@ class Group:
         self.leader, self.follower = KeyValueMachine(), KeyValueMachine()
         self._index = 0
 
-    def run(self, *commands: str, stamp_ms: int = 0) -> list[Result]:
+    def run(self, *commands: str, timestamp_ms: int = 0) -> list[Result]:
         """Execute a transaction or a step; "HOLD 7 2 0 0" stands for the command of a step."""
         self._index += 1
         words = [text.encode().split() for text in commands]
         if words and words[0][0] in (b"HOLD", b"DECIDE", b"FINISH", b"RESOLVE", b"FORGET"):
             words[0][0] = b"RAFTER." + words[0][0]
         batch = Batch(1, 9, self._index, self._index, [[TOGETHER], *words])
-        payload = pack_payload(stamp_ms, [batch])
+        payload = pack_payload(timestamp_ms, [batch])
         (outcomes,) = self.leader.update([Update(self._index, payload, [batch])])
         self.follower.update([Update(self._index, payload, None)])
         assert self.leader.hash() == self.follower.hash()
@@ -43,7 +43,7 @@ def test_what_is_held_is_executed_by_finish_alone_and_once() -> None:
     group = Group()
     assert group.run("HOLD 7 2 0 0", "SET a 1", "GET a") == [OK] * 3
     assert group.read("a") is None
-    assert {number: hold.home for number, hold in group.leader.holds.items()} == {7: 2}
+    assert {number: hold.coordinator for number, hold in group.leader.holds.items()} == {7: 2}
     assert group.run("FINISH 7 1", "RAFTER.RESULT", "RAFTER.RESULT") == [OK, OK, b"1"]
     group.run("SET a 2")
     assert group.run("FINISH 7 1", "RAFTER.RESULT") == [UNKNOWN] * 2
@@ -64,7 +64,7 @@ def test_what_is_not_decided_is_dropped() -> None:
     assert (group.read("a"), dict(group.leader.holds)) == (None, {})
 
 
-def test_home_remembers_what_it_has_decided_until_it_is_told_to_forget() -> None:
+def test_coordinator_remembers_what_it_has_decided_until_it_is_told_to_forget() -> None:
     group = Group()
     assert group.run("DECIDE 7 3 4", "SET a 1", "GET a") == [OK, OK, b"1"]
     assert group.run("RESOLVE 7 3") == [[1, []]]
@@ -80,7 +80,7 @@ def test_values_that_were_taken_come_back_with_finish() -> None:
     assert (group.read("a"), group.read("b")) == (b"2", b"1")
 
 
-def test_home_keeps_what_others_have_to_do_and_finishes_what_it_held_itself() -> None:
+def test_coordinator_keeps_what_others_have_to_do_and_finishes_what_it_held_itself() -> None:
     group = Group()
     group.run("HOLD 7 1 0 1", "GET a", "INCR n")
     words = ("RAFTER.RESULT", "SET a 1", "RAFTER.OTHER 3", "SET b 1", "DEL c", "RAFTER.OTHER 4")
@@ -90,7 +90,7 @@ def test_home_keeps_what_others_have_to_do_and_finishes_what_it_held_itself() ->
     assert group.run("RESOLVE 7 4") == [[1, []]]
 
 
-def test_home_never_executes_what_it_has_told_to_be_aborted() -> None:
+def test_coordinator_never_executes_what_it_has_told_to_be_aborted() -> None:
     group = Group()
     assert group.run("RESOLVE 7 3") == [[0]]
     assert group.run("DECIDE 7 3", "SET a 1") == [ABORTED] * 2

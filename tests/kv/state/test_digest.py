@@ -30,7 +30,7 @@ def group_with(*commands: str) -> Group:
 
 
 def frozen(machine: KeyValueMachine, first: int = 0, end: int = BUCKET_COUNT) -> StateDigest:
-    return StateDigest(machine.databases, machine.stamp_ms, first, end)
+    return StateDigest(machine.databases, machine.timestamp_ms, first, end)
 
 
 def value(digest: StateDigest) -> int:

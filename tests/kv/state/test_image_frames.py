@@ -53,7 +53,7 @@ def test_a_long_result_from_an_image_is_in_parts_and_weighs_the_same(result: Any
 
 def test_the_long_results_of_a_session_that_is_forgotten_are_freed_in_parts() -> None:
     sessions, freed, result = Sessions(), list[Sized](), kept(MEMBERS)
-    sessions.let_go = freed.extend
+    sessions.lazy_free = freed.extend
     _, session = sessions.admit(1, 1, 1, 0)
     assert session is not None
     session.record(1, [result])

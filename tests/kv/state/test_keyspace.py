@@ -259,7 +259,7 @@ def test_to_freeze_and_to_remove_all_keys_makes_no_object_for_each_bucket() -> N
     keyspace, parts = filled(5000), list[Sized]()
     for number in range(5000):
         keyspace.set_deadline(b"key:%d" % number, 5)
-    keyspace.let_go = parts.extend
+    keyspace.lazy_free = parts.extend
     gc.collect()
     before = sys.getallocatedblocks()
     keyspace.freeze()

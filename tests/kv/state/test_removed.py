@@ -47,10 +47,10 @@ class Machine:
         self._index = 0
         self.apply(0, *commands)
 
-    def apply(self, stamp_ms: int, *commands: list[bytes]) -> None:
+    def apply(self, timestamp_ms: int, *commands: list[bytes]) -> None:
         self._index += 1
         batch = Batch(1, 1, self._index, self._index, commands)
-        self.machine.update([Update(self._index, pack_payload(stamp_ms, [batch]))])
+        self.machine.update([Update(self._index, pack_payload(timestamp_ms, [batch]))])
 
     def steps(self) -> list[int]:
         """Free what was let go of, and return the size of each step."""
@@ -158,7 +158,7 @@ def test_what_a_long_reply_was_read_from_is_freed_in_small_steps(removal: bytes)
     values = reply.whole()
     assert isinstance(values, list)
     assert len(values) == MEMBERS + 1
-    state.machine.let_go_of_source(reply)
+    state.machine.lazy_free_source(reply)
     steps = state.steps()
     assert sum(steps) >= MEMBERS
     assert max(steps) <= STEPS_MAX
@@ -171,7 +171,7 @@ def test_a_value_that_stays_is_not_let_go_of() -> None:
     state.apply(1, [b"SADD", b"another", b"m"])
     state.parts.clear()
     reply.whole()
-    state.machine.let_go_of_source(reply)
+    state.machine.lazy_free_source(reply)
     assert state.parts == []
 
 

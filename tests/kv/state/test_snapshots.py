@@ -79,7 +79,7 @@ def frames(*bodies: object) -> bytes:
 
 
 def assert_is_the_state(reader: ImageReader) -> None:
-    assert reader.stamp_ms == 99
+    assert reader.timestamp_ms == 99
     assert sorted(keys_of(reader.databases.first, 0)) == [b"key:0", b"key:1", b"key:2"]
     assert reader.databases.first.get(b"key:0", 0) == b"value"
     assert reader.databases.first.deadline_ms(b"key:1") == 5000
@@ -88,7 +88,7 @@ def assert_is_the_state(reader: ImageReader) -> None:
     assert [identity for identity, _ in reader.sessions.items()] == [4, 9]
     assert four.results == {1: ["+OK", None, 5, b"old"]}
     assert four.result_bytes == 3
-    assert (nine.last_sequence, nine.acknowledged_below, nine.last_stamp_ms) == (2, 2, 78)
+    assert (nine.last_sequence, nine.acknowledged_below, nine.last_timestamp_ms) == (2, 2, 78)
 
 
 @pytest.mark.parametrize("size", [1, 7, 1 << 20])

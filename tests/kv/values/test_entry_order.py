@@ -49,7 +49,7 @@ def test_it_does_what_a_sorted_list_does_and_leaves_alone_what_it_is_a_fork_of(
             if model:
                 assert order.at(position) == model[position]
                 assert order.position(model[position]) == position
-        assert sum(len(piece) for piece in order.pieces()) == len(model)
+        assert sum(len(piece) for piece in order.allocations()) == len(model)
 
 
 def test_entries_that_are_not_there_have_positions_too() -> None:
@@ -63,7 +63,7 @@ def test_positions_stay_right_and_chunks_are_merged_while_an_order_thins_out() -
     model, order = sorted(entries(30_000)), EntryOrder()
     for begin in range(0, len(model), 10):
         order.append_sorted(model[begin : begin + 10])
-    assert max(map(len, order.pieces())) <= 2048
+    assert max(map(len, order.allocations())) <= 2048
     for start in range(590):
         assert order.cut(start, start + 48) == model[start : start + 48]
         del model[start : start + 48]
@@ -72,4 +72,4 @@ def test_positions_stay_right_and_chunks_are_merged_while_an_order_thins_out() -
         assert order.position(model[position]) == position
         assert order.at(position) == model[position]
     assert order.between(0, len(order)) == model
-    assert len(order.pieces()) < 10
+    assert len(order.allocations()) < 10

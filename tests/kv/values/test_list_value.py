@@ -102,7 +102,7 @@ def test_it_holds_what_a_python_list_would_and_a_fork_leaves_the_original_alone(
         step(elements, model)
         assert len(elements) == len(model)
         assert content(elements) == model
-        sizes = [len(chunk) for chunk in elements.pieces()]
+        sizes = [len(chunk) for chunk in elements.allocations()]
         assert max(sizes) < 2 * CHUNK_MEMBERS
         assert all(sizes) or sizes == [0]
     assert [elements.get(at) for at in range(len(model))] == model
@@ -145,7 +145,9 @@ def test_the_parts_of_an_image_do_not_tell_how_the_elements_came() -> None:
     one, other = filled(20_000), ListValue()
     for element in reversed(content(one)):
         other.push(element, at_left=True)
-    assert [len(chunk) for chunk in one.pieces()] != [len(chunk) for chunk in other.pieces()]
+    assert [len(chunk) for chunk in one.allocations()] != [
+        len(chunk) for chunk in other.allocations()
+    ]
     assert list(one.image_parts()) == list(other.image_parts())
 
 
@@ -178,12 +180,12 @@ def test_a_change_of_a_long_list_touches_few_chunks(
     long_list: ListValue, use: Callable[[ListValue], object]
 ) -> None:
     elements = long_list.fork()
-    before = elements.pieces()
+    before = elements.allocations()
     known = set(map(id, before))
     changed = use(elements)
     if not isinstance(changed, ListValue):
         changed = elements
-    after = changed.pieces()
+    after = changed.allocations()
     assert len(after) > 300
     assert len([chunk for chunk in after if id(chunk) not in known]) <= 3
 
@@ -192,11 +194,11 @@ def test_pushes_and_pops_in_turns_do_not_split_and_join_each_time() -> None:
     elements = filled(10 * CHUNK_MEMBERS)
     for _ in range(3 * CHUNK_MEMBERS):
         elements.push(b"x", at_left=False)
-        count = len(elements.pieces())
+        count = len(elements.allocations())
         for _ in range(5):
             elements.pop(at_left=False)
             elements.push(b"x", at_left=False)
-            assert len(elements.pieces()) == count
+            assert len(elements.allocations()) == count
 
 
 def test_few_elements_left_lie_in_few_chunks() -> None:
@@ -205,10 +207,10 @@ def test_few_elements_left_lie_in_few_chunks() -> None:
         elements.push(b"%d" % (number % 100 == 0), at_left=False)
     finish(elements.remove(b"0", len(elements), True))
     assert len(elements) == CHUNK_MEMBERS
-    assert len(elements.pieces()) <= 2
+    assert len(elements.allocations()) <= 2
 
 
 def test_the_garbage_collector_does_not_track_the_chunks_of_a_long_list() -> None:
     elements = filled(100 * CHUNK_MEMBERS)
     gc.collect()
-    assert sum(map(gc.is_tracked, elements.pieces())) <= 2
+    assert sum(map(gc.is_tracked, elements.allocations())) <= 2

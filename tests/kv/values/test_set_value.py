@@ -53,6 +53,6 @@ def test_a_fork_changes_alone() -> None:
 
 def test_no_dict_grows_with_a_large_set() -> None:
     members = filled(200_000)
-    sizes = [len(piece) for piece in members.pieces()]
+    sizes = [len(piece) for piece in members.allocations()]
     assert sum(sizes) == 200_000
     assert max(sizes) < 4096

@@ -106,11 +106,11 @@ def test_a_part_that_no_sorted_set_has_is_refused(part: list[object]) -> None:
 def test_a_change_of_a_clone_of_a_large_set_copies_only_a_few_short_chunks() -> None:
     members = filled(20_000)
     members.readers = 1
-    clone, shared = members.fork(), {*map(id, members.pieces())}
+    clone, shared = members.fork(), {*map(id, members.allocations())}
     clone.put(b"m7", 5.5)
-    assert 2 <= sum(id(chunk) not in shared for chunk in clone.pieces()) <= 4
-    assert max(map(len, clone.pieces())) < 5000
-    assert sum(map(len, clone.pieces())) == 2 * len(clone)
+    assert 2 <= sum(id(chunk) not in shared for chunk in clone.allocations()) <= 4
+    assert max(map(len, clone.allocations())) < 5000
+    assert sum(map(len, clone.allocations())) == 2 * len(clone)
 
 
 def test_an_image_made_while_the_set_changes_holds_what_was_there() -> None:

@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafter_kv.state.chance import Chance
+from rafter_kv.state.seeded_random import SeededRandom
 from rafter_kv.values.table import BUCKET_MEMBERS_MAX, Table
 
 
@@ -44,7 +44,7 @@ def test_a_table_holds_what_a_dict_would(steps: list[tuple[bool, int]]) -> None:
 
 def test_buckets_split_and_merge_so_that_none_grows_large() -> None:
     table = filled(50 * BUCKET_MEMBERS_MAX)
-    sizes = [len(bucket) for bucket in table.pieces()]
+    sizes = [len(bucket) for bucket in table.allocations()]
     assert len(sizes) == 50
     assert max(sizes) < 3 * BUCKET_MEMBERS_MAX
     for number in range(50 * BUCKET_MEMBERS_MAX - 10):
@@ -104,7 +104,7 @@ def test_a_scan_position_out_of_range_is_refused() -> None:
 
 @pytest.mark.parametrize("count", [1, 20, 3000])
 def test_each_member_is_picked_as_often_as_others(count: int) -> None:
-    table, chance = filled(count), Chance(5)
+    table, chance = filled(count), SeededRandom(5)
     picked = Counter(table.pick(chance.below) for _ in range(20 * count))
     assert len(picked) == count
     assert max(picked.values()) < 60
@@ -112,10 +112,10 @@ def test_each_member_is_picked_as_often_as_others(count: int) -> None:
 
 @pytest.mark.parametrize("count", [0, 1, 7, 90, 100, 200])
 def test_a_sample_has_different_members(count: int) -> None:
-    sample = [*chain(*filled(100).sample(count, Chance(5).below))]
+    sample = [*chain(*filled(100).sample(count, SeededRandom(5).below))]
     assert len(sample) == len(set(sample)) == min(count, 100)
 
 
 def test_a_negative_sample_may_repeat_members() -> None:
-    assert len([*chain(*filled(3).sample(-50, Chance(5).below))]) == 50
-    assert [*chain(*Table().sample(-50, Chance(5).below))] == []
+    assert len([*chain(*filled(3).sample(-50, SeededRandom(5).below))]) == 50
+    assert [*chain(*Table().sample(-50, SeededRandom(5).below))] == []

@@ -1,4 +1,4 @@
-"""Calls, their errors, and the room that they wait for."""
+"""Calls, their errors, and the budget that they wait for."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from rafterd.library.api.calls import Call, Room, value_of
+from rafterd.library.api.calls import ByteBudget, Call, value_of
 from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
 from rafterd.library.api.values import pack_value
 from rafterd.library.routing import router
@@ -33,24 +33,24 @@ def test_an_error_says_whether_the_call_may_be_repeated(answer: Any, expected: A
 
 def test_results_reach_who_waits_and_nobody_else() -> None:
     async def main() -> None:
-        room = Room(10)
-        await room.take(10)
-        call = Call(asyncio.get_running_loop().create_future(), 10, room)
+        budget = ByteBudget(10)
+        await budget.take(10)
+        call = Call(asyncio.get_running_loop().create_future(), 10, budget)
         call.replies[0] = pack_value(1)
         call.future.cancel()
         call.complete()
-        await asyncio.wait_for(room.take(10), 1)
+        await asyncio.wait_for(budget.take(10), 1)
 
     asyncio.run(main())
 
 
 def test_room_is_given_in_order_and_not_to_who_has_left() -> None:
     async def main() -> None:
-        room = Room(10)
+        budget = ByteBudget(10)
         let_in: list[str] = []
 
         async def enter(name: str, size: int) -> None:
-            await room.take(size)
+            await budget.take(size)
             let_in.append(name)
 
         tasks = [asyncio.create_task(enter(*who)) for who in (("a", 8), ("b", 8), ("c", 1))]
@@ -61,7 +61,7 @@ def test_room_is_given_in_order_and_not_to_who_has_left() -> None:
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert let_in == ["a", "c"]
-        room.give_back(8)
+        budget.give_back(8)
         await late
         assert let_in == ["a", "c", "d"]
 
@@ -70,12 +70,12 @@ def test_room_is_given_in_order_and_not_to_who_has_left() -> None:
 
 def test_a_call_larger_than_all_room_is_let_in_alone() -> None:
     async def main() -> None:
-        room = Room(10)
-        await room.take(100)
-        small = asyncio.create_task(room.take(1))
+        budget = ByteBudget(10)
+        await budget.take(100)
+        small = asyncio.create_task(budget.take(1))
         await asyncio.sleep(0)
         assert not small.done()
-        room.give_back(100)
+        budget.give_back(100)
         await small
 
     asyncio.run(main())

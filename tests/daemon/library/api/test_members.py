@@ -70,47 +70,47 @@ class Bench:
             hand_over=self.handed_over.append,
         )
 
-    def look(self, node: int, role: str) -> bool:
+    def poll(self, node: int, role: str) -> bool:
         return self.keeper.look_at(self.replica, {node: Wanted("host:1", role)})
 
 
 def test_a_node_that_comes_listens_until_it_has_caught_up_and_votes_then() -> None:
     bench = Bench(Membership((1, 2, 3)))
     node = bench.replica.node
-    assert not bench.look(4, VOTER)
+    assert not bench.poll(4, VOTER)
     assert node.proposed == [(ChangeKind.ADD_LEARNER, 4)]
     node.membership = Membership((1, 2, 3), learners=(4,))
     node.progress[4] = Progress(ProgressMode.REPLICATE, 100)
-    assert not bench.look(4, VOTER)
+    assert not bench.poll(4, VOTER)
     assert len(node.proposed) == 1, "it has a tenth of the log"
     node.progress[4].match = 990
-    assert not bench.look(4, VOTER)
+    assert not bench.poll(4, VOTER)
     assert node.proposed[1:] == [(ChangeKind.ADD_VOTER, 4)]
     node.membership = Membership((1, 2, 3, 4))
-    assert bench.look(4, VOTER)
+    assert bench.poll(4, VOTER)
 
 
 def test_a_leader_that_is_to_go_hands_over_first() -> None:
     bench = Bench(Membership((1, 2, 3)))
-    assert not bench.look(1, NOTHING)
+    assert not bench.poll(1, NOTHING)
     assert bench.handed_over == [bench.replica]
     assert not bench.replica.node.proposed
     alone = Bench(Membership((1,)))
-    assert not alone.look(1, NOTHING)
+    assert not alone.poll(1, NOTHING)
     assert alone.replica.node.proposed == [(ChangeKind.REMOVE_NODE, 1)]
 
 
 def test_a_change_that_cannot_be_proposed_now_is_tried_again() -> None:
     bench = Bench(Membership((1, 2, 3)))
     bench.replica.node.is_dropping = True
-    assert not bench.look(3, NOTHING)
+    assert not bench.poll(3, NOTHING)
     bench.replica.node.is_dropping = False
-    assert not bench.look(3, NOTHING)
+    assert not bench.poll(3, NOTHING)
     assert bench.replica.node.proposed == [(ChangeKind.REMOVE_NODE, 3)]
 
 
 def test_only_the_leader_changes_members() -> None:
     bench = Bench(Membership((1, 2, 3)))
     bench.replica.is_leader = False
-    assert not bench.look(3, NOTHING)
+    assert not bench.poll(3, NOTHING)
     assert not bench.replica.node.proposed

@@ -25,7 +25,7 @@ from rafterd.library.api.session_machine import (
 )
 from tests.daemon.library.machines import Counter, Ledger
 
-FOUNDERS = (1, 2, 3)
+INITIAL_MEMBERS = (1, 2, 3)
 
 
 class Log:
@@ -41,8 +41,8 @@ class Log:
         return self.updates[-1]
 
 
-def make(machine: Any = None, founders: Iterable[int] = FOUNDERS) -> SessionMachine:
-    return SessionMachine(1, machine or Counter(), founders, lambda *_: None)
+def make(machine: Any = None, initial_members: Iterable[int] = INITIAL_MEMBERS) -> SessionMachine:
+    return SessionMachine(1, machine or Counter(), initial_members, lambda *_: None)
 
 
 def add(*numbers: int) -> list[list[bytes]]:
@@ -94,11 +94,11 @@ def test_reads_in_a_batch_with_writes_have_their_places() -> None:
 def test_a_snapshot_brings_state_sessions_and_what_nodes_are_to_be() -> None:
     machine, log = make(), Log()
     log.write((7, 1, add(1)))
-    log.write((7, 2, [[WANT, b"4", b"host:1", b"voter"], [FOUND, pack_nodes(FOUNDERS)]]))
+    log.write((7, 2, [[WANT, b"4", b"host:1", b"voter"], [FOUND, pack_nodes(INITIAL_MEMBERS)]]))
     machine.update(log.updates)
     image = b"".join(machine.save_snapshot(machine.prepare_snapshot()))
     heard: list[object] = []
-    restored = SessionMachine(1, Counter(), FOUNDERS, lambda *news: heard.append(news))
+    restored = SessionMachine(1, Counter(), INITIAL_MEMBERS, lambda *news: heard.append(news))
     # Chunks are cut anew on their way.
     restored.recover_from_snapshot(image[at : at + 3] for at in range(0, len(image), 3))
     assert heard == [(4, Wanted("host:1", "voter"))]
@@ -168,11 +168,11 @@ def test_a_machine_that_fails_or_miscounts_is_out_of_service(answer: Any) -> Non
     assert raised.value.group == 1
 
 
-def test_a_replica_that_was_told_other_founders_stops() -> None:
-    update = Log().write((7, 1, [[FOUND, pack_nodes(FOUNDERS)]]))
+def test_a_replica_that_was_told_other_initial_members_stops() -> None:
+    update = Log().write((7, 1, [[FOUND, pack_nodes(INITIAL_MEMBERS)]]))
     assert results(make(), update) == [(BatchStatus.RUN, [None])]
     with pytest.raises(MachineError, match="founded by the nodes 1,2,3, and opened here with"):
-        make(founders=(1, 2, 3, 4)).update([update])
+        make(initial_members=(1, 2, 3, 4)).update([update])
 
 
 def test_a_question_that_the_machine_cannot_answer_harms_nobody() -> None:

@@ -46,19 +46,19 @@ class Bench:
         return outcome
 
 
-def test_a_leader_writes_down_the_founders_until_the_log_has_them() -> None:
+def test_a_leader_writes_down_the_initial_members_until_the_log_has_them() -> None:
     async def main() -> None:
         bench = Bench()
         bench.replica.is_leader = False
-        bench.settler.look()
+        bench.settler.poll()
         assert not bench.submitted
         bench.replica.is_leader = True
-        bench.settler.look()
-        bench.settler.look()
+        bench.settler.poll()
+        bench.settler.poll()
         ((group, command, outcome),) = bench.submitted
         assert (group, command) == (1, [FOUND, b"1,2,3"])
         outcome.set_result("-TIMEOUT nobody knows")
-        bench.settler.look()
+        bench.settler.poll()
         assert len(bench.submitted) == 2
 
     asyncio.run(main())
@@ -67,10 +67,10 @@ def test_a_leader_writes_down_the_founders_until_the_log_has_them() -> None:
 def test_a_group_is_looked_at_until_its_members_are_as_ordered() -> None:
     async def main() -> None:
         bench = Bench()
-        bench.replica.machine.founders = b"1,2,3"
+        bench.replica.machine.initial_members = b"1,2,3"
         bench.replica.machine.wanted = {4: Wanted("host:1", "voter")}
         for _ in range(4):
-            bench.settler.look()
+            bench.settler.poll()
         assert bench.keeper.steps == 2
         assert not bench.submitted
 

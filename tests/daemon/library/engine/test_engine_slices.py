@@ -225,7 +225,7 @@ def test_a_round_waits_only_once_and_briefly_for_what_takes_long(
     run(main())
 
 
-def test_a_snapshot_is_installed_when_the_entry_under_way_has_ended(tmp_path: Path) -> None:
+def test_a_snapshot_is_installed_when_the_entry_in_flight_has_ended(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SlowBench(tmp_path)
         handler = bench.engine.snapshots = Handler()

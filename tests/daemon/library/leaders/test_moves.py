@@ -43,7 +43,7 @@ class Bench:
         self.moves.request(group, node, slot, 0)
         return slot
 
-    def look(self) -> None:
+    def poll(self) -> None:
         timers, self.timers = self.timers, []
         for timer in timers:
             timer()
@@ -61,10 +61,10 @@ def answer(slot: ReplySlot) -> Any:
 def test_the_node_is_asked_once_and_the_reply_comes_when_it_leads(bench: Bench) -> None:
     bench.shared.set_route(1, 3, 4)
     slot = bench.move(1, 2)
-    bench.look()
+    bench.poll()
     assert answer(slot) is None
     bench.shared.set_route(1, 2, 5)
-    bench.look()
+    bench.poll()
     assert answer(slot) == "+OK"
     assert bench.asked == [(2, 1)]
     assert not bench.timers
@@ -83,7 +83,7 @@ def test_a_timeout_says_whether_the_node_was_reached(bench: Bench) -> None:
     unreachable = bench.move(1, 3)
     for _ in range(POLLS_MAX):
         assert (answer(asked), answer(unreachable)) == (None, None)
-        bench.look()
+        bench.poll()
     assert answer(asked).startswith("-TIMEOUT Node 2 has not taken over group 1")
     assert answer(unreachable) == "-ERR node 3 cannot be reached"
 
@@ -92,6 +92,6 @@ def test_the_number_of_pending_moves_is_limited(bench: Bench) -> None:
     slots = [bench.move(1, 2) for _ in range(MOVES_MAX)]
     assert answer(bench.move(1, 2)).startswith("-BUSY")
     bench.shared.set_route(1, 2, 5)
-    bench.look()
+    bench.poll()
     assert {answer(slot) for slot in slots} == {"+OK"}
     assert answer(bench.move(1, 2)) == "+OK"

@@ -44,7 +44,7 @@ def test_commands_submitted_together_are_a_batch_of_their_own_however_large() ->
     assert is_open(later)
 
 
-def test_more_batches_are_under_way_while_there_are_transactions() -> None:
+def test_more_batches_are_in_flight_while_there_are_transactions() -> None:
     bench = leading()
     slots = [bench.connection.slot() for _ in range(UNITS_OUTSTANDING_MAX + 5)]
     for slot in slots:

@@ -17,7 +17,7 @@ class Hands:
             lambda: (NOON + self.elapsed + self.ahead) / 1000, lambda: self.elapsed / 1000
         )
 
-    def look(self, milliseconds: int) -> list[bool]:
+    def poll(self, milliseconds: int) -> list[bool]:
         """Let time pass, and look ten times a second."""
         looks = []
         for _ in range(0, milliseconds, 100):
@@ -39,9 +39,9 @@ def test_the_time_of_day_is_that_of_the_machine() -> None:
 def test_a_leap_counts_only_when_it_has_lasted() -> None:
     hands = Hands()
     hands.ahead = HOUR
-    assert not any(hands.look(BELIEVED_MILLISECONDS))
+    assert not any(hands.poll(BELIEVED_MILLISECONDS))
     assert hands.error == 0
-    assert any(hands.look(1000))
+    assert any(hands.poll(1000))
     assert hands.error == HOUR
 
 
@@ -49,14 +49,14 @@ def test_a_clock_that_is_wrong_for_a_moment_changes_nothing() -> None:
     hands = Hands()
     for ahead in (HOUR, 0, -HOUR, 0, 2 * HOUR, HOUR, 0):
         hands.ahead = ahead
-        assert not any(hands.look(BELIEVED_MILLISECONDS * 3 // 4))
+        assert not any(hands.poll(BELIEVED_MILLISECONDS * 3 // 4))
         assert hands.error == 0
 
 
 def test_small_corrections_count_at_once_and_are_no_leaps() -> None:
     hands = Hands()
     hands.ahead = -300
-    assert hands.look(100) == [False]
+    assert hands.poll(100) == [False]
     assert hands.error == -300
 
 
@@ -65,22 +65,22 @@ def test_one_wrong_clock_of_three_does_not_count_whichever_it_is() -> None:
         hands = Hands()
         errors = [HOUR if node == wrong else 0 for node in range(3)]
         hands.ahead = errors[0]
-        hands.look(2 * BELIEVED_MILLISECONDS)
+        hands.poll(2 * BELIEVED_MILLISECONDS)
         for _ in range(4):
             for node in (1, 2):
                 hands.clock.hear(node, NOON + hands.elapsed + errors[node])
             assert hands.error == 0
-            assert not any(hands.look(BELIEVED_MILLISECONDS))
+            assert not any(hands.poll(BELIEVED_MILLISECONDS))
 
 
 def test_who_was_just_started_believes_others_at_once_and_later_changes_after_a_while() -> None:
     hands = Hands()
     hands.ahead = HOUR
-    hands.look(2 * BELIEVED_MILLISECONDS)
+    hands.poll(2 * BELIEVED_MILLISECONDS)
     assert hands.clock.hear(2, NOON + hands.elapsed)
     assert hands.error == 0
     assert not hands.clock.hear(2, NOON + hands.elapsed - HOUR)
-    assert not any(hands.look(1000))
+    assert not any(hands.poll(1000))
     assert hands.error == 0
 
 
@@ -88,9 +88,9 @@ def test_what_a_node_said_that_is_gone_does_not_count_for_ever() -> None:
     hands = Hands()
     hands.clock.hear(2, NOON + hands.elapsed)
     hands.ahead = HOUR
-    hands.look(BELIEVED_MILLISECONDS)
+    hands.poll(BELIEVED_MILLISECONDS)
     assert hands.error == 0
-    hands.look(BELIEVED_MILLISECONDS + 1000)
+    hands.poll(BELIEVED_MILLISECONDS + 1000)
     assert hands.error == HOUR
     assert hands.clock.hear(2, NOON + hands.elapsed), "it is as new"
 

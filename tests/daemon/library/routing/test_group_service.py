@@ -283,7 +283,7 @@ def test_stamps_do_not_go_back_behind_what_an_earlier_leader_applied() -> None:
     bench.submit("b", "PEXPIRE k 400")
     bench.turn()
     stamps = [
-        unpack_payload(e.payload).stamp_ms
+        unpack_payload(e.payload).timestamp_ms
         for e in bench.storage.entries(2, bench.storage.last_index() + 1, 1 << 30)
     ]
     assert stamps[0] <= stamps[1]
@@ -390,13 +390,13 @@ def test_a_replica_that_follows_turns_requests_away_at_once() -> None:
 
 def test_a_full_disk_refuses_writes_and_lets_reads_through() -> None:
     bench = Bench().lead()
-    bench.scheduler.has_room = False
+    bench.scheduler.has_space = False
     bench.submit("write", "SET k 1")
     bench.submit("read", "GET k")
     bench.turn()
     bench.echo()
     assert bench.taken() == [("write", ReplyStatus.DISK_FULL, []), ("read", DONE, [None])]
-    bench.scheduler.has_room = True
+    bench.scheduler.has_space = True
     bench.submit("later", "SET k 1", origin=B)
     bench.turn()
     bench.acknowledge()

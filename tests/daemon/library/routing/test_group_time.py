@@ -10,24 +10,24 @@ from tests.daemon.library.routing.test_clock import HOUR, NOON, Hands
 class Leader:
     """A group's time on one node, looked at ten times a second."""
 
-    def __init__(self, stamp_ms: int = 0) -> None:
+    def __init__(self, timestamp_ms: int = 0) -> None:
         self.hands = Hands()
         self.time = GroupTime(self.hands.clock)
-        self.stamp_ms = stamp_ms
+        self.timestamp_ms = timestamp_ms
 
     def run(self, milliseconds: int) -> int:
         """Lead for a while; return how much later it is then."""
-        before_ms = self.time.now_ms(self.stamp_ms)
+        before_ms = self.time.now_ms(self.timestamp_ms)
         for _ in range(0, milliseconds, 100):
-            self.hands.look(100)
-            self.time.approach(self.stamp_ms)
-        self.stamp_ms = self.time.now_ms(self.stamp_ms)
-        return self.stamp_ms - before_ms
+            self.hands.poll(100)
+            self.time.approach(self.timestamp_ms)
+        self.timestamp_ms = self.time.now_ms(self.timestamp_ms)
+        return self.timestamp_ms - before_ms
 
     @property
     def error(self) -> int:
         """By how much the group's time is ahead of what it really is."""
-        return self.time.now_ms(self.stamp_ms) - NOON - self.hands.elapsed
+        return self.time.now_ms(self.timestamp_ms) - NOON - self.hands.elapsed
 
 
 def test_a_new_group_begins_with_the_time_of_day() -> None:
@@ -60,17 +60,17 @@ def test_a_clock_that_stays_ahead_shortens_lives_by_a_hundredth() -> None:
 def test_a_group_that_slept_makes_no_leap_when_it_wakes() -> None:
     leader = Leader(NOON + HOUR)
     leader.run(1000)
-    leader.hands.look(HOUR)
-    before = leader.time.now_ms(leader.stamp_ms)
-    leader.time.approach(leader.stamp_ms)
-    leader.hands.look(100)
-    assert 80 <= leader.time.now_ms(leader.stamp_ms) - before <= 100
+    leader.hands.poll(HOUR)
+    before = leader.time.now_ms(leader.timestamp_ms)
+    leader.time.approach(leader.timestamp_ms)
+    leader.hands.poll(100)
+    assert 80 <= leader.time.now_ms(leader.timestamp_ms) - before <= 100
 
 
 def test_who_takes_over_goes_on_where_the_last_leader_was() -> None:
     follower = Leader()
     follower.time.follow(NOON + HOUR)
-    follower.hands.look(20_000)
+    follower.hands.poll(20_000)
     assert follower.time.now_ms(NOON + HOUR) == NOON + HOUR + 20_000
 
 
@@ -78,12 +78,12 @@ def test_who_led_before_and_leads_again_has_not_lost_the_time_in_which_nothing_w
     None
 ):
     leader = Leader(NOON + HOUR)
-    stamp_ms = leader.stamp_ms
+    timestamp_ms = leader.timestamp_ms
     leader.run(20_000)
-    before = leader.time.now_ms(stamp_ms)
-    leader.time.follow(stamp_ms)
-    leader.hands.look(1000)
-    assert leader.time.now_ms(stamp_ms) == before + 1000
+    before = leader.time.now_ms(timestamp_ms)
+    leader.time.follow(timestamp_ms)
+    leader.hands.poll(1000)
+    assert leader.time.now_ms(timestamp_ms) == before + 1000
 
 
 def test_who_takes_over_after_an_outage_begins_with_the_time_of_day() -> None:
@@ -96,7 +96,7 @@ def test_time_does_not_go_back_behind_a_stamp_that_is_applied_late() -> None:
     leader = Leader()
     now_ms = leader.time.now_ms(0)
     assert leader.time.now_ms(now_ms + 700) == now_ms + 700
-    leader.hands.look(100)
+    leader.hands.poll(100)
     assert leader.time.now_ms(now_ms + 700) == now_ms + 800
 
 
@@ -112,5 +112,5 @@ def test_it_tells_how_far_it_is_ahead_unless_that_is_next_to_nothing() -> None:
 
 def test_deadlines_are_found_on_the_clock_that_only_runs() -> None:
     leader = Leader(NOON + HOUR)
-    now_ms = leader.time.now_ms(leader.stamp_ms)
+    now_ms = leader.time.now_ms(leader.timestamp_ms)
     assert leader.time.elapsed_ms_at(now_ms + 5000) == leader.hands.elapsed + 5000

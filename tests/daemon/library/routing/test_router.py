@@ -52,7 +52,7 @@ def test_batches_of_the_local_leader_go_straight_to_its_service() -> None:
     assert slot.replies == ["+OK"]
 
 
-def test_two_batches_are_under_way_and_the_rest_becomes_the_next_larger_one() -> None:
+def test_two_batches_are_in_flight_and_the_rest_becomes_the_next_larger_one() -> None:
     bench = leading()
     for number in range(5):
         bench.send(f"SET k {number}")
@@ -152,13 +152,13 @@ def test_time_counts_from_submission_also_for_what_full_batches_leave_behind() -
     for position in range(12):
         large = b"v" * (BATCH_BYTES_MAX + 1)
         bench.router.submit(GROUP, [b"APPEND", b"k", large], True, slot, position)
-    under_way = bench.round()
+    in_flight = bench.round()
     until = bench.now_seconds + TIMEOUT_SECONDS
     while bench.now_seconds < until:
         assert is_open(slot)
-        under_way += bench.tick(TIMEOUT_SECONDS / 8)
-        bench.reply(under_way.pop(0).request)
-        under_way += bench.round()
+        in_flight += bench.tick(TIMEOUT_SECONDS / 8)
+        bench.reply(in_flight.pop(0).request)
+        in_flight += bench.round()
     bench.tick()
     assert not is_open(slot)
     assert slot.replies[0] == "+OK"
@@ -292,7 +292,7 @@ def test_a_new_batch_waits_for_the_one_that_could_not_be_sent() -> None:
     assert numbers(bench.tick()) == [1, 0]
 
 
-def test_a_new_batch_takes_those_under_way_along_to_a_new_leader() -> None:
+def test_a_new_batch_takes_those_in_flight_along_to_a_new_leader() -> None:
     bench = leading()
     bench.send("SET k 1")
     bench.taken()

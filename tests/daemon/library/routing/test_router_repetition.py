@@ -292,7 +292,7 @@ def test_a_read_whose_answer_was_lost_is_not_repeated_behind_a_write_that_was_an
     assert bench.shared.get(0, Counter.TIMEOUTS_TOTAL) == 1
 
 
-def test_a_read_that_was_overtaken_is_not_taken_from_a_repetition_under_way() -> None:
+def test_a_read_that_was_overtaken_is_not_taken_from_a_repetition_in_flight() -> None:
     # The simulation's seed 2073: the answer to the first attempt was lost, that behind it was not.
     bench = leading()
     read = bench.send("GET k")

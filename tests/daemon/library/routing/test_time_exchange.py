@@ -50,7 +50,7 @@ def test_a_shard_is_told_the_time_when_it_can_be_reached_and_then_again_and_agai
 def test_a_node_with_a_wrong_clock_learns_it_from_the_first_that_it_hears() -> None:
     node = Node(1)
     node.hands.ahead = HOUR
-    node.hands.look(100_000)
+    node.hands.poll(100_000)
     assert node.hands.error == HOUR
     item = ["time", NOON + node.hands.elapsed]
     assert node.exchange.receive(2, [["status", 7], item, ["status-of", 8]]) == [

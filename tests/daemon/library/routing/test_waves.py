@@ -42,7 +42,7 @@ class Bench:
         return self.router.sent
 
 
-def test_commands_of_all_groups_that_come_while_a_wave_is_under_way_leave_together() -> None:
+def test_commands_of_all_groups_that_come_while_a_wave_is_in_flight_leave_together() -> None:
     bench = Bench()
     assert bench.round("a") == [["a"]]
     assert bench.round("b") == [["a"]]

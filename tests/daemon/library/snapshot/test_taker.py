@@ -505,7 +505,7 @@ async def taking(bench: SnapshotBench) -> Journal:
     return machine
 
 
-def test_a_snapshot_under_way_is_given_up_at_the_end(tmp_path: Path) -> None:
+def test_a_snapshot_in_flight_is_given_up_at_the_end(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         machine = await taking(bench)

@@ -9,7 +9,7 @@ from typing import Any
 from rafter_kv.front_end.command_watch import Later
 from rafter_transport import Channel
 from rafter_transport.payload import pack_item, unpack
-from rafterd.clients.node_questions import WAIT_SECONDS, NodeQuestions
+from rafterd.clients.shard_queries import WAIT_SECONDS, ShardQueries
 from rafterd.rpc import REQUESTS_MAX
 
 
@@ -24,7 +24,7 @@ class Node:
         self.begun: list[Callable[[Any], object]] = []
         self.shards = [self._make(shard) for shard in range(3)]
 
-    def _make(self, shard: int) -> NodeQuestions:
+    def _make(self, shard: int) -> ShardQueries:
         node = self
 
         class Links:
@@ -42,7 +42,7 @@ class Node:
         def answer(question: list[Any]) -> Any:
             return Later(node.begun.append) if question == ["slow"] else [*question, shard]
 
-        return NodeQuestions(
+        return ShardQueries(
             1,
             others,
             Links(),

@@ -49,7 +49,7 @@ def with_stored_groups(config: Config) -> Config:
     return config
 
 
-def with_founding_groups(config: Config, directory: DataDirectory) -> Config:
+def with_initial_groups(config: Config, directory: DataDirectory) -> Config:
     """Do as `with_stored_groups`, and ask the peers if there is no data. Raises TlsError."""
     if os.path.lexists(directory.identity_path) or not _may_have_earlier_peers(config):
         return with_stored_groups(config)
@@ -57,7 +57,7 @@ def with_founding_groups(config: Config, directory: DataDirectory) -> Config:
     return config if status else config.with_earlier_groups()
 
 
-class FoundingWatch:
+class BootstrapWatch:
     """Notices that a node which started with one group belongs to a cluster with eight.
 
     `is_mistaken` then becomes True: stop the shards, and call `correct_identity`.

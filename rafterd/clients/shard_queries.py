@@ -1,6 +1,6 @@
-"""Questions of a shard to the other shards of its node, about their clients.
+"""Queries of a shard to the other shards of its node, about their clients.
 
-Items of the channel ADMIN: ["shard-asks", number, question] and ["shard-says", number, answer]. An
+Items of the channel ADMIN: ["shard-asks", number, query] and ["shard-says", number, answer]. An
 answer that does not come in time is left out.
 """
 
@@ -14,7 +14,7 @@ from rafterd.rpc import LOCAL, RpcTracker
 
 WAIT_SECONDS = 1.0
 
-_QUESTION = "shard-asks"
+_QUERY = "shard-asks"
 _ANSWER = "shard-says"
 
 
@@ -28,8 +28,8 @@ class ShardLinks(Protocol):
         """Return the bytes that wait for a shard."""
 
 
-class NodeQuestions:
-    """Asks, and answers the questions of others. Runs on the event loop of its shard."""
+class ShardQueries:
+    """Asks, and answers the queries of others. Runs on the event loop of its shard."""
 
     def __init__(
         self,
@@ -50,23 +50,21 @@ class NodeQuestions:
             lambda finish, answers: finish([*answers.values()]), WAIT_SECONDS, call_later
         )
 
-    def ask(self, question: list[Any], finish: Callable[[list[Any]], None]) -> bool:
-        """Call `finish` with the answers of all shards; False if too many questions wait."""
+    def ask(self, query: list[Any], finish: Callable[[list[Any]], None]) -> bool:
+        """Call `finish` with the answers of all shards; False if too many queries wait."""
         if self._requests.is_full:
             return False
         number = self._requests.next_number()
-        asked = [shard for shard in self._others if self._post(shard, _QUESTION, number, question)]
+        asked = [shard for shard in self._others if self._post(shard, _QUERY, number, query)]
         self._requests.begin(number, [*asked, LOCAL], finish)
-        self._with_answer(question, partial(self._requests.answer, number, LOCAL))
+        self._with_answer(query, partial(self._requests.answer, number, LOCAL))
         return True
 
     def receive(self, shard: int, item: list[Any]) -> None:
         """Handle an item of another shard of this node, which may be for somebody else."""
         match item:
-            case [str(name), int(number), list(question)] if name == _QUESTION:
-                self._with_answer(
-                    question, lambda answer: self._post(shard, _ANSWER, number, answer)
-                )
+            case [str(name), int(number), list(query)] if name == _QUERY:
+                self._with_answer(query, lambda answer: self._post(shard, _ANSWER, number, answer))
             case [str(name), int(number), answer] if name == _ANSWER:
                 self._requests.answer(number, shard, answer)
 
@@ -74,8 +72,8 @@ class NodeQuestions:
         """Do not wait for a shard that has ended."""
         self._requests.link_lost(shard)
 
-    def _with_answer(self, question: list[Any], use: Callable[[Any], object]) -> None:
-        answer = self._answer(question)
+    def _with_answer(self, query: list[Any], use: Callable[[Any], object]) -> None:
+        answer = self._answer(query)
         if isinstance(answer, Later):
             answer.begin(use)
         else:

@@ -16,7 +16,7 @@ from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.shared import SharedState
 from rafterd.main import main
 from rafterd.supervisor import founding
-from rafterd.supervisor.founding import FoundingWatch, correct_identity, with_stored_groups
+from rafterd.supervisor.bootstrap import BootstrapWatch, correct_identity, with_stored_groups
 from rafterd.supervisor.node import _load_identity
 from rafterd.supervisor.notify import Notifier
 from rafterd.supervisor.resharding import reshard
@@ -93,5 +93,5 @@ def test_peers_are_asked_only_before_the_first_election(
     config, shared = make_config(tmp_path, nodes=3, groups=0), SharedState(1, 1)
     shared.set_group(0, GroupCounter.STATE, state)
     shared.set_group(0, GroupCounter.TERM, term)
-    FoundingWatch(config, shared, NodeTls(config)).poll()
+    BootstrapWatch(config, shared, NodeTls(config)).poll()
     assert fork.called is is_asked

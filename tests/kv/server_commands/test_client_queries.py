@@ -1,7 +1,7 @@
 """CLIENT LIST and KILL use these: their tests have the filters one by one."""
 
 from rafter_kv.front_end.command_watch import Later
-from rafter_kv.server_commands.client_questions import (
+from rafter_kv.server_commands.client_queries import (
     KILL_CLIENTS,
     LIST_CLIENTS,
     client_answers,

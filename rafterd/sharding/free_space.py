@@ -22,20 +22,20 @@ Members = Callable[[int], Sequence[int]]
 """Returns the nodes of a group, preferred leader first, even if the group does not exist yet."""
 
 
-class NoRoomError(Exception):
+class NoSpaceError(Exception):
     """A node lacks the memory or disk space for a migration. The text has figures and advice."""
 
 
-class Room(NamedTuple):
+class FreeSpace(NamedTuple):
     """The free memory and disk space of a node. None means unlimited or unknown."""
 
     memory_bytes: int | None = None
     disk_bytes: int | None = None
 
-    def after(self, added_bytes: int) -> Room:
+    def after(self, added_bytes: int) -> FreeSpace:
         """Return what is left once the node stores that much more data, or less if negative."""
         memory, disk = self
-        return Room(
+        return FreeSpace(
             None if memory is None else memory - added_bytes,
             None if disk is None else disk - added_bytes * DISK_FACTOR,
         )
@@ -49,9 +49,9 @@ class _Limit(NamedTuple):
     advice: str
 
 
-def _limits(nodes: Iterable[int], rooms: Mapping[int, Room]) -> Iterator[_Limit]:
+def _limits(nodes: Iterable[int], rooms: Mapping[int, FreeSpace]) -> Iterator[_Limit]:
     for node in nodes:
-        memory, disk = rooms.get(node, Room())
+        memory, disk = rooms.get(node, FreeSpace())
         if memory is not None:
             advice = "raise node.maxmemory, add memory or delete keys"
             yield _Limit(max(0, memory) // MEMORY_FACTOR, node, MEMORY_FACTOR, "memory", advice)
@@ -60,17 +60,17 @@ def _limits(nodes: Iterable[int], rooms: Mapping[int, Room]) -> Iterator[_Limit]
             yield _Limit(max(0, disk) // DISK_FACTOR, node, DISK_FACTOR, "disk space", advice)
 
 
-def capacity_bytes(nodes: Iterable[int], rooms: Mapping[int, Room]) -> float:
+def capacity_bytes(nodes: Iterable[int], rooms: Mapping[int, FreeSpace]) -> float:
     """Return how much data one migration may bring to a group on these nodes."""
     return min((limit.moved_bytes for limit in _limits(nodes, rooms)), default=math.inf)
 
 
 def fitted(
-    move: Move, by_slot: Sequence[float], nodes: Sequence[int], rooms: Mapping[int, Room]
+    move: Move, by_slot: Sequence[float], nodes: Sequence[int], rooms: Mapping[int, FreeSpace]
 ) -> Move:
     """Return a move with as many of its first slots as fit on `nodes`, and with their size.
 
-    `by_slot` has the bytes in each slot. Raises NoRoomError if the move cannot be done in steps.
+    `by_slot` has the bytes in each slot. Raises NoSpaceError if the move cannot be done in steps.
     """
     sizes = [by_slot[slot] for slot in move.slots]
     totals, count = [*accumulate(sizes)], len(sizes)
@@ -78,7 +78,7 @@ def fitted(
     if limit is not None:
         least_bytes = max(*sizes, totals[-1] / STEPS_MAX)
         if least_bytes > limit.moved_bytes:
-            raise NoRoomError(
+            raise NoSpaceError(
                 f"node {limit.node} has {_mib(limit.moved_bytes * limit.factor)} of "
                 f"{limit.resource} available, but moving {_mib(totals[-1])} from group "
                 f"{move.source} to group {move.target} needs at least "
@@ -93,10 +93,10 @@ def fitted_plan(
     count: int,
     sizes: Mapping[int, int],
     members: Members,
-    rooms: Mapping[int, Room],
+    rooms: Mapping[int, FreeSpace],
     large: Mapping[int, int] = {},
 ) -> list[Move]:
-    """Return the `even_moves` in steps that fit. Raises NoRoomError if any step would not.
+    """Return the `even_moves` in steps that fit. Raises NoSpaceError if any step would not.
 
     See `slot_sizes` for `sizes` and `large`.
     """
@@ -107,11 +107,11 @@ def fitted_plan(
         while slots:
             try:
                 step = fitted(move._replace(slots=slots), by_slot, members(move.target), left)
-            except NoRoomError as error:
+            except NoSpaceError as error:
                 if not plan:
                     raise
                 moved = _mib(sum(each.size_bytes for each in plan))
-                raise NoRoomError(f"once {moved} have moved, {error}") from None
+                raise NoSpaceError(f"once {moved} have moved, {error}") from None
             plan.append(step)
             slots = slots[len(step.slots) :]
             for group, sign in ((move.target, 1), (move.source, -1)):

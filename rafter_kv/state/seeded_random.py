@@ -1,6 +1,6 @@
-"""Chance that all replicas share: numbers drawn from the index of a log entry.
+"""Random numbers that are equal on all replicas, seeded with the index of a log entry.
 
-Some commands choose by chance and change the state, such as SPOP. What they draw follows from the
+Some commands choose at random and change the state, such as SPOP. What they draw follows from the
 entry that they are in and from how many commands before them have drawn.
 """
 
@@ -11,7 +11,7 @@ from xxhash import xxh3_64_intdigest
 _SEED_MASK: Final = (1 << 64) - 1
 
 
-class Chance:
+class SeededRandom:
     """Numbers for one command. The same seed gives the same numbers."""
 
     __slots__ = ("_drawn", "_seed")

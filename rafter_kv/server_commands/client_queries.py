@@ -39,7 +39,7 @@ CLIENT_TYPES: Final = {
 
 
 def client_answers(front_end: FrontEnd) -> dict[str, Callable[[list[Any]], Any]]:
-    """Return what answers these questions for the clients of a shard."""
+    """Return what answers these queries for the clients of a shard."""
 
     def list_clients(arguments: list[Any]) -> Later:
         asking, filters = arguments
