@@ -311,7 +311,7 @@ class Client:
         return _integer("INCRBY", self.call(b"INCRBY", key, by))
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Return the values of `keys`, in order; groups may be read at different times."""
+        """Return the values of `keys`, in order, with None for a missing key."""
         reply = self.call(b"MGET", *keys)
         if not isinstance(reply, list) or len(reply) != len(keys):
             raise _unexpected("MGET", reply)

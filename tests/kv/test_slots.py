@@ -89,7 +89,7 @@ def test_a_cursor_of_a_group_that_does_not_exist_is_refused() -> None:
 
 
 def test_parts_that_do_not_fit_in_a_cursor_are_refused() -> None:
-    with pytest.raises(ValueError, match="room for"):
+    with pytest.raises(ValueError, match="space for"):
         encode_cursor(GROUPS_MAX, 0)
     with pytest.raises(ValueError, match="does not fit"):
         encode_cursor(0, 1 << POSITION_BITS)

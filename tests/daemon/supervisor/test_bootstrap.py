@@ -15,7 +15,7 @@ from rafterd.library.api.config import NodeConfig
 from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.shared import SharedState
 from rafterd.main import main
-from rafterd.supervisor import founding
+from rafterd.supervisor import bootstrap
 from rafterd.supervisor.bootstrap import BootstrapWatch, correct_identity, with_stored_groups
 from rafterd.supervisor.node import _load_identity
 from rafterd.supervisor.notify import Notifier
@@ -88,8 +88,8 @@ def test_peers_are_asked_only_before_the_first_election(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: GroupState, term: int, is_asked: bool
 ) -> None:
     fork = Mock(return_value=0)
-    monkeypatch.setattr(founding, "_fork_probe", fork)
-    monkeypatch.setattr(founding, "PROBE_SECONDS", 0)
+    monkeypatch.setattr(bootstrap, "_fork_probe", fork)
+    monkeypatch.setattr(bootstrap, "PROBE_SECONDS", 0)
     config, shared = make_config(tmp_path, nodes=3, groups=0), SharedState(1, 1)
     shared.set_group(0, GroupCounter.STATE, state)
     shared.set_group(0, GroupCounter.TERM, term)

@@ -37,7 +37,7 @@ def test_of_long_states_the_part_that_differs_is_shown() -> None:
     [
         (faulty.ReadsClock, "a clock is read"),
         (faulty.DrawsNumber, "a random number is drawn"),
-        (faulty.SharesState, "an attribute of the class"),
+        (faulty.SharesState, "a class attribute"),
         (Store, "more than the state and the commands"),
     ],
 )

@@ -58,7 +58,7 @@ def test_other_commands_and_repeated_ones_are_found() -> None:
     kit = Kit()
     kit.machine("one").apply([A])
     kit.machine("other").apply([B])
-    assert "other has executed other commands" in kit.findings[0].what
+    assert "other has applied different commands" in kit.findings[0].what
     kit = Kit()
     kit.machine("one").apply([A, B, A])
     assert kit.findings[0].what == "command 3, b'a=1', was executed before, as command 1"

@@ -171,7 +171,7 @@ def test_a_machine_that_fails_or_miscounts_is_out_of_service(answer: Any) -> Non
 def test_a_replica_that_was_told_other_initial_members_stops() -> None:
     update = Log().write((7, 1, [[FOUND, pack_nodes(INITIAL_MEMBERS)]]))
     assert results(make(), update) == [(BatchStatus.RUN, [None])]
-    with pytest.raises(MachineError, match="founded by the nodes 1,2,3, and opened here with"):
+    with pytest.raises(MachineError, match="initial members 1,2,3, and was opened here with"):
         make(initial_members=(1, 2, 3, 4)).update([update])
 
 

@@ -132,7 +132,7 @@ def test_a_log_that_was_cut_is_not_enough_without_its_snapshot(tmp_path: Path) -
     disk = Disk(tmp_path)
     disk.write(entries=3)
     disk.write(GroupChange(1, (1, FOUNDING), (2, 1), 2))
-    with pytest.raises(Unservable, match="its log begins at index 3, and there is no sound"):
+    with pytest.raises(Unservable, match="its log begins at index 3, and no valid snapshot"):
         disk.make()
     disk.close()
 
