@@ -35,6 +35,7 @@ class Reader:
             batch = Batch(1, 5, number, number, [[b"SET", b"k%d" % number, VALUE]])
             self.running.services.host.services[1].submit(Request(batch, number, 1, None))
             await until(lambda number=number: self.machine.key_count == number)  # type: ignore[misc]
+        await until(lambda: not self.machine.is_mid_entry)  # the session records the result last
 
     def log(self, index: int, term: int, last: int = ALL) -> Any:
         answers: list[Any] = []
