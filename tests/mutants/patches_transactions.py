@@ -25,7 +25,7 @@ MUTANTS = (
                 "pass",
             ),
         ),
-        Script((STEPS + "test_home_never_executes_what_it_has_told_to_be_aborted",)),
+        Script((STEPS + "test_a_coordinator_never_commits_what_it_reported_as_aborted",)),
     ),
     Mutant(
         "finished-twice",

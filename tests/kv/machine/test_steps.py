@@ -90,7 +90,7 @@ def test_coordinator_keeps_what_others_have_to_do_and_finishes_what_it_held_itse
     assert group.run("RESOLVE 7 4") == [[1, []]]
 
 
-def test_coordinator_never_executes_what_it_has_told_to_be_aborted() -> None:
+def test_a_coordinator_never_commits_what_it_reported_as_aborted() -> None:
     group = Group()
     assert group.run("RESOLVE 7 3") == [[0]]
     assert group.run("DECIDE 7 3", "SET a 1") == [ABORTED] * 2
