@@ -38,7 +38,7 @@ class GroupNode(Protocol):
     """What a group uses of the node that it is open on: `rafterd.library.api.node.Node`."""
 
     config: NodeConfig
-    budget: ByteBudget
+    room: ByteBudget
 
     def check_loop(self) -> None:
         """Raise RuntimeError if the calling coroutine is not on the node's event loop."""
@@ -64,7 +64,7 @@ class GroupNode(Protocol):
     async def export(self, number: int, path: Path) -> None:
         """Copy the newest snapshot of a group to a directory. Raises StorageError."""
 
-    async def next_poll(self) -> None:
+    async def next_look(self) -> None:
         """Wait until the node has looked again at what has changed. Raises NodeClosed."""
 
 
@@ -122,7 +122,7 @@ class Group:
             if self._node.replica_of(self.number).is_installing:
                 async with _in_time(timeout, NotExecuted("the replica is restoring a snapshot")):
                     while self._node.replica_of(self.number).is_installing:
-                        await self._node.next_poll()
+                        await self._node.next_look()
             result: Result = value_of(self._node.machine_of(self.number).answer(packed))
         else:
             result = await self._call([QUERY, packed], timeout, is_write=False)
@@ -146,7 +146,7 @@ class Group:
                     answer = await self.read(question, stale=True)
                     if condition(answer):
                         return answer
-                await self._node.next_poll()
+                await self._node.next_look()
 
     async def while_leading(self, task: Callable[[int], Awaitable[T]]) -> T:
         """Run `task(term)` whenever this node leads the group, and cancel it when that ends.
@@ -256,20 +256,20 @@ class Group:
                     await self._call([WANTED], CONFIRM_SECONDS, is_write=False)
                     if self._leading_term() == term:
                         return term
-            await self._node.next_poll()
+            await self._node.next_look()
 
     async def _wait_deposed(self, term: int) -> None:
         """Return when this node no longer leads in `term`, or the node or group is closed."""
         with contextlib.suppress(NotExecuted):
             while self._leading_term() == term:
-                await self._node.next_poll()
+                await self._node.next_look()
 
     async def _comes_soon(self, is_there: Callable[[], bool]) -> bool:
         """Wait a while for something that was asked for; False if it has to be asked for again."""
         for _ in range(10):
             if is_there():
                 return True
-            await self._node.next_poll()
+            await self._node.next_look()
         return False
 
     async def _want(self, node: int, address: str, role: str, timeout: float) -> None:
@@ -281,10 +281,10 @@ class Group:
                 answer: Any = await self._call([WANTED], timeout, is_write=False)
                 if is_as_wanted(_membership(answer), node, role):
                     break
-                await self._node.next_poll()
+                await self._node.next_look()
             own = self._node.config.node_id
             while own in self.members.nodes and not is_as_wanted(self.members, node, role):
-                await self._node.next_poll()  # this replica is about to hear of it
+                await self._node.next_look()  # this replica is about to hear of it
 
     async def _call(
         self,
@@ -303,8 +303,8 @@ class Group:
         try:
             async with asyncio.timeout_at(deadline):
                 while True:
-                    await self._node.budget.take(size_bytes)
-                    call = Call(loop.create_future(), size_bytes, self._node.budget)
+                    await self._node.room.take(size_bytes)
+                    call = Call(loop.create_future(), size_bytes, self._node.room)
                     error = OutcomeUnknown(unanswered) if is_write else NotExecuted(unanswered)
                     self._node.submit(self.number, command, is_write, call)
                     answer = await call.future
@@ -316,7 +316,7 @@ class Group:
                         if is_write:
                             raise
                         error = failure
-                    await self._node.next_poll()
+                    await self._node.next_look()
         except TimeoutError:
             raise error from None
 

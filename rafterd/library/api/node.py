@@ -59,7 +59,7 @@ class Node:
     def __init__(self, config: NodeConfig, *, environment: Environment | None = None) -> None:
         """Take the configuration; nothing is opened before `start`."""
         self.config = config
-        self.budget = ByteBudget(config.pending_bytes)
+        self.room = ByteBudget(config.pending_bytes)
         self._host_config = config.host_config()
         self._environment = environment or Environment()
         self._notices = Notices(self.check_loop)
@@ -172,7 +172,7 @@ class Node:
             and self._loop.time() < deadline_seconds
         ):
             leadership.hand_over()
-            await self._host.groups.next_poll()
+            await self._host.groups.next_look()
 
     def _fail(self, error: BaseException) -> None:
         """Stop at once: what this node has in memory cannot be trusted any more."""
@@ -266,7 +266,7 @@ class Node:
     def _submit_own(self, number: int, command: list[bytes]) -> asyncio.Future[Any]:
         """Send a command that no caller waits for."""
         outcome = self._loop.create_future()
-        self.submit(number, command, True, Call(outcome, 0, self.budget))
+        self.submit(number, command, True, Call(outcome, 0, self.room))
         return outcome
 
     def replica_of(self, number: int) -> Replica:
@@ -306,10 +306,10 @@ class Node:
         with store.read(info):  # so that it is not removed meanwhile
             await self._loop.run_in_executor(None, export_snapshot, info, path)
 
-    async def next_poll(self) -> None:
+    async def next_look(self) -> None:
         """Wait until this node has looked again at what has changed. Raises NodeClosed."""
         self._check_open()
-        await self._host.groups.next_poll()
+        await self._host.groups.next_look()
         self._check_open()
 
     def _check_open(self) -> None:

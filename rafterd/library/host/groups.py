@@ -162,7 +162,7 @@ class Groups:
         self._begin(recovered, initial)
         try:
             while not (self._is_ended or self.is_group_replayed(group)):
-                await self.next_poll()
+                await self.next_look()
         except asyncio.CancelledError:
             await self.close(group)
             raise
@@ -269,7 +269,7 @@ class Groups:
                 self._owner.tell(SnapshotTaken(group, snapshot_index))
         self._end_poll()
 
-    async def next_poll(self) -> None:
+    async def next_look(self) -> None:
         """Wait until it was seen again what has changed, or until the host ends."""
         if not self._is_ended:
             await asyncio.shield(self._poll)
@@ -332,7 +332,7 @@ class Groups:
         try:
             if replica.is_leader:
                 self._leadership.hand_over_one(replica)
-                await self.next_poll()
+                await self.next_look()
             if replica.is_condemned:
                 return
             self._forget(group)

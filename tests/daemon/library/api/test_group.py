@@ -139,7 +139,7 @@ def test_a_call_that_is_cancelled_disturbs_no_other(tmp_path: Path) -> None:
             assert all(isinstance(result, int) for result in results[1::2])
             async with asyncio.timeout(10):
                 while node.metrics()["calls_waiting"]:
-                    await node.next_poll()
+                    await node.next_look()
 
     asyncio.run(main())
 
@@ -169,7 +169,7 @@ def test_a_result_is_the_same_on_all_nodes_and_one_that_cannot_be_sent_harms_non
             assert answer == {"values": [64 + number, 2**63]}
             async with asyncio.timeout(10):
                 while await group.read("value", stale=True) != answer:
-                    await nodes[number].next_poll()
+                    await nodes[number].next_look()
         await closed(nodes)
 
     asyncio.run(main())
