@@ -39,7 +39,7 @@ BATCH_ENTRIES = 256
 PAYLOAD_BYTES = 100
 COMMITS_PER_TURN = 100
 TURNS = 30
-JOBS_UNDER_WAY = 2
+JOBS_IN_FLIGHT = 2
 RATIO_TARGET = 0.8
 APPEND_TARGET_US = 2.0
 START_TARGET_SECONDS = 10.0
@@ -152,10 +152,10 @@ class Flusher:
         self._thread.start()
 
     def write(self, manager: SegmentManager, batches: list[list[GroupWrite]]) -> None:
-        """Write all batches, a job each, with up to JOBS_UNDER_WAY begun and not complete."""
+        """Write all batches, a job each, with up to JOBS_IN_FLIGHT begun and not complete."""
         in_flight = 0
         for writes in batches:
-            if in_flight == JOBS_UNDER_WAY:
+            if in_flight == JOBS_IN_FLIGHT:
                 manager.complete(self._done.get())
                 in_flight -= 1
             self._jobs.put(manager.begin(writes))

@@ -67,8 +67,8 @@ def write_mark(writer: SegmentWriter, position: AppendPosition, first_sequence: 
     After that, damage to an earlier record cannot be taken for a torn tail. Nothing is written if
     the last record is a MARK, or if there is no space for one.
     """
-    free_bytes = PREFIX_BYTES + position.padding_bytes_max
-    if position.is_marked or position.offset + free_bytes > position.header.segment_bytes:
+    needed_bytes = PREFIX_BYTES + position.padding_bytes_max
+    if position.is_marked or position.offset + needed_bytes > position.header.segment_bytes:
         return
     writer.sync()
     position.synced_offset = position.offset

@@ -1,4 +1,4 @@
-"""Times of day in commands and results, where a group's own time differs from the wall-clock time.
+"""Wall-clock times in commands and results, where a group's own time differs from the clock.
 
 Deadlines are points in the group's time. While that is ahead of the clock of its leader, or
 behind it, the leader moves the times that clients name, before it proposes the commands, and those

@@ -250,10 +250,7 @@ class ClientFront:
     def submit_together(
         self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
     ) -> None:
-        """Have commands of one group executed at one point in time.
-
-        See `Router.submit_together`.
-        """
+        """Execute commands of one group atomically; see `Router.submit_together`."""
         self._router.submit_together(group, commands, is_write, slot, first)
 
     def login_failed(self, connection: ClientConnection) -> None:

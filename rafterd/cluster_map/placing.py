@@ -1,6 +1,6 @@
 """Moves replicas: the steps that the leader of a group takes until its members match the map.
 
-New replicas join as learners. When they have caught up, one change makes them voters and releases
+New replicas join as learners. When they have caught up, one change makes them voters and removes
 the replicas that leave: raft takes it in one step or through a joint configuration, so at no time
 do fewer replicas count than before or after. A leader that leaves hands the group over first.
 

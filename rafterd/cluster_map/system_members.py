@@ -70,7 +70,7 @@ class SystemMembers:
         return None
 
     def _remove(self, node: int, staying: list[int]) -> None:
-        """Release a member. If a learner is to vote in its place, both are one change.
+        """Remove a member. If a learner is to vote in its place, both are one change.
 
         The group could otherwise lose its majority with the next node, before the learner votes.
         """

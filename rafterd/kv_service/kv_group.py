@@ -391,9 +391,8 @@ class KvService(GroupService):
         return super()._append(payload, entry, now_ms)
 
     def _in_group_time(self, request: Request) -> Batch:
-        ahead_ms = (
-            0 if request.timestamp_ms else self.time.ahead_ms
-        )  # evaluation converts the times
+        # Evaluation converts the times.
+        ahead_ms = 0 if request.timestamp_ms else self.time.ahead_ms
         return with_group_times(request.batch, ahead_ms) if ahead_ms else request.batch
 
     def _in_wall_time(self, request: Request, results: list[Any], start: int, /) -> list[Any]:

@@ -162,7 +162,7 @@ def _has_same_parts(one: bytes, other: bytes) -> bool:
 def _outcome(
     make: MachineFactory, steps: Sequence[Step], *, seconds: float = 0.0, seed: int = 0
 ) -> object:
-    """Execute all steps on a new machine, with a clock that stands still, and a random seed."""
+    """Execute all steps on a new machine, with a frozen clock and a fixed random seed."""
     with _conditions(1.8e9 + seconds, seed):
         try:
             with new_machine(make) as machine:

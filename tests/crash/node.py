@@ -106,7 +106,7 @@ class SnapshotClaims:
                  for info in store.snapshots(group)}  # fmt: skip
         self.required, self.possible = found, set(found)
 
-    def lazy_free(self, group: int, indexes: Sequence[int]) -> None:
+    def release(self, group: int, indexes: Sequence[int]) -> None:
         """Say that these need not be there any more; they may."""
         self.required -= {(group, index) for index in indexes}
 
@@ -319,7 +319,7 @@ class Node:
         aside = [damaged.index for damaged in self.store.damaged if damaged.group == group]
         indexes = snapshots[:-2]
         indexes += [index for index in aside if index < snapshots[-1] and index not in snapshots]
-        self.claims.lazy_free(group, indexes)
+        self.claims.release(group, indexes)
         self.store.retire(group).run()
         self.claims.possible -= {(group, index) for index in indexes}
         self.counts["snapshots retired"] += len(indexes)
@@ -328,7 +328,7 @@ class Node:
         """Remove all snapshots of a group, those that are set aside too."""
         indexes = [info.index for info in self.store.snapshots(group)]
         indexes += [damaged.index for damaged in self.store.damaged if damaged.group == group]
-        self.claims.lazy_free(group, indexes)
+        self.claims.release(group, indexes)
         self.store.remove_group(group).run()
         self.claims.possible -= {(group, index) for index in indexes}
 

@@ -151,7 +151,7 @@ class Player:
         producer = self.rings.producer
         if producer.prepare_wait() and not self._is_woken(SLEEP_SECONDS):
             self.check_time()
-            # FreeSpace that nobody told of, and no wake-up on its way?
+            # Free space that nobody told of, and no wake-up on its way?
             if not producer.prepare_wait() and not self._is_woken(GRACE_SECONDS):
                 self.lost += 1
 

@@ -375,9 +375,8 @@ class GroupService(ReplicaListener):
             self._queue.extendleft(reversed(taken))
             return
         self._chunks = None
-        while any(
-            request.timestamp_ms for request in self._queue
-        ):  # they depend on the dropped ones
+        # Evaluated requests depend on the dropped ones.
+        while any(request.timestamp_ms for request in self._queue):
             taken.append(self._queue.popleft())
         self._counters[Counter.PROPOSALS_DROPPED_TOTAL] += 1
         for request in taken:
