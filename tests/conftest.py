@@ -2,8 +2,10 @@
 
 import gc
 import os
+import shutil
 from asyncio import constants as asyncio_constants
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -43,6 +45,18 @@ SERIAL_GROUPS = (
     ),
 )
 """Tests that start real clusters. One worker runs each group, which bounds the load."""
+
+
+@pytest.fixture(scope="module")
+def module_path(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Path]:
+    """Like `tmp_path`, for module-scoped fixtures: deleted afterwards unless a test has failed."""
+    path = tmp_path_factory.mktemp(request.path.stem)
+    failures = request.session.testsfailed
+    yield path
+    if request.session.testsfailed == failures:
+        shutil.rmtree(path)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

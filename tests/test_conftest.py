@@ -1,4 +1,4 @@
-"""A missing program skips tests on a developer's machine, and fails them in CI."""
+"""The suite's own rules for missing programs and temporary files."""
 
 import os
 import subprocess
@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+ROOT = Path(__file__).parents[1]
 MODULES = {
     "call": "def test(): pytest.skip('etcd is not installed')",
     "marker": "@pytest.mark.skipif(True, reason='etcd is not installed')\ndef test(): pass",
@@ -15,16 +16,35 @@ MODULES = {
 }
 
 
+def run_suite(directory: Path, modules: dict[str, str], **environment: str) -> str:
+    """Run the modules with the settings of this suite, and return the output."""
+    for name, source in modules.items():
+        (directory / f"test_{name}.py").write_text(f"import pytest\n{source}\n")
+    options = ["-c", str(ROOT / "pyproject.toml"), "-p", "tests.conftest", "--color=no"]
+    options += ["--rootdir=.", "--confcutdir=.", "--basetemp=files"]
+    options += ["--continue-on-collection-errors", "."]
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", *options], cwd=directory, capture_output=True, text=True,
+        env=os.environ | {"PYTEST_ADDOPTS": "", "PYTEST_PLUGINS": "", "PYTHONPATH": str(ROOT)}
+        | environment,
+    )  # fmt: skip
+    return done.stdout + done.stderr
+
+
 @pytest.mark.parametrize(
     ("ci", "summary"), [("", "4 skipped in"), ("true", "1 failed, 1 skipped, 2 errors in")]
 )
 def test_only_ci_requires_all_programs(tmp_path: Path, ci: str, summary: str) -> None:
-    for name, source in MODULES.items():
-        (tmp_path / f"test_{name}.py").write_text(f"import pytest\n{source}\n")
-    options = ["-p", "tests.conftest", "--continue-on-collection-errors", "--color=no"]
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", *options], cwd=tmp_path, capture_output=True, text=True,
-        env=os.environ | {"PYTEST_ADDOPTS": "", "PYTEST_PLUGINS": ""}
-        | {"CI": ci, "PYTHONPATH": str(Path(__file__).parents[1])},
-    )  # fmt: skip
-    assert summary in done.stdout, done.stdout + done.stderr
+    assert summary in run_suite(tmp_path, MODULES, CI=ci)
+
+
+def test_only_failed_tests_keep_their_files(tmp_path: Path) -> None:
+    source = (
+        "def test(tmp_path, module_path):\n"
+        "    (tmp_path / f'{__name__}.own').touch()\n"
+        "    (module_path / f'{__name__}.shared').touch()\n"
+        "    assert __name__ == 'test_passing'"
+    )
+    assert "1 failed, 1 passed" in run_suite(tmp_path, {"failing": source, "passing": source})
+    kept = {path.name for path in (tmp_path / "files").rglob("*") if path.is_file()}
+    assert kept == {"test_failing.own", "test_failing.shared"}

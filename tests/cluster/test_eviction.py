@@ -20,9 +20,9 @@ VALUE = bytes(10_000)
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(module_path: Path) -> Iterator[Cluster]:
     small = {3: {"node": f'maxmemory = "{MAX_BYTES}"'}}
-    with running_cluster(tmp_path_factory.mktemp("cache"), 3, groups=3, extra_of_node=small) as it:
+    with running_cluster(module_path, 3, groups=3, extra_of_node=small) as it:
         yield it
 
 

@@ -23,9 +23,8 @@ RUN_SECONDS_MAX = 60
 
 
 @pytest.fixture(scope="module")
-def five_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    directory = tmp_path_factory.mktemp("five")
-    with running_cluster(directory, 5, groups=GROUPS, replication=3) as cluster:
+def five_nodes(module_path: Path) -> Iterator[Cluster]:
+    with running_cluster(module_path, 5, groups=GROUPS, replication=3) as cluster:
         yield cluster
 
 

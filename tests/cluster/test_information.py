@@ -66,9 +66,9 @@ READ_BY_MONITORS = {
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def node(module_path: Path) -> Iterator[Cluster]:
     """One group, so that commands of several keys mean what they do in Redis; two shards."""
-    with running_cluster(tmp_path_factory.mktemp("info"), 1, shards=2, groups=1) as cluster:
+    with running_cluster(module_path, 1, shards=2, groups=1) as cluster:
         yield cluster
 
 

@@ -25,8 +25,8 @@ from tests.tools import need_tool
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_cluster(tmp_path_factory.mktemp("moving"), shards_of_node={1: 2}) as cluster:
+def nodes(module_path: Path) -> Iterator[Cluster]:
+    with running_cluster(module_path, shards_of_node={1: 2}) as cluster:
         yield cluster
 
 

@@ -21,15 +21,14 @@ NO_RETRY = Retry(NoBackoff(), 0)
 
 
 @pytest.fixture(scope="module")
-def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def guarded(module_path: Path) -> Iterator[Cluster]:
     """Run three nodes; one has the password in its configuration, the others in a file."""
-    directory = tmp_path_factory.mktemp("guarded")
-    file = directory / "password"
+    file = module_path / "password"
     file.write_text(f"{SECRET}\n")
     file.chmod(0o600)
     from_file = {"client": f'requirepass_file = "{file}"'}
     with running_cluster(
-        directory,
+        module_path,
         shards=2,
         extra_of_node={1: {"client": f'requirepass = "{SECRET}"'}, 2: from_file, 3: from_file},
     ) as cluster:

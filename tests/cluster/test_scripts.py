@@ -34,12 +34,11 @@ in_any_groups = pytest.mark.parametrize(
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def nodes(module_path: Path) -> Iterator[Cluster]:
     """Three nodes with the default limits, whose replicas must be equal after all tests."""
     assert len({group_by_slot(GROUPS)[slot_of(key.encode())] for key in CROSS_GROUP}) == 2
-    directory = tmp_path_factory.mktemp("scripts")
     extra = {"client": 'notify_keyspace_events = "El"', "raft": 'first_leader = "none"'}
-    with running_cluster(directory, 3, groups=GROUPS, extra=extra) as cluster:
+    with running_cluster(module_path, 3, groups=GROUPS, extra=extra) as cluster:
         yield cluster
         assert stop_and_compare(*cluster) == []
 

@@ -89,14 +89,12 @@ class Certificates:
 
 
 @pytest.fixture(scope="module")
-def certificates(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
-    return Certificates(tmp_path_factory.mktemp("certificates"))
+def certificates(module_path: Path) -> Certificates:
+    return Certificates(module_path)
 
 
 @pytest.fixture(scope="module")
-def cluster(
-    tmp_path_factory: pytest.TempPathFactory, certificates: Certificates
-) -> Iterator[Cluster]:
+def cluster(module_path: Path, certificates: Certificates) -> Iterator[Cluster]:
     ca = f'tls_ca = "{certificates.ca}"'
     extra = {
         node: {
@@ -106,7 +104,7 @@ def cluster(
         for node in NODES
     }
     with running_cluster(
-        tmp_path_factory.mktemp("tls"),
+        module_path / "nodes",
         3,
         shards_of_node={1: 2},
         extra={"snapshot": "log_bytes = 65536"},

@@ -30,8 +30,8 @@ OLD_PACKAGES = ("rafter_core", "rafter_storage", "rafter_transport", "rafter_kv"
 
 
 @pytest.fixture(scope="module")
-def old_version(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return packages_of(OLD_COMMIT, tmp_path_factory.mktemp("old-version"))
+def old_version(module_path: Path) -> Path:
+    return packages_of(OLD_COMMIT, module_path)
 
 
 def packages_of(commit: str, directory: Path) -> Path:

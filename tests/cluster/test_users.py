@@ -66,10 +66,9 @@ def protected(directory: Path, nodes: int) -> dict[int, dict[str, str]]:
 
 
 @pytest.fixture(scope="module")
-def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    directory = tmp_path_factory.mktemp("users")
-    extra = protected(directory, 3)
-    with running_cluster(directory, shards_of_node={2: 2}, extra_of_node=extra) as cluster:
+def three(module_path: Path) -> Iterator[Cluster]:
+    extra = protected(module_path, 3)
+    with running_cluster(module_path, shards_of_node={2: 2}, extra_of_node=extra) as cluster:
         for node in cluster:
             assert ask(node, ROOT, "ACL DELUSER nobody") == 0
         yield cluster

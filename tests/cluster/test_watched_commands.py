@@ -13,8 +13,8 @@ from tests.kv.raw_client import RawClient
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_cluster(tmp_path_factory.mktemp("watched"), 1, shards=2, groups=2) as cluster:
+def node(module_path: Path) -> Iterator[Cluster]:
+    with running_cluster(module_path, 1, shards=2, groups=2) as cluster:
         yield cluster
 
 

@@ -28,9 +28,8 @@ PLAN = Plan(
 
 
 @pytest.fixture(scope="module")
-def done(tmp_path_factory: pytest.TempPathFactory) -> tuple[Round, Path]:
-    directory = tmp_path_factory.mktemp("round")
-    return run_round(PLAN, directory), directory
+def done(module_path: Path) -> tuple[Round, Path]:
+    return run_round(PLAN, module_path), module_path
 
 
 def test_a_kill_lost_nodes_and_a_partition_violate_nothing(done: tuple[Round, Path]) -> None:
