@@ -12,6 +12,8 @@ MODULES = {
     "call": "def test(): pytest.skip('etcd is not installed')",
     "marker": "@pytest.mark.skipif(True, reason='etcd is not installed')\ndef test(): pass",
     "module": "pytest.skip('etcd is not installed', allow_module_level=True)",
+    "helper": "from tests.kv.redis_comparison import running_redis\n"
+    "def test(tmp_path):\n    with running_redis(tmp_path): pass",
     "platform": "def test(): pytest.skip('this file system has no O_DIRECT')",
 }
 
@@ -32,10 +34,10 @@ def run_suite(directory: Path, modules: dict[str, str], **environment: str) -> s
 
 
 @pytest.mark.parametrize(
-    ("ci", "summary"), [("", "4 skipped in"), ("true", "1 failed, 1 skipped, 2 errors in")]
+    ("ci", "summary"), [("", "5 skipped in"), ("true", "2 failed, 1 skipped, 2 errors in")]
 )
 def test_only_ci_requires_all_programs(tmp_path: Path, ci: str, summary: str) -> None:
-    assert summary in run_suite(tmp_path, MODULES, CI=ci)
+    assert summary in run_suite(tmp_path, MODULES, CI=ci, PATH="")
 
 
 def test_only_failed_tests_keep_their_files(tmp_path: Path) -> None:

@@ -4,8 +4,6 @@ import os
 from contextlib import closing
 from pathlib import Path
 
-import pytest
-
 from rafter_kv.rdb.value_writer import write_value
 from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, Value
 from tests import warm
@@ -14,7 +12,7 @@ from tests.cluster.workload import connect
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.old_forms import string
 from tests.kv.rdb.test_file_reader import rdb_file
-from tests.kv.redis_comparison import MISSING, MISSING_REASON, running_redis
+from tests.kv.redis_comparison import running_redis
 
 
 def _record(key: bytes, value: Value) -> bytes:
@@ -81,7 +79,6 @@ def test_large_values_of_each_type_arrive_whole(cluster: Cluster, tmp_path: Path
         assert client.delete(*values) == 4
 
 
-@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
 def test_redis_migrates_keys_to_a_node(cluster: Cluster, tmp_path: Path) -> None:
     with running_redis(tmp_path) as redis, closing(connect(cluster[1].client_port)) as client:
         redis_values.ask(redis, "HSET", "migrated", "a", "1", "b", "x" * 100)

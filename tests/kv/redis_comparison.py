@@ -7,6 +7,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+import pytest
+
 from rafter_kv.results import Result
 from tests.ports import free_ports
 
@@ -60,6 +62,7 @@ def running_redis(
     """Run a redis-server that keeps nothing on disk, for the length of the block.
 
     `settings` are further arguments. `program` is another server than that on the PATH.
+    Skips the test if there is no server.
     """
     with (
         running_redis_port(directory, *settings, program=program) as port,
@@ -73,8 +76,7 @@ def running_redis_port(
     directory: Path, *settings: str, program: str | None = None
 ) -> Iterator[int]:
     """Do as `running_redis`, and yield the port of the server."""
-    program = program or shutil.which("redis-server")
-    assert program is not None, MISSING_REASON
+    program = program or shutil.which("redis-server") or pytest.skip(MISSING_REASON)
     port = free_ports()
     options = ["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", str(directory)]
     options += settings

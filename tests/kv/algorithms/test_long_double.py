@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from rafter_kv.algorithms import long_double
 from rafter_kv.data_commands.counters import incrbyfloat
 from rafter_kv.state.databases import Databases
-from tests.kv.redis_comparison import MISSING, MISSING_REASON, RealRedis, running_redis
+from tests.kv.redis_comparison import RealRedis, running_redis
 
 
 @pytest.fixture(scope="module")
@@ -80,7 +80,6 @@ NUMBERS = st.one_of(
 )
 
 
-@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
 @settings(
     max_examples=120, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )

@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from rafter_kv.algorithms.patterns import compile_pattern
-from tests.kv.redis_comparison import MISSING, MISSING_REASON, RealRedis, running_redis
+from tests.kv.redis_comparison import RealRedis, running_redis
 
 
 @pytest.fixture(scope="module")
@@ -64,7 +64,6 @@ TEXTS = st.lists(
 ).map(b"".join)
 
 
-@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
 @settings(
     max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )

@@ -20,7 +20,6 @@ from rafter_kv.rdb.values import (
 )
 from rafter_kv.slots import slot_of
 from tests.kv.rdb import redis_values
-from tests.kv.rdb.test_payload import with_redis
 from tests.kv.redis_comparison import running_redis
 
 
@@ -62,7 +61,6 @@ def test_many_members_are_divided_between_pairs() -> None:
     assert [text for command in commands for text in command[2::2]] == list(fields)
 
 
-@with_redis
 def test_a_stream_keeps_pending_entries_that_were_trimmed_or_deleted(tmp_path: Path) -> None:
     first, second = (StreamEntry((ms, 0), [b"a", b"b"]) for ms in (2, 4))
     pending = [PendingEntry((ms, 0), b"c", 7, 3) for ms in range(1, 6)]

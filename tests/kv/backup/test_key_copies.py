@@ -7,7 +7,6 @@ from rafter_kv.rdb.payload import dump
 from rafter_kv.rdb.values import ConsumerGroup, HashData, ListData, SetData, StreamData, Value
 from tests.kv.backup.test_replica_link import client_of
 from tests.kv.rdb.contents import LATER
-from tests.kv.rdb.test_payload import with_redis
 from tests.kv.redis_comparison import running_redis_port
 
 NOW = 100_000
@@ -39,7 +38,6 @@ def test_copies_are_compared_by_what_applications_see(
     assert are_equal(one, other, NOW) == are_equal(other, one, NOW) == expected
 
 
-@with_redis
 def test_deadlines_are_read_exactly_where_the_server_allows_it(tmp_path: Path) -> None:
     with running_redis_port(tmp_path) as port, client_of(port) as client:
         client.call("SET", "k", "v", "PXAT", LATER)

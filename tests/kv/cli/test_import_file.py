@@ -14,7 +14,6 @@ from tests import warm
 from tests.kv.cli.test_commands import environment, run, run_on_terminal
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.test_file_reader import rdb_file
-from tests.kv.rdb.test_payload import with_redis
 from tests.kv.redis_comparison import RealRedis, running_redis
 from tests.kv.resp_server import Fault, RespServer
 
@@ -59,7 +58,6 @@ def ids_and_lengths(redis: RealRedis) -> dict[bytes, object]:
     return found
 
 
-@with_redis
 def test_a_file_is_imported_whole_and_once(tmp_path: Path) -> None:
     with running_redis(tmp_path) as source, running_redis(tmp_path) as target:
         redis_values.make_values(source, "")

@@ -21,7 +21,7 @@ from rafter_kv.data_commands.table import OPERATIONS
 from rafter_kv.results import NOT_AN_INTEGER, Result
 from rafter_kv.state.databases import Databases
 from tests.differential.strings import ANYTHING, FAMILIES
-from tests.kv.redis_comparison import MISSING, MISSING_REASON, RealRedis, running_redis
+from tests.kv.redis_comparison import RealRedis, running_redis
 
 TOLERANCE_MILLISECONDS = 20_000
 
@@ -57,7 +57,6 @@ def agree(name: bytes, ours: Result, theirs: Result) -> bool:
     return type(ours) is type(theirs) and ours == theirs
 
 
-@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
 @settings(
     max_examples=120,
     deadline=None,
@@ -85,7 +84,6 @@ def test_any_commands_answer_as_redis_does(
         )
 
 
-@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -113,7 +111,6 @@ def test_corner_cases_answer_as_redis_does(redis: RealRedis, arguments: list[byt
     assert OPERATIONS[arguments[0]](keyspace, arguments, 1) == expected
 
 
-@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
 def test_every_range_of_a_short_value_is_what_redis_cuts(redis: RealRedis) -> None:
     keyspace = Databases().first
     keyspace.put(b"k", b"abc")

@@ -9,13 +9,10 @@ from hypothesis import strategies as st
 from rafter_kv.data_commands.blocking import parse_timeout
 from rafter_kv.results import NO_ARRAY, CommandError
 from tests.kv.differential import Pair, running_pair
-from tests.kv.redis_comparison import MISSING, MISSING_REASON
 
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
-    if MISSING:
-        pytest.skip(MISSING_REASON)
     with running_pair(tmp_path_factory.mktemp("redis")) as both:
         yield both
 

@@ -2,20 +2,17 @@
 
 from pathlib import Path
 
-import pytest
-
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands import field_expiry
 from rafter_kv.data_commands.scripts import LOW_MEMORY
 from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS, READ_OPERATIONS
-from tests.kv.redis_comparison import MISSING, MISSING_REASON, running_redis
+from tests.kv.redis_comparison import running_redis
 
 SINCE_8 = {b"DELEX", b"DELIFEQ", b"DIGEST", *(spec.name for spec in field_expiry.command.specs)}
 ARITY_SINCE_7_2 = {b"ZRANK": -3, b"ZREVRANK": -3}
 """What the server that is compared with may be too old for."""
 
 
-@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
 def test_arity_flags_and_key_positions_are_those_of_redis(tmp_path: Path) -> None:
     with running_redis(tmp_path) as oracle:
         (replies,) = oracle.run([[b"COMMAND", b"INFO", *DATA_COMMANDS]])

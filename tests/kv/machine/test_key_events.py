@@ -17,7 +17,7 @@ from tests.differential.writes import WRITES
 from tests.kv.differential import canonical_name
 from tests.kv.machine.test_machine import Log, apply
 from tests.kv.raw_client import RawClient, request
-from tests.kv.redis_comparison import MISSING, MISSING_REASON, running_redis
+from tests.kv.redis_comparison import running_redis
 
 Messages = list[tuple[bytes, bytes]]
 
@@ -47,7 +47,6 @@ class Told:
         return told
 
 
-@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
 @pytest.mark.parametrize("classes", ["KEA", *("E" + letter for letter in "g$lshzt")])
 def test_events_and_their_classes_are_those_of_redis(tmp_path: Path, classes: str) -> None:
     keyspace = Databases().first

@@ -21,7 +21,7 @@ from rafter_kv.rdb.values import ListData, Value
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.contents import play
 from tests.kv.rdb.old_forms import string
-from tests.kv.rdb.test_payload import SETTINGS, with_redis
+from tests.kv.rdb.test_payload import SETTINGS
 from tests.kv.redis_comparison import running_redis
 from tests.tools import need_tool
 
@@ -40,7 +40,6 @@ def read(data: bytes) -> RdbFile:
     return file
 
 
-@with_redis
 @pytest.mark.parametrize("settings", SETTINGS)
 def test_a_file_of_redis_is_read_whole(settings: str, tmp_path: Path) -> None:
     with running_redis(tmp_path) as redis:

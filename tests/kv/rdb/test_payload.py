@@ -28,9 +28,7 @@ from rafter_kv.rdb.values import (
 )
 from rafter_kv.results import finish
 from tests.kv.rdb import redis_values
-from tests.kv.redis_comparison import MISSING, MISSING_REASON, running_redis
-
-with_redis = pytest.mark.skipif(MISSING, reason=MISSING_REASON)
+from tests.kv.redis_comparison import running_redis
 
 SETTINGS: dict[str, dict[str, int | str]] = {
     "packed": {},
@@ -57,7 +55,6 @@ def sealed(body: bytes, version: int = 11) -> bytes:
     return body + crc64(body).to_bytes(8, "little")
 
 
-@with_redis
 @pytest.mark.parametrize("settings", SETTINGS)
 def test_payloads_of_redis_are_read_and_ours_are_restored_by_it(
     settings: str, tmp_path: Path

@@ -14,7 +14,7 @@ from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, Val
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.old_forms import intset, string, ziplist, zipmap
 from tests.kv.rdb.test_packed import ELEMENTS, listpack
-from tests.kv.rdb.test_payload import sealed, with_redis
+from tests.kv.rdb.test_payload import sealed
 from tests.kv.redis_comparison import running_redis
 
 PAIRS = [(element, b"%d" % at) for at, element in enumerate(ELEMENTS) if element != b"0"]
@@ -42,7 +42,6 @@ OLD: dict[ValueType, tuple[bytes, Value]] = {
 }
 
 
-@with_redis
 @pytest.mark.parametrize("kind", OLD, ids=str)
 def test_forms_that_only_old_servers_write_are_read_as_redis_reads_them(
     kind: ValueType, tmp_path: Path

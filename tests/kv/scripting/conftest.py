@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from tests.kv.differential import Pair
-from tests.kv.redis_comparison import MISSING, MISSING_REASON, running_redis_port
+from tests.kv.redis_comparison import running_redis_port
 from tests.kv.scripting.runtime_kit import RuntimePair
 
 
@@ -15,8 +15,6 @@ def pair(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Pair]:
     """Each of our two ways to run scripts, beside real redis-servers."""
-    if MISSING:
-        pytest.skip(MISSING_REASON)
     directory = tmp_path_factory.mktemp("redis")
     with (
         running_redis_port(directory) as first,

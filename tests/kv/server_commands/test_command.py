@@ -2,15 +2,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.data_commands import field_expiry
 from rafter_kv.results import Result
 from rafter_kv.server_commands.command import describe, find
 from rafter_kv.server_commands.table import COMMANDS
 from tests.kv.fake_front_end import FakeFrontEnd
-from tests.kv.redis_comparison import MISSING, MISSING_REASON, running_redis
+from tests.kv.redis_comparison import running_redis
 
 
 def ask(*arguments: bytes) -> Result:
@@ -75,7 +73,6 @@ SINCE_7_2 = {
 """What the server that is compared with does not have, or with fewer arguments."""
 
 
-@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
 def test_arity_flags_keys_categories_and_tips_are_those_of_redis(tmp_path: Path) -> None:
     with running_redis(tmp_path) as oracle:
         (replies,) = oracle.run([[b"COMMAND", b"INFO", *COMMANDS]])
@@ -94,7 +91,6 @@ def test_arity_flags_keys_categories_and_tips_are_those_of_redis(tmp_path: Path)
     assert differences == []
 
 
-@pytest.mark.skipif(MISSING, reason=MISSING_REASON)
 def test_groups_and_versions_are_those_of_redis(tmp_path: Path) -> None:
     with running_redis(tmp_path) as oracle:
         (reply,) = oracle.run([[b"COMMAND", b"DOCS", *COMMANDS]])

@@ -7,7 +7,6 @@ from rafter_kv.server_commands.command import categories_of
 from rafter_kv.server_commands.migrate import local
 from tests.kv.fake_front_end import serving
 from tests.kv.raw_client import RawClient
-from tests.kv.rdb.test_payload import with_redis
 from tests.kv.redis_comparison import running_redis_port
 
 
@@ -18,7 +17,6 @@ def test_acls_and_logs_see_keys_and_no_passwords() -> None:
     assert {*categories_of(local.specs[0])} == {"keyspace", "write", "slow", "dangerous"}
 
 
-@with_redis
 def test_arguments_are_refused_as_by_redis(tmp_path: Path) -> None:
     with (
         serving() as server,
