@@ -33,6 +33,7 @@ from rafter_kv.client.connection import (
     Unavailable,
     UnknownOutcome,
 )
+from rafter_kv.data_commands.images import RELEASE_OFFSET
 
 PATIENCE_SECONDS: Final = 30.0
 """How long a cluster, or a node with a snapshot, may not answer before the backup ends."""
@@ -43,8 +44,7 @@ _SEARCH_SECONDS: Final = 3.0
 _PAUSE_SECONDS: Final = 0.1
 _MISCOUNTS_MAX: Final = 5
 """After so many, with the same groups and no resharding, a shard's port is the explanation."""
-_RELEASE: Final = -1
-_BEHIND_THE_END: Final = (1 << 63) - 1
+_PAST_THE_END: Final = (1 << 63) - 1
 """At this offset a snapshot has no bytes, but it counts as read."""
 
 
@@ -100,7 +100,7 @@ class BackupSource:
 
     def ahead_ms(self, group: int) -> int:
         """Return by how much the times in a snapshot are ahead of the wall-clock time."""
-        return self._part(group, _BEHIND_THE_END).ahead_ms
+        return self._part(group, _PAST_THE_END).ahead_ms
 
     def chunks(self, group: int) -> Iterator[bytes]:
         """Yield the snapshot of a group as it is being made, and let it go."""
@@ -120,7 +120,7 @@ class BackupSource:
     def _release(self, group: int) -> None:
         """Tell the node that keeps a snapshot that nobody needs it; it notices that anyway."""
         with contextlib.suppress(RafterError):
-            self._ask(group, self._nodes.pop(group), _RELEASE)
+            self._ask(group, self._nodes.pop(group), RELEASE_OFFSET)
 
     def _prepare_once(self) -> int:
         status = fetch_status(self._client)
@@ -151,7 +151,7 @@ class BackupSource:
         for group, nodes in members.items():
             for node in {*nodes} - unreachable:
                 try:
-                    self._ask(group, node, _RELEASE)
+                    self._ask(group, node, RELEASE_OFFSET)
                 except ServerError:
                     continue
                 except RafterError:
@@ -170,7 +170,7 @@ class BackupSource:
         """Return the node that keeps the snapshot of a group."""
         for node in nodes:
             try:
-                self._ask_patiently(group, node, _BEHIND_THE_END, _SEARCH_SECONDS)
+                self._ask_patiently(group, node, _PAST_THE_END, _SEARCH_SECONDS)
             except ServerError as error:
                 if error.code != "NOIMAGE":
                     raise
@@ -198,7 +198,7 @@ class BackupSource:
         """Read nothing of each snapshot, often enough that none is dropped."""
         if time.monotonic() - self._kept_seconds > KEEP_SECONDS:
             for group in self._nodes:
-                self._part(group, _BEHIND_THE_END)
+                self._part(group, _PAST_THE_END)
             self._kept_seconds = time.monotonic()
 
     def _ask_patiently(self, group: int, node: int, offset: int, seconds: float) -> SnapshotChunk:

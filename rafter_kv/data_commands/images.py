@@ -1,10 +1,7 @@
-"""RAFTER.IMAGE and RAFTER.MARK: what backups and archives do in the log. The state does not change.
+"""RAFTER.IMAGE and RAFTER.MARK: log entries for backups and archives. Neither changes the state.
 
-RAFTER.IMAGE: the replica that leads keeps an image of its keys as they are between the command
-before and the one behind: in a transaction over all groups, the images are of one point in time.
-
-RAFTER.MARK does nothing. In such a transaction the marks in the logs are of one point in time, to
-which the entries before them lead.
+RAFTER.IMAGE makes the leader take a snapshot at this position in the log. RAFTER.MARK only records
+the position. In a transaction over all groups, the positions form one consistent point in time.
 """
 
 from __future__ import annotations
@@ -18,6 +15,9 @@ if TYPE_CHECKING:
     from rafter_kv.results import Arguments, Result
     from rafter_kv.state.keyspace import KeySpace
 
+RELEASE_OFFSET: Final = -1
+"""RAFTER.IMAGEPART with this offset frees the snapshot."""
+
 command: Final = data_commands(group="server")
 
 
@@ -26,7 +26,7 @@ command: Final = data_commands(group="server")
          routing=Routing.ALL_SUM, tips=(*EVERY_SHARD, *SUMMED), is_write=True,
          differs="See [backup](backup.md).")  # fmt: skip
 def keep_image(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
-    """Have an image kept under the name in the arguments. The result is the same everywhere."""
+    """Take a backup snapshot with the given name. Every replica returns the same result."""
     keyspace.databases.keep_image(arguments[1])
     return 1
 

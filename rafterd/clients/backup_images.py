@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 
 from rafter_core.log_event import LogEvent
+from rafter_kv.data_commands.images import RELEASE_OFFSET
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.state.snapshots import PreparedSnapshot
 from rafter_transport.payload import PayloadError
@@ -29,8 +30,6 @@ IDLE_SECONDS: Final = 60.0
 PART_BYTES: Final = 256 << 10
 FREE_BYTES_MIN: Final = 256 << 20
 """An image must not fill the disk: then nobody could write any more."""
-RELEASE: Final = -1
-"""The offset that says that an image is not needed any more."""
 
 
 class SnapshotLender(Protocol):
@@ -111,7 +110,7 @@ class BackupImages:
                 f"-BUSY Another backup of this cluster is under way, and has read {seconds:.0f} s "
                 f"ago; it is given up {IDLE_SECONDS:.0f} s after its client has gone"
             )
-        elif offset == RELEASE:
+        elif offset == RELEASE_OFFSET:
             self._drop(group)
             answer([b"", 0, 1, 0])
         elif image.failure:

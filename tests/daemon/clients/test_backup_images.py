@@ -12,9 +12,10 @@ from typing import Any
 
 import pytest
 
+from rafter_kv.data_commands.images import RELEASE_OFFSET
 from rafter_kv.machine.machine import KeyValueMachine
 from rafterd.clients import backup_images
-from rafterd.clients.backup_images import IDLE_SECONDS, PART_BYTES, RELEASE, BackupImages
+from rafterd.clients.backup_images import IDLE_SECONDS, PART_BYTES, BackupImages
 from tests.garbage import uncollected
 from tests.kv.machine.test_machine import Log, image, read, write
 
@@ -98,7 +99,7 @@ def test_one_backup_has_the_image_until_it_lets_go_or_does_not_read_for_long(sha
     shard.keep()
     shard.keep(b"other")
     assert str(shard.read(0, b"other")).startswith("-BUSY Another backup of this cluster")
-    assert shard.read(RELEASE) == [b"", 0, 1, 0]
+    assert shard.read(RELEASE_OFFSET) == [b"", 0, 1, 0]
     assert str(shard.read(0)).startswith("-NOIMAGE ")
     shard.keep(b"other")
     shard.now_seconds += IDLE_SECONDS - 1
@@ -115,7 +116,7 @@ def test_a_group_stays_lent_while_the_next_backup_writes_its_image(shard: Shard)
     for name in (b"name", b"other"):
         shard.keep(name)
         if name == b"name":
-            assert shard.read(RELEASE) == [b"", 0, 1, 0]
+            assert shard.read(RELEASE_OFFSET) == [b"", 0, 1, 0]
     shard.wait(lambda: not shard.lent)
     part = shard.read(0, b"other")
     assert part[2] == 1, "snapshots began again when this image was complete"
