@@ -77,6 +77,7 @@ test: $(STAMP) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run the test suite,
 	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not long')
 
 test-all: export RAFTER_TEST_ALL := 1
+test-all: EXTRA_PACKAGES := golang-go golang-etcd-server-dev
 test-all: $(STAMP) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run all tests, with more seeds and larger data
 	$(PYTEST) $(or $(ARGS),--numprocesses 3)
 
@@ -132,10 +133,10 @@ RETRY := sh -c '"$$@" || { sleep 5; "$$@"; } || { sleep 30; "$$@"; }' retry
 
 tools:
 ifeq ($(CI),true)
-	@missing=; \
+	@missing='$(EXTRA_PACKAGES)'; \
 	for tool in $(TOOLS); do command -v $${tool%:*} > /dev/null || missing="$$missing $${tool#*:}"; done; \
 	if [ -n "$$missing" ]; then \
-	  echo "Installing$$missing"; \
+	  echo Installing $$missing; \
 	  $(RETRY) apt-get update -qq; \
 	  RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive \
 	    $(RETRY) apt-get install -y -qq --no-install-recommends $$missing > /dev/null; \
