@@ -194,7 +194,7 @@ def test_one_backup_at_a_time_and_one_that_ended_lets_the_next_begin(
         source.prepare()
         refused = cli(three_nodes, "backup", str(path))
         assert refused.returncode == 1
-        assert b"BUSY Another backup of this cluster is under way" in refused.stderr
+        assert b"BUSY Another backup of this cluster is in progress" in refused.stderr
         assert not path.exists()
     done = cli(three_nodes, "backup", str(path))
     assert done.returncode == 0, done.stderr

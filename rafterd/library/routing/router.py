@@ -81,7 +81,7 @@ UNKNOWN_OUTCOME: Final = (
     "-TIMEOUT The outcome is unknown: the command may have been executed, or may be later"
 )
 READ_LOST: Final = (
-    "-TIMEOUT The leader changed while a later write of this connection was under way; "
+    "-TIMEOUT The leader changed while a later write of this connection was in flight; "
     "the read was not answered"
 )
 DISK_FULL: Final = "-MISCONF The disk of the group's leader is full; nothing was executed"
