@@ -107,7 +107,7 @@ class BackupImages:
         elif image.name != name:
             seconds = self._now_seconds() - image.read_seconds
             answer(
-                f"-BUSY Another backup of this cluster is in progress; it last read {seconds:.0f} s "
+                f"-BUSY Another backup of this cluster is in progress; it read {seconds:.0f} s "
                 f"ago, and expires {IDLE_SECONDS:.0f} s after its last read"
             )
         elif offset == RELEASE_OFFSET:
