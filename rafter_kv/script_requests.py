@@ -21,7 +21,8 @@ RENEW number script
     Extend the lease of a workspace.
 CLOSE number token
     Discard a workspace and unlock its keys. Returns OK once the leadership is confirmed, if the
-    token is the current one: then all reads of the workspace were valid.
+    token is the current one: then all reads of the workspace were valid. An OPEN that still waits
+    for its locks is refused.
 KILL script
     Stop long-running scripts of a kind. Returns how many there were.
 LEASE number…

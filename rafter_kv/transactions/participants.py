@@ -187,6 +187,9 @@ class Participants:
             if isinstance(opened, list):
                 self._open[group] = _Participant(opened[0], bool(opened[2]), answer)
                 latest_ms = max(latest_ms, opened[1])
+            elif opened in (TOO_LATE, BEHIND_SCRIPT, LOST):
+                # The router resends slow requests, so another copy may hold or await the locks.
+                self._call(group, [[CLOSE, self._name, b"0"]])
         self._check(answers)
         return latest_ms
 

@@ -17,6 +17,7 @@ from rafter_kv.machine.steps import (
     step_of,
     wait_limit_ms,
 )
+from rafter_kv.script_requests import LOST
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.transactions import hold_seconds
 from rafterd.kv_service.key_locks import STALE_MILLISECONDS, Claim, KeyLocks
@@ -125,6 +126,13 @@ class LockedKeys:
             refuse(request, HELD)
             return [request]
         return self._locks.hold(request, number, keys, now_ms, may_wait)
+
+    def cancel_lock(self, number: int, now_ms: int) -> list[Request]:
+        """Refuse a transaction's waiting OPEN, and return the requests whose wait has ended."""
+        cancelled = [each for each in self.waiting() if each.opens and each.opens == number]
+        for request in cancelled:
+            refuse(request, LOST)
+        return cancelled + self._without_late(self._locks.withdraw(cancelled, now_ms), now_ms)
 
     def extend(self, number: int, keys: Iterable[bytes]) -> bool:
         """Add keys to the locks of a transaction; return False if it would have to wait."""

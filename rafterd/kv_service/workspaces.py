@@ -105,6 +105,8 @@ class Workspaces(LocalWorkspaces):
         if name == OPEN:
             self._lock(request, number)
         elif workspace is None:
+            if name == CLOSE:
+                self._service.enqueue(self._held.cancel_lock(number, self._service.now_ms()))
             self._answer(request, LOST)
         elif name == CLOSE:
             self._close(request, workspace)

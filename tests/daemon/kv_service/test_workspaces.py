@@ -125,6 +125,16 @@ def test_renewals_keep_a_lease_for_longer_than_others_wait() -> None:
     assert bench.settle() == {"open": TOO_LATE, "renew": OK}
 
 
+def test_close_cancels_an_open_that_waits() -> None:
+    bench = incremented()
+    bench.direct("abandoned", "RAFTER.OPEN 9 1 0 k")
+    bench.direct("next", "RAFTER.OPEN 11 1 0 k")
+    bench.direct("close", "RAFTER.CLOSE 9 0")
+    assert bench.settle() == {"abandoned": LOST, "close": LOST}
+    close(bench)
+    assert bench.service.locked_keys.is_held(11)
+
+
 def test_an_expired_lease_frees_the_keys_and_discards_the_writes() -> None:
     bench = incremented()
     bench.send("waiting", "INCRBY k 10")

@@ -1,7 +1,9 @@
 """What an attempt asks of its groups."""
 
-from rafter_kv.machine.steps import DECIDE, FINISH, HELD, HOLD
-from rafter_kv.script_requests import CALL, CLOSE, LOCKED_KEYS_MAX, OPEN
+import pytest
+
+from rafter_kv.machine.steps import BEHIND_SCRIPT, DECIDE, FINISH, HELD, HOLD, TOO_LATE
+from rafter_kv.script_requests import CALL, CLOSE, LOCKED_KEYS_MAX, LOST, OPEN
 from rafter_kv.transactions.participants import LockSet
 from tests.kv.transactions.kit import connected, script
 
@@ -23,6 +25,16 @@ def test_after_a_conflict_it_waits_for_its_groups_in_ascending_order() -> None:
         groups = sorted(map(client.front.group_of, (b"a", b"b", b"c")))
         asked = [(group, head[2]) for group, head in client.requests(OPEN)]
         assert asked == [(group, may_wait) for may_wait in (b"0", b"1") for group in groups]
+
+
+@pytest.mark.parametrize("refusal", [TOO_LATE, BEHIND_SCRIPT, LOST])
+def test_a_refused_open_is_closed_since_a_copy_may_lock_the_keys(refusal: str) -> None:
+    with connected() as client:
+        client.lanes.refusals[OPEN] = [refusal]
+        client.run(WRITES_TWO)
+        refused_group, refused = client.requests(OPEN)[0]
+        closed = [(group, head[1]) for group, head in client.requests(CLOSE)]
+        assert (refused_group, refused[1]) in closed
 
 
 def test_without_an_answer_before_the_decision_nothing_is_executed() -> None:
