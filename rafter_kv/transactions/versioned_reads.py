@@ -22,6 +22,7 @@ from rafter_kv.transactions.two_phase_commit import End, GroupPart
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
 
+_BATCH_ERRORS: Final = ("-BUSY ", "-CLUSTERDOWN ", "-MISCONF ", "-TIMEOUT ")
 _PAGE_ARGUMENTS: Final = 250
 """A page ends with the command that brings it to so many arguments; also the keys of a VERSION."""
 
@@ -104,6 +105,10 @@ class VersionedRead:
             is_down = str(replies[0]).startswith("-CLUSTERDOWN")
             if self._is_validating or not (is_down and self._is_pipeline):
                 self._outcome = replies[0]
+        elif not self._is_pipeline:
+            for reply in replies:  # a page may span batches, and each batch can fail alone
+                if type(reply) is str and reply.startswith(_BATCH_ERRORS):
+                    self._outcome = reply
         self._waiting -= 1
         if self._waiting:
             return

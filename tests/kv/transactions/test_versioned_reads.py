@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.machine.steps import DECIDE, VERSION
+from rafter_core.sessions.completion import deliver
+from rafter_kv.machine.steps import DECIDE, TOO_LATE, VERSION
 from rafter_kv.slots import slot_of
 from tests.kv.transactions.kit import Client, connected
 
@@ -72,3 +73,23 @@ def test_a_group_that_is_down_fails_only_the_reads_that_need_it() -> None:
         client.front.failing_groups = {client.front.group_of(b"c")}
         assert client.pipeline("GET c", "MGET a b", "MGET a c") == [error, [b"1", b"2"], error]
         assert client.multi("GET a", "GET c") == error
+
+
+@pytest.mark.parametrize("error", [TOO_LATE, "-CLUSTERDOWN no leader", "-TIMEOUT unknown"])
+def test_a_transaction_is_not_answered_in_part_if_one_of_its_batches_fails(error: str) -> None:
+    with connected() as client:
+        client.run("MSET a 1 b 2")
+        front: Any = client.front
+        submit = front.submit
+
+        def failing(group: int, command: list[bytes], is_write: bool, slot: Any, at: int) -> None:
+            if command == [b"GET", b"b"]:
+                deliver([slot], [at], [error])
+            else:
+                submit(group, command, is_write, slot, at)
+
+        front.submit = failing
+        is_repeated = error.startswith("-TIMEOUT")
+        assert client.multi("GET a", "GET b") == ([b"1", b"2"] if is_repeated else error)
+        assert client.pipeline("GET a", "GET b") == [b"1", error]
+        assert client.multi("GET a", "LLEN b") == [b"1", client.run("LLEN b")]
