@@ -7,9 +7,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-import pytest
-
 from rafter_kv.results import Result
+from tests.kv.redis_oracle import need
 from tests.ports import free_ports
 
 MISSING = shutil.which("redis-server") is None
@@ -76,7 +75,7 @@ def running_redis_port(
     directory: Path, *settings: str, program: str | None = None
 ) -> Iterator[int]:
     """Do as `running_redis`, and yield the port of the server."""
-    program = program or shutil.which("redis-server") or pytest.skip(MISSING_REASON)
+    program = program or need("redis-server")
     port = free_ports()
     options = ["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--dir", str(directory)]
     options += settings
