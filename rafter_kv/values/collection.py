@@ -53,11 +53,17 @@ class Collection:
 
     @property
     def size_bytes(self) -> int:
-        """The memory that the members take, nearly. Takes the same time however many they are.
+        """The nominal size, which replicated limits count. Takes constant time.
 
-        Unless packed, it must be equal on all replicas: `rafter_kv.machine.store_budget` uses it.
+        It is part of the state machine: `rafter_kv.machine.store_budget` needs the same value on
+        all replicas and in all versions.
         """
         raise NotImplementedError
+
+    @property
+    def memory_bytes(self) -> int:
+        """An estimate of the memory in use, which may differ between replicas. Constant time."""
+        return self.size_bytes
 
     def first_deadline_ms(self) -> int:
         """Return the earliest deadline of a member, 0 if none has one."""
@@ -93,6 +99,17 @@ class Collection:
         Raises ValueError or TypeError for what `image_parts` cannot have yielded.
         """
         raise NotImplementedError
+
+    def packed_parts(self) -> Iterator[list[Any]]:
+        """Like `image_parts`, in the format of feature level 3, which holds chunks as stored.
+
+        Equal collections may yield different parts.
+        """
+        return self.image_parts()
+
+    def take_packed_part(self, part: list[Any]) -> None:
+        """Like `take_part`, for the lists of `packed_parts`."""
+        self.take_part(part)
 
     def allocations(self) -> list[Sized]:
         """Return what it is made of, so that a large one can be freed part by part.
