@@ -12,8 +12,12 @@ from rafter_kv.data_commands.plain_streams import plain_stream
 from rafter_kv.data_commands.plain_values import plain_value, with_moved_deadlines
 from rafter_kv.rdb.file_reader import Entry
 from rafter_kv.rdb.values import StreamData, StreamEntry, Value
-from rafter_kv.state.snapshots import FrameKind, read_frames
+from rafter_kv.state.image_frames import FrameKind
+from rafter_kv.state.snapshots import read_frames
+from rafter_kv.state.table.records import decode, kinds_in
+from rafter_kv.values.collection import Value as StoredValue
 from rafter_kv.values.kinds import KINDS, NAMES
+from rafter_kv.values.packed_collection import PackedCollection
 from rafter_kv.values.stream import ENTRIES, Stream, unpack_fields
 
 Commands: TypeAlias = list[tuple[bytes, ...]]
@@ -43,7 +47,11 @@ class SnapshotCounts:
                 count = len(fields[0]) // 3
                 self.by_database[database] += count
                 self.by_type[_STRING] += count
-            elif kind == FrameKind.COLLECTION:
+            elif kind == FrameKind.PAGES:
+                for number, count in Counter(kinds_in(b"".join(fields[2]))).items():
+                    self.by_database[database] += count
+                    self.by_type[NAMES.get(number, _STRING)] += count
+            elif kind in (FrameKind.COLLECTION, FrameKind.PACKED):
                 self.by_database[database] += 1
                 self.by_type[NAMES[fields[0]]] += 1
             elif kind == FrameKind.DATABASE:
@@ -66,6 +74,8 @@ def snapshot_content(chunks: Iterable[bytes], ahead_ms: int) -> Iterator[Entry |
             items = iter(fields[0])
             for key, value, deadline_ms in zip(items, items, items, strict=True):
                 yield Entry(database, key, _moved(deadline_ms, ahead_ms), value, iter(()))
+        elif kind in (FrameKind.PAGES, FrameKind.PACKED):
+            yield from _packed_entries(database, kind, fields, ahead_ms)
         elif kind == FrameKind.COLLECTION:
             number, key, deadline_ms, part, is_last = fields
             parts = _values(number, part, is_last, frames, ahead_ms)
@@ -79,6 +89,18 @@ def snapshot_content(chunks: Iterable[bytes], ahead_ms: int) -> Iterator[Entry |
             yield [(b"SCRIPT", b"LOAD", source) for source in fields[0]]
         elif kind == FrameKind.LIBRARIES:
             yield [(b"FUNCTION", b"LOAD", b"REPLACE", source) for source in fields[0][1::2]]
+
+
+def _packed_entries(database: int, kind: int, fields: list[Any], ahead_ms: int) -> Iterator[Entry]:
+    records: list[tuple[bytes, StoredValue, int]]
+    if kind == FrameKind.PAGES:
+        records = decode(b"".join(fields[2]))
+    else:
+        records = [(fields[1], PackedCollection(fields[0], fields[3]), fields[2])]
+    for key, stored, deadline_ms in records:
+        value = plain_value(stored.unpack() if isinstance(stored, PackedCollection) else stored)
+        value = with_moved_deadlines(value, -ahead_ms)
+        yield Entry(database, key, _moved(deadline_ms or None, ahead_ms), value, iter(()))
 
 
 def _moved(deadline_ms: int | None, ahead_ms: int) -> int | None:

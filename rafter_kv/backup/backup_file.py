@@ -18,7 +18,8 @@ from rafter_kv.backup.blocks import (
 )
 
 MAGIC: Final = b"rafter backup\n"
-FORMAT: Final = 1
+FORMAT: Final = 2
+"""Format 2 allows packed snapshot data, whose frames older versions would skip."""
 
 
 class Header(msgspec.Struct, frozen=True):
@@ -29,7 +30,7 @@ class Header(msgspec.Struct, frozen=True):
     groups: int
     version: str
     """That of rafter."""
-    format: int = FORMAT
+    format: int = 1
     nodes: list[str] = []
     """The incarnations of the nodes, which identify the cluster. Older files have none."""
     users: list[bytes] | None = None

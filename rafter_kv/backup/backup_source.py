@@ -33,7 +33,8 @@ from rafter_kv.client.connection import (
     Unavailable,
     UnknownOutcome,
 )
-from rafter_kv.data_commands.images import RELEASE_OFFSET
+from rafter_kv.data_commands.images import PACKED_PREFIX, RELEASE_OFFSET
+from rafter_kv.version import PACKED_LEVEL
 
 PATIENCE_SECONDS: Final = 30.0
 """How long a cluster, or a node with a snapshot, may not answer before the backup ends."""
@@ -65,6 +66,8 @@ class BackupSource:
         self._client = client
         self.nodes: list[str] = []
         """The incarnations of the cluster's nodes, after `prepare`."""
+        self.is_packed = False
+        """Whether the snapshots may contain packed data, after `prepare`."""
         self._name = ""
         self._miscounts = Counter[tuple[int, ...]]()
         # By group, the node that keeps its snapshot.
@@ -126,6 +129,7 @@ class BackupSource:
         status = fetch_status(self._client)
         owners, members = tuple(slot_owners(status)), _members(status)
         self.nodes = incarnations(status)
+        self.is_packed = number_of(status.others.get("feature_level")) >= PACKED_LEVEL
         try:
             moment_ms, count = self._keep_snapshots()
             self._check_count(count, owners, bool(status.others.get("resharding")))
@@ -159,7 +163,7 @@ class BackupSource:
 
     def _keep_snapshots(self) -> tuple[int, int]:
         """Return the time of the snapshots, and their number."""
-        self._name = secrets.token_hex(8)
+        self._name = (PACKED_PREFIX if self.is_packed else "") + secrets.token_hex(8)
         reply = execute_together(self._client, [[b"TIME"], [b"RAFTER.IMAGE", self._name]])
         match reply:
             case [[bytes(seconds), bytes(microseconds)], int(groups)]:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
+from rafter_kv.backup.backup_file import FORMAT
 from rafter_kv.backup.backup_users import users_for_backup
 from rafter_kv.backup.file_store import file_store, is_remote, split_location
 from rafter_kv.backup.timestamps import timestamp_text
@@ -85,7 +86,12 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
             name = os.path.join(name, unused_name(store, moment_ms))
         with opened_output(name) as file:
             header = Header(
-                moment_ms, len(source.groups), RAFTER_VERSION, nodes=source.nodes, users=users
+                moment_ms,
+                len(source.groups),
+                RAFTER_VERSION,
+                format=FORMAT if source.is_packed else 1,
+                nodes=source.nodes,
+                users=users,
             )
             writer = BackupWriter(file, header)
             try:

@@ -42,7 +42,8 @@ from rafter_kv.results import (
     Result,
 )
 from rafter_kv.state.key_usage import FREQUENCY_MAX, FREQUENCY_OF_NEW
-from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, bucket_of
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
+from rafter_kv.state.table.hashing import bucket_of
 from rafter_kv.values.collection import Value
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.long_string import LONG_BYTES

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 RELEASE_OFFSET: Final = -1
 """RAFTER.IMAGEPART with this offset frees the snapshot."""
+PACKED_PREFIX: Final = "packed-"
+"""A client that can read snapshot format 4 begins the name of its backup with this."""
 
 command: Final = data_commands(group="server")
 

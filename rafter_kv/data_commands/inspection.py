@@ -10,11 +10,14 @@ from rafter_kv.data_commands.declare import READ, VARIES, data_commands
 from rafter_kv.data_commands.long_commands import run_inline
 from rafter_kv.results import NOT_AN_INTEGER, SYNTAX_ERROR, Arguments, Result
 from rafter_kv.state.key_usage import KeyUsage
-from rafter_kv.state.keyspace import KeySpace, bucket_of
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.table.hashing import bucket_of
+from rafter_kv.state.table.key_table import DEADLINE_BYTES, KEY_BYTES
 from rafter_kv.values.collection import LISTPACK_MEMBER_BYTES_MAX, LISTPACK_MEMBERS_MAX, Value
 from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
+from rafter_kv.values.long_string import LongString
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 from rafter_kv.values.stream import Stream
@@ -110,7 +113,18 @@ def memory_usage(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Resul
         if samples < 0:
             return SYNTAX_ERROR
         options = options[2:]
+    if keyspace.repeats_reads:
+        return _nominal_bytes(keyspace, arguments[2], now_ms)
     return keyspace.bytes_of(arguments[2], now_ms)
+
+
+def _nominal_bytes(keyspace: KeySpace, key: bytes, now_ms: int) -> int | None:
+    """Return a size that is equal on all replicas, however they store the key."""
+    value = keyspace.look_at(key, now_ms)
+    if value is None:
+        return None
+    size_bytes = len(value) if isinstance(value, (bytes, LongString)) else value.size_bytes
+    return len(key) + KEY_BYTES + size_bytes + (DEADLINE_BYTES if keyspace.deadline_ms(key) else 0)
 
 
 def _encoding(value: Value) -> bytes:

@@ -36,7 +36,8 @@ from rafter_kv.results import (
 )
 from rafter_kv.slots import POSITION_BITS
 from rafter_kv.state.key_walk import keys_of, pick_key, scan_keys
-from rafter_kv.state.keyspace import BUCKET_COUNT, KeySpace, type_name
+from rafter_kv.state.keyspace import KeySpace, type_name
+from rafter_kv.state.table.hashing import BUCKET_COUNT
 
 SCAN_COUNT_DEFAULT = 10
 SCAN_COUNT_MAX = 10_000
@@ -91,10 +92,10 @@ def keys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
     pattern = yield from parse_pattern(arguments[1])
     found: list[Result] = []
     for number in range(BUCKET_COUNT):
-        if keyspace.buckets[number]:
+        if keyspace.table.count_in(number):
             matching = yield from pattern.select([*keys_of(keyspace, now_ms, number, number + 1)])
             found += matching
-            yield len(keyspace.buckets[number])
+            yield keyspace.table.count_in(number)
     return found
 
 

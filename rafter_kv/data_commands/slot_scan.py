@@ -16,7 +16,7 @@ from rafter_kv.data_commands.keys import scan_options
 from rafter_kv.front_end.scan_walks import Pass, Slots, slots_of_groups
 from rafter_kv.results import INVALID_CURSOR, Arguments, Result
 from rafter_kv.slots import GROUPS_MAX, CursorError, decode_cursor, encode_cursor, slot_of
-from rafter_kv.state.key_walk import position_of
+from rafter_kv.state.table.hashing import position_of
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.scan_walks import ScanWalks

@@ -286,5 +286,5 @@ def _put_until(
         keyspace.notify(b"expire", key)
         keyspace.remove(key, b"expired")
     else:
-        keyspace.replace(key, value, b"set")
-        keyspace.set_deadline(key, deadline_ms)
+        keyspace.put(key, value, b"set", deadline_ms)
+        keyspace.notify(b"expire", key)

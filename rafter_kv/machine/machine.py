@@ -77,8 +77,6 @@ class KeyValueMachine(MachineState):
         self._watch: KeyWatch | None = None
         self.publish: Callable[[Arguments], None] | None = None
         """Takes each PUBLISH and SPUBLISH of scripts, in entries that this replica has proposed."""
-        self.feature_level: Callable[[], int] = lambda: NEWER_LEVEL
-        """That of the cluster, for `admit`. Applying an entry must not depend on it."""
         self.is_mid_entry = False
         """Whether an entry is half applied."""
         self.may_stop = False

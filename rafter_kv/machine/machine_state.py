@@ -43,11 +43,13 @@ from rafter_kv.state.snapshots import (
     script_frames,
     write_image,
 )
+from rafter_kv.state.table.hashing import BUCKET_COUNT
 from rafter_kv.state.transactions import Hold, Outcome, Transactions
 from rafter_kv.state.watched_keys import WatchedKeys
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.id_table import ID_MAX
 from rafter_kv.values.stream import Stream
+from rafter_kv.version import FEATURE_LEVEL, PACKED_LEVEL
 
 _HASH_MASK: Final = (1 << 64) - 1
 
@@ -62,6 +64,8 @@ class MachineState(KeyedMachine):
         self._databases.script_host = self.scripts
         self.has_new_formats: Callable[[], bool] = _never
         """Whether all nodes read images that name forgotten sessions, and batches in chunks."""
+        self.feature_level: Callable[[], int] = lambda: FEATURE_LEVEL
+        """That of the cluster. Applying an entry must not depend on it."""
         self.slices: Slices | None = None
         """Those of the event loop, which tell when the time of a turn is over."""
         self.run_read_only: Callable[[int, Arguments, int], Result] | None = None
@@ -342,6 +346,7 @@ class MachineState(KeyedMachine):
             self._transactions,
             self.has_new_formats(),
             self._chunks,
+            is_packed=self.feature_level() >= PACKED_LEVEL,
         )
 
     def keep_images_with(self, keep: Callable[[bytes], None]) -> None:
@@ -355,9 +360,12 @@ class MachineState(KeyedMachine):
         """Have `mark` called with the name of each mark in the log, as `keep` above."""
         self._databases.mark = mark
 
-    def prepare_image(self) -> PreparedSnapshot:
+    def prepare_image(self, may_pack: bool = True) -> PreparedSnapshot:
         """Do as `prepare_snapshot` for keys and scripts alone, without what clients are owed."""
-        return PreparedSnapshot(self._databases, Sessions(), self._timestamp_ms, is_backup=True)
+        is_packed = may_pack and self.feature_level() >= PACKED_LEVEL
+        return PreparedSnapshot(
+            self._databases, Sessions(), self._timestamp_ms, is_backup=True, is_packed=is_packed
+        )
 
     def save_snapshot(self, prepared: object) -> Generator[bytes, None, None]:
         """Yield the image in chunks. May run on another thread than the updates.
@@ -438,13 +446,12 @@ def _never() -> bool:
 
 
 def _digest(keyspace: KeySpace, database: int) -> int:
-    deadlines = keyspace.deadlines.by_bucket
-    digest = 0
-    for number, bucket in enumerate(keyspace.buckets):
-        for key, value in bucket.items():
-            seed = xxh3_64_intdigest(
-                key, seed=(deadlines[number].get(key, 0) + (database << 56)) & _HASH_MASK
-            )
+    table, digest = keyspace.table, 0
+    for number in range(BUCKET_COUNT):
+        for key in table.keys_in(number) if table.count_in(number) else ():
+            value = table.get(key)
+            assert value is not None
+            seed = xxh3_64_intdigest(key, seed=(table.found_ms + (database << 56)) & _HASH_MASK)
             if isinstance(value, bytes):
                 digest += xxh3_64_intdigest(value, seed=seed)
             else:

@@ -12,6 +12,10 @@
     Give such a key its deadline.
 [SCRIPT, source] and [LIBRARIES, {name: source}]
     Add a script to the cache; replace the functions.
+[RECORDS, database, bucket, page]
+    Set the keys of a page. From feature level 3 on.
+
+From that level on, `members` is 0, and a PART with a negated type is one of `packed_parts`.
 """
 
 from __future__ import annotations
@@ -46,6 +50,7 @@ REPLAY: Final = 4
 DEADLINE: Final = 5
 SCRIPT: Final = 6
 LIBRARIES: Final = 7
+RECORDS: Final = 8
 
 SET_FIELDS: Final = b"RAFTER.SETFIELDS"
 """key [field value deadline]…, in a REPLAY. The deadline is 0 for none, and empty to remove."""
@@ -66,6 +71,8 @@ def import_chunk(databases: Databases, chunk: bytes) -> Work:
             yield from _set_fields(databases.open(record[1]), record[5])
         elif kind == REPLAY:
             yield from _replay(databases.open(record[1]), *record[2:])
+        elif kind == RECORDS:
+            cost += databases.open(record[1]).import_hidden(record[2], record[3])
         elif kind == SCRIPT:
             databases.scripts.use(script_name(record[1]), record[1])
         elif kind == LIBRARIES:
@@ -82,7 +89,7 @@ def _import_key(databases: Databases, kind: int, record: list[Any]) -> None:
     keyspace, key, deadline_ms = databases.open(record[1]), record[2], record[3]
     value: Value
     if kind == PACKED:
-        keyspace.put(key, PackedCollection(record[4], record[5], record[6]))
+        keyspace.put(key, PackedCollection(record[4], record[6]))
     elif kind == BUILT:
         value, parts = databases.migration.take_value()
         keyspace.put(key, value)

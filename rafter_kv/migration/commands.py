@@ -28,8 +28,8 @@ from rafter_kv.migration.chunks import import_chunk
 from rafter_kv.results import LongCommand
 from rafter_kv.slot_table import unpack_table
 from rafter_kv.state.key_changes import FLUSHED
-from rafter_kv.state.keyspace import BUCKET_COUNT
 from rafter_kv.state.slot_state import MovingSlots
+from rafter_kv.state.table.hashing import BUCKET_COUNT
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping
@@ -125,9 +125,9 @@ def _count(databases: Databases, moving: MovingSlots) -> Generator[int, None, Re
     while moving.counted < BUCKET_COUNT and looked < _KEYS_PER_COMMAND:
         number = moving.counted
         for keyspace in databases.used():
-            count = len(keyspace.buckets[number])
+            count = keyspace.table.count_in(number)
             if count:
-                keyspace.moving_counts[number] = len(keyspace.moving_keys(number))
+                keyspace.moving_counts[number] = keyspace.table.count_slots(number, moving.mask)
                 looked += count
                 yield count // 4
         moving.counted += 1
@@ -143,9 +143,8 @@ def _sweep(databases: Databases) -> Generator[int, None, Result]:
         for keyspace in databases.used():
             for number, count in enumerate(keyspace.moving_counts):
                 if count and looked < _KEYS_PER_COMMAND:
-                    looked += len(keyspace.buckets[number])
-                    for key in keyspace.moving_keys(number):
-                        keyspace.remove(key)
+                    looked += keyspace.table.count_in(number)
+                    keyspace.remove_hidden(number)
                     yield count
                 else:
                     left += count

@@ -16,10 +16,11 @@ import msgspec
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.migration import chunks
 from rafter_kv.migration.narrowing import narrowed
-from rafter_kv.state.keyspace import BUCKET_COUNT, bucket_of
-from rafter_kv.state.slot_state import STRING_KIND, KeyObserver
+from rafter_kv.state.slot_state import KeyObserver
+from rafter_kv.state.table.hashing import BUCKET_COUNT, bucket_of
+from rafter_kv.state.table.records import keys_in
 from rafter_kv.values.collection import PART_BYTES, Collection
-from rafter_kv.values.kinds import NUMBERS
+from rafter_kv.values.kinds import NUMBERS, STRING_KIND
 from rafter_kv.values.long_string import LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
 
@@ -33,7 +34,8 @@ if TYPE_CHECKING:
 CHUNK_BYTES: Final = 256 << 10
 _RECORD_BYTES: Final = 64
 """What a record counts besides its length: the time to make it and to apply it."""
-_KEYS_PER_BLANK: Final = 8
+_KEYS_PER_BLANK: Final = 32
+_PAGES_PER_RECORD: Final = 32
 _WRITE_BYTES_MAX: Final = 1 << 20
 
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
@@ -53,14 +55,20 @@ class Export(KeyObserver):
     A *name* is a key with the number of its database in a byte before it.
     """
 
-    def __init__(self, databases: Databases, follows_all: bool = False) -> None:
-        """With `follows_all` small collections are treated as large ones: correct, but slow."""
+    def __init__(
+        self, databases: Databases, follows_all: bool = False, is_packed: bool = False
+    ) -> None:
+        """With `follows_all` small collections are treated as large ones: correct, but slow.
+
+        `is_packed` selects the records of feature level 3.
+        """
         moving = databases.migration.moving
         assert moving is not None, "EXPORT was applied"
         moving.observer = self
         self._moving = moving
         self._databases = databases
         self._follows_all = follows_all
+        self._is_packed = is_packed
         self.walked = 0
         """The buckets that the first round has reached."""
         self.is_round_over = False
@@ -156,9 +164,21 @@ class Export(KeyObserver):
             self.walked = number + 1
             for database, keyspace in [*self._databases.numbered()]:
                 if keyspace.moving_counts[number]:
-                    for key in keyspace.moving_keys(number):
-                        yield from self._whole(database, number, key, False)
-                    yield from [b""] * (len(keyspace.buckets[number]) // _KEYS_PER_BLANK)
+                    yield from self._bucket(database, number)
+                    yield from [b""] * (keyspace.table.count_in(number) // _KEYS_PER_BLANK)
+
+    def _bucket(self, database: int, number: int) -> Iterator[bytes]:
+        table, mask = self._databases.open(database).table, self._moving.mask
+        pages, keys = table.slot_records(number, mask), table.slot_objects(number, mask)
+        del table  # a flush frees it incrementally
+        for first in range(0, len(pages), _PAGES_PER_RECORD):
+            page = b"".join(pages[first : first + _PAGES_PER_RECORD])
+            if not self._is_packed:
+                keys += keys_in(page)
+            elif page:
+                yield _encode((chunks.RECORDS, database, number, page))
+        for key in keys:
+            yield from self._whole(database, key, False)
 
     def _changed_keys(self) -> Generator[bytes, None, None]:
         for number in range(BUCKET_COUNT):
@@ -168,7 +188,7 @@ class Export(KeyObserver):
                 database, key, followed = name[0], name[1:], self._followed.get(name)
                 self._expiring.pop(name, None)
                 if followed is None:
-                    yield from self._whole(database, number, key, True)
+                    yield from self._whole(database, key, True)
                 else:
                     self._follow(name, self._databases.open(database).deadline_ms(key))
                     yield from followed.records
@@ -178,9 +198,9 @@ class Export(KeyObserver):
         if deadline_ms is not None:
             self._expiring[name] = deadline_ms
 
-    def _whole(self, database: int, number: int, key: bytes, is_hot: bool) -> Iterator[bytes]:
+    def _whole(self, database: int, key: bytes, is_hot: bool) -> Iterator[bytes]:
         keyspace = self._databases.open(database)
-        value, deadline_ms = keyspace.buckets[number].get(key), keyspace.deadlines.get(number, key)
+        value, deadline_ms = keyspace.table.get(key), keyspace.deadline_ms(key)
         if isinstance(value, Collection) and not isinstance(value, PackedCollection):
             packed = None if self._follows_all else pack(value)
             if packed is not None:
@@ -191,10 +211,10 @@ class Export(KeyObserver):
         if value is None or (isinstance(value, bytes) and len(value) <= PART_BYTES):
             yield _encode((chunks.PUT, database, key, deadline_ms, value))
         elif isinstance(value, PackedCollection):
-            fields = (value.number, len(value), value.data)
+            fields = (value.number, 0 if self._is_packed else len(value), value.data)
             yield _encode((chunks.PACKED, database, key, deadline_ms, *fields))
         else:
-            yield from _parts(value)
+            yield from _parts(value, self._is_packed)
             yield _encode((chunks.BUILT, database, key, deadline_ms))
 
     def _rest(self, has_scripts: bool, has_functions: bool) -> Generator[bytes, None, None]:
@@ -207,7 +227,7 @@ class Export(KeyObserver):
             yield _encode((chunks.LIBRARIES, store.libraries))
 
 
-def _parts(value: Value) -> Iterator[bytes]:
+def _parts(value: Value, is_packed: bool) -> Iterator[bytes]:
     """Yield the parts of a value as it is now, whatever is written to it meanwhile."""
     if isinstance(value, bytes):
         for begin in range(0, len(value), PART_BYTES):
@@ -218,8 +238,9 @@ def _parts(value: Value) -> Iterator[bytes]:
     else:
         value.readers += 1
         try:
-            for part in value.image_parts():
-                yield _encode((chunks.PART, NUMBERS[type(value)], _encode(part)))
+            kind = NUMBERS[type(value)]
+            for part in value.packed_parts() if is_packed else value.image_parts():
+                yield _encode((chunks.PART, -kind if is_packed else kind, _encode(part)))
                 yield from [b""] * 256
         finally:
             value.readers -= 1

@@ -12,9 +12,10 @@ from typing import Final
 from rafter_kv.results import Arguments
 from rafter_kv.state.key_changes import FLUSHED
 from rafter_kv.state.key_usage import KeyUsage, UsageRules
-from rafter_kv.state.keyspace import BUCKET_COUNT, KeySpace, Siblings, bucket_of
+from rafter_kv.state.keyspace import KeySpace, Siblings
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.state.slot_state import MovingSlots, SlotState
+from rafter_kv.state.table.hashing import BUCKET_COUNT
 
 DATABASES: Final = 16
 """Their numbers are 0 to 15, as in Redis by default."""
@@ -197,5 +198,5 @@ def _absent(watched: dict[bytes, int], *keyspaces: KeySpace) -> dict[bytes, int]
     return {
         key: number
         for key, number in watched.items()
-        if not any(key in keyspace.buckets[bucket_of(key)] for keyspace in keyspaces)
+        if not any(keyspace.table.get(key) is not None for keyspace in keyspaces)
     }

@@ -1,4 +1,4 @@
-"""The deadlines of one group's keys, by bucket, earliest first.
+"""An index of deadlines by bucket, for hash fields and for keys that are not stored in pages.
 
 Each bucket has a dict (key -> deadline) that is the truth, and a heap in which outdated entries
 stay until they surface or outnumber the true ones. Over the heaps lies one more, of buckets, by
@@ -17,7 +17,7 @@ HEAP_SLACK: Final = 32
 """Outdated entries a bucket's heap may hold beyond the number of its true ones."""
 
 NO_KEYS: Final[dict[bytes, Any]] = {}
-"""Stands for every bucket that has had no key yet, and is never changed.
+"""Stands for every bucket that has no keys, and is never changed.
 
 To make a thousand empty dicts takes a millisecond where memory is cold.
 """
@@ -44,9 +44,6 @@ class Deadlines:
         self._due_buckets: list[tuple[int, int]] = []
         self._buckets_max = 4 * bucket_count
 
-    def __len__(self) -> int:
-        return sum(map(len, self.by_bucket))
-
     def get(self, number: int, key: bytes) -> int | None:
         """Return the deadline of a key of bucket `number`, None if it has none."""
         if not self._due_buckets:
@@ -72,7 +69,10 @@ class Deadlines:
         if key not in bucket:
             return False
         del bucket[key]
-        self._trim(number)
+        if bucket:
+            self._trim(number)
+        else:
+            self.by_bucket[number], self._heaps[number] = NO_KEYS, _NO_HEAP
         return True
 
     def due_bucket(self, now_ms: int) -> int | None:
@@ -81,34 +81,21 @@ class Deadlines:
         return None if first is None or first[0] > now_ms else first[1]
 
     def first_key(self, number: int) -> bytes:
-        """Return the key whose deadline `take_first` would forget."""
+        """Return the key with the earliest deadline, in the bucket that `due_bucket` has named."""
         return self._heaps[number][0][1]
-
-    def take_first(self, number: int) -> bytes:
-        """Forget the earliest deadline of a bucket that `due_bucket` has just named."""
-        _, key = heappop(self._heaps[number])
-        del self.by_bucket[number][key]
-        return key
 
     def next_ms(self) -> int | None:
         """Return the earliest deadline, None when there is none."""
         first = self._first()
         return None if first is None else first[0]
 
-    def clear(self) -> list[Sized]:
-        """Forget all deadlines, without a look at any; return the parts that are to be freed."""
-        parts: list[Sized] = [
-            RemovedBuckets(self.by_bucket),
-            RemovedBuckets(self._heaps),
-            self._due_buckets,
-        ]
-        count = len(self._heaps)
-        self.by_bucket, self._heaps, self._due_buckets = [NO_KEYS] * count, [_NO_HEAP] * count, []
-        return parts
-
     def parts(self) -> list[Sized]:
         """Return what it is made of, so that it can be freed part by part."""
-        return [*self.by_bucket, *self._heaps]
+        return [
+            RemovedBuckets([*self.by_bucket]),
+            RemovedBuckets([*self._heaps]),
+            self._due_buckets,
+        ]
 
     def _first(self) -> tuple[int, int] | None:
         """Surface the earliest true (deadline, bucket): outdated entries before it go."""

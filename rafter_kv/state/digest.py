@@ -12,8 +12,8 @@ from xxhash import xxh3_64, xxh3_64_intdigest
 
 from rafter_core.long_bytes import views_of
 from rafter_kv.state.databases import Databases
-from rafter_kv.state.frozen_keys import REPLICA_CHECK, FrozenKeys
 from rafter_kv.state.removed import dropped
+from rafter_kv.state.table.frozen_keys import REPLICA_CHECK, FrozenKeys
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.kinds import EXPIRING_HASH, NUMBERS
 from rafter_kv.values.long_string import LongString
@@ -85,8 +85,6 @@ class StateDigest:
         views, self._views = self._views, []
         for _, keyspace, keys in views:
             keys.close(keyspace.lazy_free)
-            if keyspace.databases is not self._databases and not keyspace.is_frozen:
-                keyspace.lazy_free(keyspace.release())  # the state was replaced
 
 
 def _value_digest(value: Value, seed: int) -> Generator[int, None, int]:

@@ -26,7 +26,9 @@ def remove_expired_fields(keyspace: KeySpace, now_ms: int) -> None:
         if number is None:
             return
         key = index.first_key(number)
-        size = len(keyspace.buckets[number][key])
+        fields = keyspace.look_at(key, 0)
+        assert fields is not None, "the index holds only existing keys"
+        size = len(fields)
         if keyspace.look_at(key, now_ms) is None:
             keyspace.take(key, now_ms)  # removes the whole key
             budget -= 1

@@ -10,6 +10,7 @@ is put together and taken apart piece by piece.
 
 import struct
 from collections.abc import Iterable, Iterator, Sequence
+from enum import IntEnum
 from typing import Any, Final
 
 import msgpack
@@ -40,6 +41,27 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 Body = Sequence[Chunk]
 """The body of a frame in pieces, none of them much longer than a chunk."""
+
+
+class FrameKind(IntEnum):
+    """The first element of a frame's body."""
+
+    HEADER = 0
+    SESSION = 1
+    KEYS = 2
+    END = 3
+    COLLECTION = 4
+    MORE = 5
+    DATABASE = 6
+    FORGOTTEN = 7
+    TRANSACTION = 8
+    SCRIPTS = 9
+    LIBRARIES = 10
+    PIECE = 11
+    SLOTS = 12
+    PAGES = 13
+    PACKED = 14
+    CHUNKED = 15
 
 
 def body_of(frame: list[Any]) -> Body:

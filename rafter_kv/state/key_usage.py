@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+from array import array
 from random import Random
 from typing import Any, Final
 
-from rafter_kv.state.deadlines import NO_KEYS
+from xxhash import xxh32_intdigest
+
 from rafter_kv.state.removed import RemovedBuckets
 
 NO_EVICTION: Final = "noeviction"
-RECORD_BYTES: Final = 64
-"""The memory that the record of one key takes."""
+RECORD_BYTES: Final = 24
+"""The memory that the record of one key takes, on average."""
 FREQUENCY_OF_NEW: Final = 5
 FREQUENCY_MAX: Final = 255
 _MINUTE_MS: Final = 60_000
+_IDLE_MS_MAX: Final = 1 << 52
+_CAPACITY_MIN: Final = 4
+_hash: Final[Any] = xxh32_intdigest
 
 
 class UsageRules:
@@ -24,7 +29,6 @@ class UsageRules:
     """
 
     __slots__ = (
-        "_records",
         "decay_minutes",
         "is_by_frequency",
         "log_factor",
@@ -40,8 +44,6 @@ class UsageRules:
         self.policy = NO_EVICTION
         self.is_by_frequency = False
         self.samples = self.log_factor = self.decay_minutes = 0
-        # The records of this moment by frequency, so that keys share the objects.
-        self._records: list[Any] = [None] * (FREQUENCY_MAX + 1)
 
     def configure(
         self, policy: str, samples: int = 5, log_factor: int = 10, decay_minutes: int = 1
@@ -52,13 +54,11 @@ class UsageRules:
 
     def set_time(self, now_ms: int) -> None:
         """Advance the clock, which must be monotonic."""
-        self.now_ms, self._records = now_ms, [None] * (FREQUENCY_MAX + 1)
+        self.now_ms = now_ms
 
-    def record(self, frequency: int) -> object:
+    def record(self, frequency: int) -> int:
         """Return the record of a use at this moment."""
-        if self._records[frequency] is None:
-            self._records[frequency] = self.now_ms << 8 | frequency
-        return self._records[frequency]
+        return self.now_ms << 8 | frequency
 
     def frequency(self, record: int) -> int:
         """Return the counter of a record, less its decay."""
@@ -76,23 +76,84 @@ class UsageRules:
         return min(frequency + 1, FREQUENCY_MAX)
 
 
-class KeyUsage:
-    """The records of one key space, by bucket. A key without one is older than all others."""
+class _Records:
+    """A hash table with linear probing, from fingerprints to records. 0 marks a free entry."""
 
-    __slots__ = ("_buckets", "_initial", "count", "rules", "taken")
+    __slots__ = ("count", "fingerprints", "mask", "records")
+
+    def __init__(self, capacity: int) -> None:
+        self.count = 0
+        self.mask = capacity - 1
+        self.fingerprints: Any = array("I", [0]) * capacity
+        self.records: Any = array("q", [0]) * capacity
+
+    def __len__(self) -> int:
+        return self.count
+
+    def find(self, fingerprint: int) -> int:
+        """Return the index of a fingerprint, or else the complement of its free entry."""
+        index = fingerprint & self.mask
+        while True:
+            found: int = self.fingerprints[index]
+            if found == fingerprint:
+                return index
+            if not found:
+                return ~index
+            index = index + 1 & self.mask
+
+    def add(self, fingerprint: int, record: object) -> None:
+        index = ~self.find(fingerprint)
+        self.fingerprints[index], self.records[index] = fingerprint, record
+        self.count += 1
+
+    def remove(self, gap: int) -> None:
+        """Free an entry, and move up those whose probe sequence passes it."""
+        index, mask = gap, self.mask
+        while True:
+            index = index + 1 & mask
+            found: int = self.fingerprints[index]
+            if not found:
+                break
+            if index - found & mask >= index - gap & mask:
+                self.fingerprints[gap], self.records[gap] = found, self.records[index]
+                gap = index
+        self.fingerprints[gap] = 0
+        self.count -= 1
+
+    def resized(self, capacity: int) -> _Records:
+        other = _Records(max(capacity, _CAPACITY_MIN))
+        for index, fingerprint in enumerate(self.fingerprints):
+            if fingerprint:
+                other.add(fingerprint, self.records[index])
+        return other
+
+
+_NO_RECORDS: Final = _Records(1)
+
+
+class KeyUsage:
+    """The records of one key space, by bucket. A key without one is older than all others.
+
+    It stores a 32-bit fingerprint instead of each key. The few keys of a bucket with equal
+    fingerprints share a record.
+    """
+
+    __slots__ = ("_buckets", "_initial", "_seed", "count", "rules", "taken")
 
     def __init__(self, rules: UsageRules, bucket_count: int) -> None:
         self.rules = rules
         self.count = 0
         self.taken: bytes | None = None
         """The key whose use by the present write is already counted."""
-        self._buckets: list[dict[bytes, Any]] = [NO_KEYS] * bucket_count
+        self._buckets = [_NO_RECORDS] * bucket_count
+        self._seed: object = rules.random.getrandbits(32)
         self._initial = rules.now_ms << 8 | FREQUENCY_OF_NEW
 
     def record_of(self, number: int, key: bytes) -> int:
         """Return the record of a key of bucket `number`."""
-        found = self._buckets[number].get(key)
-        record: int = self._initial if found is None else found
+        bucket = self._buckets[number]
+        index = bucket.find(self._fingerprint(key))
+        record: int = self._initial if index < 0 else bucket.records[index]
         return record
 
     def touch(self, number: int, key: bytes) -> None:
@@ -112,22 +173,34 @@ class KeyUsage:
 
     def restore(self, number: int, key: bytes, idle_ms: int, frequency: int) -> None:
         """Set the record of a key, as RESTORE does."""
-        self._set(number, key, self.rules.now_ms - idle_ms << 8 | frequency)
+        self._set(number, key, self.rules.now_ms - min(idle_ms, _IDLE_MS_MAX) << 8 | frequency)
 
     def forget(self, number: int, key: bytes) -> None:
         """Remove the record of a key, if it has one."""
-        if self._buckets[number].pop(key, None) is not None:
+        bucket = self._buckets[number]
+        index = bucket.find(self._fingerprint(key))
+        if index >= 0:
+            bucket.remove(index)
             self.count -= 1
+            if _CAPACITY_MIN + 4 * bucket.count < bucket.mask:
+                self._buckets[number] = bucket.resized((bucket.mask + 1) // 2)
 
     def clear(self) -> RemovedBuckets:
         """Remove all records, and return them to be freed incrementally."""
-        buckets, self._buckets, self.count = self._buckets, [NO_KEYS] * len(self._buckets), 0
+        buckets, self._buckets, self.count = self._buckets, [_NO_RECORDS] * len(self._buckets), 0
         return RemovedBuckets(buckets)
 
-    def _set(self, number: int, key: bytes, record: object) -> None:
-        bucket = self._buckets[number]
-        if bucket is NO_KEYS:
-            bucket = self._buckets[number] = {}
-        size = len(bucket)
-        bucket[key] = record
-        self.count += len(bucket) - size
+    def _fingerprint(self, key: bytes) -> int:
+        fingerprint: int = _hash(key, self._seed)
+        return fingerprint or 1
+
+    def _set(self, number: int, key: bytes, record: int) -> None:
+        bucket, fingerprint = self._buckets[number], self._fingerprint(key)
+        index = bucket.find(fingerprint)
+        if index >= 0:
+            bucket.records[index] = record
+            return
+        if 4 * bucket.count >= 3 * bucket.mask:
+            bucket = self._buckets[number] = bucket.resized(2 * (bucket.mask + 1))
+        bucket.add(fingerprint, record)
+        self.count += 1

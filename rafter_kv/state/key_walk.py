@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
-
-from xxhash import xxh3_64_intdigest
+from typing import TYPE_CHECKING, Final
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.slots import POSITION_BITS
-from rafter_kv.state.keyspace import BUCKET_BITS, BUCKET_COUNT, bucket_of
+from rafter_kv.state.table.hashing import BUCKET_COUNT, RANK_BITS, RANK_COUNT, rank_of
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable, Iterator
+    from collections.abc import Generator, Iterator
 
     from rafter_kv.state.keyspace import KeySpace
-    from rafter_kv.values.collection import Value
 
-_HASH_BITS: Final = POSITION_BITS - BUCKET_BITS
-_HASH_MASK: Final = (1 << _HASH_BITS) - 1
 _PICKS_MAX: Final = 100
 _KEYS_PER_STEP: Final = 4
 
@@ -38,13 +32,8 @@ def keys_of(
 ) -> Iterator[bytes]:
     """Iterate over the keys at `now_ms` in a range of buckets. The key space must not change."""
     for number in range(first, end):
-        bucket, deadlines = _visible(keyspace, number), keyspace.deadlines.by_bucket[number]
-        if deadlines:
-            for key in _in_order(keyspace, bucket):
-                if deadlines.get(key, now_ms + 1) > now_ms:
-                    yield key
-        else:
-            yield from _in_order(keyspace, bucket)
+        if keyspace.table.count_in(number):
+            yield from _keys_in(keyspace, number, now_ms)
 
 
 def pick_key(keyspace: KeySpace, now_ms: int) -> bytes | None:
@@ -52,18 +41,17 @@ def pick_key(keyspace: KeySpace, now_ms: int) -> bytes | None:
 
     None without keys, or if a hundred that were chosen were all past their deadline.
     """
-    hidden = keyspace.hidden_count
-    count, rng = keyspace.key_count - hidden, keyspace.rng_for_read()
+    count, rng = keyspace.key_count - keyspace.hidden_count, keyspace.rng_for_read()
     for _ in range(_PICKS_MAX if count else 0):
-        place = rng.below(count)
-        for number, bucket in enumerate(keyspace.buckets):
-            size = len(bucket) - (keyspace.moving_counts[number] if hidden else 0)
-            if place < size:
-                key = next(islice(_in_order(keyspace, _visible(keyspace, number)), place, None))
-                if keyspace.deadlines.by_bucket[number].get(key, now_ms + 1) > now_ms:
+        index = rng.below(count)
+        for number in range(BUCKET_COUNT):
+            size = visible_count(keyspace, number)
+            if index < size:
+                key = _keys_in(keyspace, number, 0)[index]
+                if not keyspace.is_due(key, now_ms):
                     return key
                 break
-            place -= size
+            index -= size
     return None
 
 
@@ -79,82 +67,80 @@ def scan_keys(
     if not 0 <= position < 1 << POSITION_BITS:
         raise ValueError(f"scan position {position} is out of range")
     found: list[bytes] = []
-    first, threshold = position >> _HASH_BITS, position & _HASH_MASK
+    first, threshold = position >> RANK_BITS, position & RANK_COUNT - 1
     seen = 0
     for number in range(first, BUCKET_COUNT):
-        bucket, deadlines = _visible(keyspace, number), keyspace.deadlines.by_bucket[number]
-        following = 0
-        if not bucket:
-            keys: Iterable[bytes] = ()
-        elif not threshold and seen < count and seen + len(bucket) <= count + count // 8:
+        size = visible_count(keyspace, number)
+        if not size:
+            threshold = 0
+            continue
+        hidden = keyspace.table.count_in(number) - size
+        if not threshold and seen < count and seen + size <= count + count // 8:
             # The usual case for many keys: without hashes, which take longer than the rest.
-            keys = _in_order(keyspace, bucket)
-            seen += len(bucket)
-            yield len(bucket) // _KEYS_PER_STEP
-        elif seen >= count or (2 * seen >= count and len(bucket) > STEPS_PER_SLICE):
-            return ScanPage(found, number << _HASH_BITS)
+            found += _keys_in(keyspace, number, now_ms)
+            seen += size
+            yield size // _KEYS_PER_STEP
+        elif seen >= count or (2 * seen >= count and size > STEPS_PER_SLICE):
+            return ScanPage(found, number << RANK_BITS)
         else:
-            keys, following = yield from _part_of(bucket, threshold, count - seen)
+            wanted = count - seen
+            end = min(RANK_COUNT, threshold + (2 * wanted + 8) * RANK_COUNT // size)
+            keys, following = yield from _part_of(keyspace, number, threshold, end, wanted)
+            if following == end < RANK_COUNT:  # the estimated range had too few keys
+                keys, following = yield from _part_of(
+                    keyspace, number, threshold, RANK_COUNT, wanted
+                )
             seen += len(keys)
-        if deadlines:
-            found += [key for key in keys if deadlines.get(key, now_ms + 1) > now_ms]
-        else:
-            found += keys
-        if following:
-            return ScanPage(found, number << _HASH_BITS | following)
-        seen += (len(keyspace.buckets[number]) - len(bucket)) // _KEYS_PER_STEP if bucket else 0
+            found += [key for key in keys if not keyspace.is_due(key, now_ms)]
+            if following < RANK_COUNT:
+                return ScanPage(found, number << RANK_BITS | following)
+        seen += hidden // _KEYS_PER_STEP
         threshold = 0
     return ScanPage(found, 0)
 
 
 def _part_of(
-    bucket: dict[bytes, Value], threshold: int, count: int
+    keyspace: KeySpace, number: int, first: int, end: int, count: int
 ) -> Generator[int, None, tuple[list[bytes], int]]:
-    """Return `count` keys with places from `threshold` on, and the next place; 0 if there is none.
+    """Return the first `count` keys in a range of ranks, and the next rank; `end` if there is none.
 
-    Keys that share their place cannot be told apart by a position: all or none.
+    A position cannot separate keys of equal rank, so they are returned together.
     """
-    placed: list[tuple[int, bytes]] = []
-    following = _HASH_MASK + 1
-    keys = [*bucket]
+    ranked: list[tuple[int, bytes]] = []
+    keys = _visible(keyspace, keyspace.table.keys_near(number, first, end))
     for begin in range(0, len(keys), STEPS_PER_SLICE):
         part = keys[begin : begin + STEPS_PER_SLICE]
         for key in part:
-            place = _place(key)
-            if threshold <= place < following:
-                placed.append((place, key))
-        placed.sort()
-        end = count
-        while end < len(placed) and placed[end][0] == placed[end - 1][0]:
-            end += 1
-        if end < len(placed):
-            following = placed[end][0]
-            del placed[end:]
+            rank = rank_of(key)
+            if first <= rank < end:
+                ranked.append((rank, key))
+        ranked.sort()
+        kept = count
+        while kept < len(ranked) and ranked[kept][0] == ranked[kept - 1][0]:
+            kept += 1
+        if kept < len(ranked):
+            end = ranked[kept][0]
+            del ranked[kept:]
         yield len(part) // 2
-    return [key for _, key in placed], following & _HASH_MASK
+    return [key for _, key in ranked], end
 
 
-def position_of(key: bytes) -> int:
-    """Return the scan position of a key, which is the same in every group."""
-    return bucket_of(key) << _HASH_BITS | _place(key)
+def visible_count(keyspace: KeySpace, number: int) -> int:
+    """Count the keys of a bucket, without those that a slot migration hides."""
+    count, moving = keyspace.table.count_in(number), keyspace.moving
+    return (
+        count if moving is None or not moving.is_hidden else count - keyspace.moving_counts[number]
+    )
 
 
-def _place(key: bytes) -> int:
-    digest: Any = xxh3_64_intdigest(key)  # compiled code is slow with ints of 64 bits
-    place: int = digest >> BUCKET_BITS & _HASH_MASK
-    return place
+def _visible(keyspace: KeySpace, keys: list[bytes]) -> list[bytes]:
+    moving = keyspace.moving
+    if moving is None or not moving.is_hidden:
+        return keys
+    return [key for key in keys if not moving.has(key)]
 
 
-def _visible(keyspace: KeySpace, number: int) -> dict[bytes, Value]:
-    """Return a bucket without the keys that a slot migration hides."""
-    bucket, moving = keyspace.buckets[number], keyspace.moving
-    if moving is None or not moving.is_hidden or not keyspace.moving_counts[number]:
-        return bucket
-    if keyspace.moving_counts[number] == len(bucket):
-        return {}
-    return {key: value for key, value in bucket.items() if not moving.has(key)}
-
-
-def _in_order(keyspace: KeySpace, bucket: dict[bytes, Value]) -> Iterable[bytes]:
-    """Return the keys of a bucket for reading, in the same order everywhere if need be."""
-    return sorted(bucket) if keyspace.repeats_reads else bucket
+def _keys_in(keyspace: KeySpace, number: int, now_ms: int) -> list[bytes]:
+    """Return the visible keys of a bucket, in the same order on all replicas if necessary."""
+    keys = _visible(keyspace, keyspace.table.keys_in(number, now_ms))
+    return sorted(keys) if keyspace.repeats_reads else keys

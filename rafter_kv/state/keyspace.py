@@ -1,33 +1,33 @@
-"""The keys of one group: 1024 small dicts instead of a large one.
+"""One database as commands see it: expiration, copy-on-write, and reports of each change.
 
-A large dict stops the world for 100 ms when it grows; a thousandth of it does not. The bucket of
-a key comes from its xxh3 hash, which all replicas share, so a SCAN may go on at another replica.
-Strings are `bytes`, which the garbage collector need not walk; any other value is a `Collection`.
-Deadlines lie beside them.
+`rafter_kv.state.table` stores the keys. Small collections are unpacked while they are in use.
 
 Nothing here looks at a clock: each method that depends on the time is told it.
 """
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Sized
 from typing import Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
-from xxhash import xxh3_64_digest
 
 from rafter_kv.costs import BYTES_PER_STEP, COPIES
 from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
 from rafter_kv.state.change_journal import ChangeJournal
-from rafter_kv.state.deadlines import NO_KEYS, Deadlines, earlier
+from rafter_kv.state.deadlines import Deadlines, earlier
 from rafter_kv.state.event_sink import EventSink
-from rafter_kv.state.frozen_keys import SNAPSHOT, FrozenKeys, KeyBuckets
 from rafter_kv.state.key_changes import CHANGED, EXPIRED, FLUSHED, REMOVED, KeyChange
 from rafter_kv.state.key_usage import KeyUsage
-from rafter_kv.state.removed import RemovedBuckets, RemovedKeys
+from rafter_kv.state.removed import RemovedKeys
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.state.seeded_random import SeededRandom
 from rafter_kv.state.slot_state import MovingSlots, SlotState
+from rafter_kv.state.table.frozen_keys import SNAPSHOT, FrozenKeys
+from rafter_kv.state.table.hashing import BUCKET_COUNT
+from rafter_kv.state.table.key_table import KEEP, KeyTable
+from rafter_kv.state.table.records import keys_in
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.long_string import LONG_BYTES, LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
@@ -35,17 +35,8 @@ from rafter_kv.values.packed_collection import PackedCollection, pack
 Text: TypeAlias = bytes | LongString
 """A string, as those see it that use only a part."""
 
-BUCKET_BITS: Final = 10
-BUCKET_COUNT: Final = 1 << BUCKET_BITS
-BUCKET_MASK: Final = BUCKET_COUNT - 1
-
 VALUE_BYTES_MAX: Final = 16 << 20
 """What a value may grow to. Part of the state machine: all replicas must agree on it."""
-
-KEY_BYTES: Final = 140
-DEADLINE_BYTES: Final = 170
-"""What a key takes besides its bytes and those of its value, and a deadline: headers of objects,
-space in tables. Measured; the memory of a process grows by what they add up to, within 5 %."""
 
 LIVE_BYTES_MAX: Final = 16 << 20
 """What the small collections of a key space may take that are not packed, by default."""
@@ -56,15 +47,21 @@ LARGE_BYTES: Final = 1 << 20
 """What the collections that one entry removes may take and still be freed in one step."""
 _SMALL_BYTES: Final = 8 << 10
 """A collection of this size is freed in one step in any case."""
-_digest: Final = xxh3_64_digest
-"""Compiled code looks for an imported name at each call, and has a constant at hand."""
+_TRANSIENT_BYTES: Final = 192
+"""A packed collection up to this size is decoded for each read, and stays packed."""
 
 
-def bucket_of(key: bytes) -> int:
-    """Return the number of a key's bucket: the lowest bits of its hash."""
-    # Two bytes of the digest are small integers, which CPython shares; the whole hash is an object.
-    digest: bytes = _digest(key)
-    return (digest[-2] << 8 | digest[-1]) & BUCKET_MASK
+class _Epoch:
+    """Counts freezes. A collection with an earlier `epoch` may be in a frozen view.
+
+    All keyspaces share it, because collections move between them.
+    """
+
+    def __init__(self) -> None:
+        self.number = 0
+
+
+_EPOCH: Final = _Epoch()
 
 
 def type_name(value: Value) -> str:
@@ -128,10 +125,10 @@ class Siblings:
         raise NotImplementedError
 
 
-class KeySpace(KeyBuckets):
+class KeySpace:
     """Keys, values and deadlines of one group.
 
-    One owner changes it. Readers of `buckets` must hide keys past their deadline themselves, and
+    One owner changes it. Readers of `table` must hide keys past their deadline themselves, and
     change none. A mutation names its keyspace `event` as Redis does; b"" emits none.
 
     `hits` and `misses` count the keys that were read and were there or not, `expired` those
@@ -141,9 +138,6 @@ class KeySpace(KeyBuckets):
     __slots__ = (
         "_draws",
         "_dropped_bytes",
-        "_epoch",
-        "_last_key",
-        "_last_number",
         "_live",
         "_random_reads",
         "awaited",
@@ -165,16 +159,17 @@ class KeySpace(KeyBuckets):
         "on_miss",
         "repeats_reads",
         "seed",
+        "table",
         "touched",
         "usage",
-        "used_bytes",
+        "views",
         "watched",
     )
 
     def __init__(self) -> None:
-        super().__init__(BUCKET_COUNT)
-        self.used_bytes = 0
-        """The memory that keys, values and deadlines take, nearly."""
+        self.table = KeyTable()
+        self.views: list[FrozenKeys | None] = [None, None]
+        """By purpose. Another thread may close a view at any time."""
         self.copy_cost = 0
         """What `call_metered` has not charged yet. Not replicated."""
         self.field_deadlines: Deadlines | None = None
@@ -191,13 +186,8 @@ class KeySpace(KeyBuckets):
         self.touched: dict[bytes, None] = {}
         """Those of the awaited keys whose members have changed."""
         # Keys of collections that are not packed, those that were used last at the end.
-        self._live: dict[bytes, None] = {}
+        self._live: OrderedDict[bytes, None] = OrderedDict()
         self.live_bytes_max = LIVE_BYTES_MAX
-        # The key that was looked at last, and its bucket.
-        self._last_key = b""
-        self._last_number = bucket_of(b"")
-        # Collections of an earlier epoch may be in frozen keys.
-        self._epoch = 0
         self.entry = 0
         """The index of the log entry that is being applied."""
         self._draws = self._dropped_bytes = 0
@@ -224,6 +214,26 @@ class KeySpace(KeyBuckets):
         """By bucket, how many keys are in the slots that are `moving`."""
 
     @property
+    def key_count(self) -> int:
+        """The number of keys, including expired ones that are not removed yet, as in Redis."""
+        return self.table.key_count
+
+    @property
+    def expires_count(self) -> int:
+        """The number of keys with a deadline."""
+        return self.table.expires_count
+
+    @property
+    def used_bytes(self) -> int:
+        """An estimate of the memory of keys, values and deadlines."""
+        return self.table.used_bytes
+
+    @property
+    def is_frozen(self) -> bool:
+        """Whether any view is open."""
+        return any(view is not None for view in self.views)
+
+    @property
     def hidden_count(self) -> int:
         """How many of the keys are in slots that the group does not own."""
         moving = self.moving
@@ -233,10 +243,37 @@ class KeySpace(KeyBuckets):
         """Begin or end a migration. None of the present keys count as moving."""
         self.moving, self.moving_counts = moving, [] if moving is None else [0] * BUCKET_COUNT
 
-    def moving_keys(self, number: int) -> list[bytes]:
-        """Return the keys of a bucket that are in moving slots."""
+    def load_pages(self, number: int, first: int, pages: list[bytes]) -> None:
+        """Adopt pages of a snapshot: see `KeyTable.load_pages`."""
+        self.table.load_pages(number, first, pages)
         moving = self.moving
-        return [] if moving is None else [key for key in self.buckets[number] if moving.has(key)]
+        if moving is not None and number < moving.counted:
+            self.moving_counts[number] = self.table.count_slots(number, moving.mask)
+
+    def import_hidden(self, number: int, page: bytes) -> int:
+        """Store the records of a bucket that a slot migration brings; return how many are new."""
+        if self.usage is not None or self.is_frozen:
+            for key in keys_in(page):
+                self._keep(key)
+                if self.usage is not None:
+                    self.usage.stored(number, key, True)
+        added = self.table.add_records(number, page)
+        self.moving_counts[number] += added
+        return added
+
+    def remove_hidden(self, number: int) -> None:
+        """Remove the keys of a bucket that a slot migration hides."""
+        assert self.moving is not None, "only a migration hides keys"
+        table, mask = self.table, self.moving.mask
+        for key in table.slot_objects(number, mask):
+            self._remove(key)
+        if self.usage is not None or self.is_frozen:
+            for key in keys_in(b"".join(table.slot_records(number, mask))):
+                self._keep(key)
+                if self.usage is not None:
+                    self.usage.forget(number, key)
+        table.remove_slot_records(number, mask)
+        self.moving_counts[number] = 0
 
     def note_command(self, command: Arguments, now_ms: int) -> None:
         """Tell the observer of moving keys, if there is one, which command is applied next."""
@@ -283,8 +320,8 @@ class KeySpace(KeyBuckets):
 
         An earlier view for the same purpose is given up if it is still open.
         """
-        self._epoch += 1
-        view = self.views[purpose] = FrozenKeys(self)
+        _EPOCH.number += 1
+        view = self.views[purpose] = FrozenKeys(self.table, self.views)
         return view
 
     def release(self) -> list[Sized]:
@@ -292,11 +329,18 @@ class KeySpace(KeyBuckets):
 
         May be called from any thread. Frozen keys are given up; look-ups go on to work.
         """
-        self.views = [None, None]
-        others = [] if self.field_deadlines is None else self.field_deadlines.parts()
+        self.views[:] = [None, None]
+        return self._retire()
+
+    def _retire(self) -> list[Sized]:
+        """Return all parts to free. Those of the table are freed only once it is dropped."""
+        self.table.is_retired = True
+        parts = self.table.allocations()
+        if self.field_deadlines is not None:
+            parts += self.field_deadlines.parts()
         if self.usage is not None:
-            others.append(self.usage.clear())
-        return [RemovedBuckets([*self.buckets]), *self.deadlines.parts(), *others]
+            parts.append(self.usage.clear())
+        return parts
 
     def get(self, key: bytes, now_ms: int) -> bytes | None:
         """Return the string of a key that is there at `now_ms`. Changes no key.
@@ -310,7 +354,7 @@ class KeySpace(KeyBuckets):
         value = self.look_at(key, now_ms)
         self.count_read(value)
         if self.usage is not None and value is not None:
-            self.usage.touch(self._number_of(key), key)
+            self.usage.touch(self.table.bucket_of(key), key)
         return value
 
     def peek(self, key: bytes, now_ms: int) -> Value | None:
@@ -335,23 +379,27 @@ class KeySpace(KeyBuckets):
 
     def look_at(self, key: bytes, now_ms: int) -> Value | None:
         """Do as `read`, and count nothing."""
-        number = self._number_of(key)
-        value = self.buckets[number].get(key)
-        if value is not None:
-            deadline_ms = self.deadlines.get(number, key)
-            if deadline_ms is not None and deadline_ms <= now_ms:
-                return None
-            if isinstance(value, bytes):
-                return value
-            if isinstance(value, PackedCollection):
-                value = self._unpack(number, key, value)
-            else:
-                value.is_used = True
-            if self.field_deadlines is not None and value.is_expired(now_ms):
-                return None
-        elif self.on_miss is not None and self.on_miss(self, key):
-            return self.look_at(key, now_ms)
-        return value
+        return self._look_up(key, now_ms, False)
+
+    def _look_up(self, key: bytes, now_ms: int, is_write: bool) -> Value | None:
+        value = self.table.get(key)
+        if value is None:
+            is_fetched = self.on_miss is not None and self.on_miss(self, key)
+            return self._look_up(key, now_ms, is_write) if is_fetched else None
+        if 0 < self.table.found_ms <= now_ms:
+            return None
+        if isinstance(value, bytes):
+            return value
+        if isinstance(value, PackedCollection):
+            stays_packed = not is_write and len(value.data) <= _TRANSIENT_BYTES
+            value = value.unpack()
+            if not stays_packed:
+                value.epoch = -1
+                self._exchange(key, value)
+                self._use(key)
+        else:
+            value.is_used = True
+        return None if self.field_deadlines is not None and value.is_expired(now_ms) else value
 
     def joined(self, key: bytes, value: Value | None) -> Value | None:
         """Return the value of a key, but a `LongString` as bytes, which the key then keeps."""
@@ -366,29 +414,9 @@ class KeySpace(KeyBuckets):
         self.renew(key, whole)
         return whole
 
-    def _number_of(self, key: bytes) -> int:
-        """Do as `bucket_of`, and remember the result: a command looks at its key several times."""
-        if key is not self._last_key:
-            self._last_key, self._last_number = key, bucket_of(key)
-        return self._last_number
-
     def bytes_of(self, key: bytes, now_ms: int) -> int | None:
         """Return the memory that a key takes with its value, nearly; None if it is not there."""
-        number = bucket_of(key)
-        value = self.buckets[number].get(key)
-        deadline_ms = self.deadlines.by_bucket[number].get(key)
-        if value is None or (deadline_ms is not None and deadline_ms <= now_ms):
-            return None
-        size_bytes = len(value) if isinstance(value, bytes) else value.counted_bytes
-        return len(key) + KEY_BYTES + size_bytes + (DEADLINE_BYTES if deadline_ms else 0)
-
-    def _unpack(self, number: int, key: bytes, packed: PackedCollection) -> Collection:
-        value = packed.unpack()
-        # An image may read it from now on: a write forks it first.
-        value.epoch = -1
-        self._exchange(number, key, packed, value)
-        self._use(key)
-        return value
+        return None if self.is_due(key, now_ms) else self.table.bytes_of(key) or None
 
     def _use(self, key: bytes) -> None:
         """Take note that a collection is no longer packed, and pack old ones if there are too many.
@@ -400,7 +428,7 @@ class KeySpace(KeyBuckets):
         live[key] = None
         for _ in range(2):  # one more than has come: these may be larger than those before
             oldest = next(iter(live))
-            value = self.buckets[bucket_of(oldest)].get(oldest)
+            value = self.table.get_object(oldest)
             live_bytes = len(live) * value.counted_bytes if isinstance(value, Collection) else 0
             room = max(self.live_bytes_max, self.used_bytes // _SHARE)
             if oldest is key or 4 * _SHARE * live_bytes <= room:
@@ -419,9 +447,8 @@ class KeySpace(KeyBuckets):
         """
         live = self._live
         for _ in range(min(len(live), _RESTED_AT_ONCE)):
-            key = next(iter(live))
-            del live[key]
-            value = self.buckets[bucket_of(key)].get(key)
+            key = live.popitem(last=False)[0]
+            value = self.table.get_object(key)
             if isinstance(value, Collection) and value.is_used:
                 value.is_used = False
                 live[key] = None
@@ -433,13 +460,11 @@ class KeySpace(KeyBuckets):
         if isinstance(value, Collection) and not isinstance(value, PackedCollection):
             packed = pack(value)
             if packed is not None:
-                self._exchange(bucket_of(key), key, value, packed)
+                self._exchange(key, packed)
 
-    def _exchange(self, number: int, key: bytes, old: Collection, new: Collection) -> None:
-        """Put another form of the same collection in its place."""
-        new.counted_bytes = new.size_bytes
-        self.used_bytes += new.counted_bytes - old.counted_bytes
-        self.buckets[number][key] = new
+    def _exchange(self, key: bytes, value: Collection) -> None:
+        """Store another representation of the same collection."""
+        self._put(key, value, KEEP)
 
     def take(self, key: bytes, now_ms: int) -> Value | None:
         """Return a value of any type for a write: a key past its deadline is removed.
@@ -447,20 +472,21 @@ class KeySpace(KeyBuckets):
         So what is then put in its place does not inherit the old deadline. A collection may be
         changed in place; then call `changed`.
         """
-        value = self.look_at(key, now_ms)
+        value = self._look_up(key, now_ms, True)
+        is_expired = value is None and (self.table.found_ms > 0 or self.field_deadlines is not None)
         if self.moving is not None and value is not None:
             self._moving_touched(key, False)
         if self.usage is not None and value is not None:
-            self.usage.touch(self._number_of(key), key)
+            self.usage.touch(self.table.bucket_of(key), key)
             self.usage.taken = key
-        if value is None:
-            is_by_fields = self.field_deadlines is not None and not self._is_due(key, now_ms)
+        if is_expired:
+            is_by_fields = self.field_deadlines is not None and not self.is_due(key, now_ms)
             if self._remove(key):
                 self.expired += not is_by_fields
                 self.note(EXPIRED, key, b"hexpired" if is_by_fields else b"expired")
                 if is_by_fields:
                     self.notify(b"del", key)
-        elif isinstance(value, Collection) and (value.epoch != self._epoch or value.readers):
+        elif isinstance(value, Collection) and (value.epoch != _EPOCH.number or value.readers):
             return self._fork(key, value)
         return value
 
@@ -506,14 +532,12 @@ class KeySpace(KeyBuckets):
         An image or a long reply may go on reading the present one.
         """
         if not self.is_frozen and not value.readers:
-            value.epoch = self._epoch
+            value.epoch = _EPOCH.number
             return value
-        number = bucket_of(key)
-        self._keep(number, key)
         fork = value.fork()
-        fork.epoch, fork.counted_bytes = self._epoch, value.counted_bytes
+        fork.epoch = _EPOCH.number
+        self._exchange(key, fork)
         value.is_dropped = True
-        self.buckets[number][key] = fork
         return fork
 
     def changed(self, key: bytes, value: Collection, event: bytes = b"") -> None:
@@ -525,20 +549,16 @@ class KeySpace(KeyBuckets):
         if not value.is_to_stay:
             self.remove(key)
             return
-        number = self._number_of(key)
-        old = self.buckets[number].get(key)
+        old = self.table.get(key)
         if old is None:
-            self._keep(number, key)
-            value.epoch = self._epoch
-            self._store(number, key, value)
+            value.epoch = _EPOCH.number
+            self._store(key, value, 0)
             return
-        if old is not value and isinstance(old, Collection):
-            # It was packed since it was taken, for others that the same command has taken.
-            self._exchange(number, key, old, value)
+        if old is value:
+            self.table.recount(value)
+        else:  # it was packed since it was taken, for others that the same command has taken
+            self._exchange(key, value)
             self._use(key)
-        size_bytes = value.size_bytes
-        self.used_bytes += size_bytes - value.counted_bytes
-        value.counted_bytes = size_bytes
         self._index_fields(key, value.first_deadline_ms())
         if self.awaited and key in self.awaited:
             self.touched[key] = None
@@ -548,61 +568,60 @@ class KeySpace(KeyBuckets):
         if first_ms:
             if index is None:
                 index = self.field_deadlines = Deadlines(BUCKET_COUNT)
-            if index.get(self._number_of(key), key) != first_ms:
-                index.set(self._number_of(key), key, first_ms)
+            if index.get(self.table.bucket_of(key), key) != first_ms:
+                index.set(self.table.bucket_of(key), key, first_ms)
         elif index is not None:
-            index.discard(self._number_of(key), key)
+            index.discard(self.table.bucket_of(key), key)
 
     def next_change_ms(self, key: bytes) -> int | None:
         """Return when a key or one of its fields expires, None for never."""
         index, deadline_ms = self.field_deadlines, self.deadline_ms(key)
-        return earlier(deadline_ms, None if index is None else index.get(bucket_of(key), key))
+        return earlier(
+            deadline_ms, None if index is None else index.get(self.table.bucket_of(key), key)
+        )
 
     def next_deadline_ms(self) -> int | None:
         """Return the earliest deadline of all keys and fields, None without any."""
         index = self.field_deadlines
-        return earlier(self.deadlines.next_ms(), None if index is None else index.next_ms())
+        return earlier(self.table.next_deadline_ms(), None if index is None else index.next_ms())
 
     def is_of(self, key: bytes, name: str) -> bool:
         """Tell whether a key that is there has a value of a type, as TYPE names it."""
-        return type_name(self.buckets[bucket_of(key)][key]) == name
+        value = self.table.get(key)
+        return value is not None and type_name(value) == name
 
-    def put(self, key: bytes, value: Value, event: bytes = b"") -> None:
-        """Set a key's value, and clear its deadline. A collection must have members."""
-        if self.events is not None and self._is_due(key, self.events.now_ms):
+    def put(
+        self, key: bytes, value: Value, event: bytes = b"", deadline_ms: int | None = None
+    ) -> None:
+        """Set a key's value and its deadline. A collection must have members."""
+        if self.events is not None and self.is_due(key, self.events.now_ms):
             self.notify(b"expired", key)
-        number = bucket_of(key)
-        self._keep(number, key)
-        self._store(number, key, value)
-        if self.deadlines.discard(number, key):
-            self.used_bytes -= DEADLINE_BYTES
+        self._store(key, value, 0 if deadline_ms is None else max(1, deadline_ms))
         self.note(CHANGED, key, event)
 
     def replace(self, key: bytes, value: Text, event: bytes = b"") -> None:
         """Set a key's value, and keep its deadline."""
-        if self.events is not None and self._is_due(key, self.events.now_ms):
+        if self.events is not None and self.is_due(key, self.events.now_ms):
             self.notify(b"expired", key)
         self.renew(key, value)
         self.note(CHANGED, key, event)
 
     def renew(self, key: bytes, value: Value) -> None:
         """Put an equal value in a key's place, which is no change, and keep its deadline."""
-        number = bucket_of(key)
-        self._keep(number, key)
-        self._store(number, key, value)
+        self._store(key, value, KEEP)
 
     def remove(self, key: bytes, event: bytes = b"del") -> bool:
         """Remove a key with its deadline; tell whether it was there, due or not."""
-        if self.events is not None and self._is_due(key, self.events.now_ms):
+        if self.events is not None and self.is_due(key, self.events.now_ms):
             event = b"expired"
         if not self._remove(key):
             return False
         self.note(REMOVED, key, event)
         return True
 
-    def _is_due(self, key: bytes, now_ms: int) -> bool:
-        deadline_ms = self.deadline_ms(key)
-        return deadline_ms is not None and deadline_ms <= now_ms
+    def is_due(self, key: bytes, now_ms: int) -> bool:
+        """Return whether a key is stored, but past its deadline."""
+        return 0 < (self.deadline_ms(key) or 0) <= now_ms
 
     def notify(self, event: bytes, key: bytes) -> None:
         """Emit a keyspace event, unless events are off or the key belongs to another group."""
@@ -633,121 +652,88 @@ class KeySpace(KeyBuckets):
                 self.watched.pop(key, None)
 
     def _remove(self, key: bytes) -> bool:
-        number = bucket_of(key)
-        value = self.buckets[number].get(key)
+        self._keep(key)
+        value = self.table.pop(key)
         if value is None:
             return False
-        self._keep(number, key)
-        del self.buckets[number][key]
+        number = self.table.bucket_of(key)
         if self.usage is not None:
             self.usage.forget(number, key)
         self._moving_replaced(number, key, -1)
-        self.used_bytes -= len(key) + KEY_BYTES
         self._drop(key, value)
-        if self.deadlines.discard(number, key):
-            self.used_bytes -= DEADLINE_BYTES
         return True
 
     def deadline_ms(self, key: bytes) -> int | None:
         """Return the deadline of a key, None if it has none."""
-        return self.deadlines.by_bucket[bucket_of(key)].get(key)
+        table = self.table
+        return (
+            table.found_ms or None if table.expires_count and table.get(key) is not None else None
+        )
 
     def set_deadline(self, key: bytes, deadline_ms: int, event: bytes = b"expire") -> None:
         """Give a key that is there a deadline."""
-        number = bucket_of(key)
-        assert key in self.buckets[number], "a deadline needs a key"
-        self._keep(number, key)
-        if key not in self.deadlines.by_bucket[number]:
-            self.used_bytes += DEADLINE_BYTES
-        self.deadlines.set(number, key, deadline_ms)
+        value = self.table.get(key)
+        assert value is not None, "a deadline needs a key"
+        self._put(key, value, max(1, deadline_ms))
         self.note(CHANGED, key, event)
 
     def clear_deadline(self, key: bytes) -> bool:
         """Make a key stay; tell whether it had a deadline."""
-        number = bucket_of(key)
-        self._keep(number, key)
-        if not self.deadlines.discard(number, key):
+        value = self.table.get(key)
+        if value is None or not self.table.found_ms:
             return False
-        self.used_bytes -= DEADLINE_BYTES
+        self._put(key, value, 0)
         self.note(CHANGED, key, b"persist")
         return True
 
     def remove_due(self, now_ms: int, count_max: int) -> int:
         """Remove up to `count_max` keys past their deadline, earliest first; return how many."""
         for removed in range(count_max):
-            number = self.deadlines.due_bucket(now_ms)
-            if number is None:
+            key = self.table.first_due(now_ms)
+            if key is None:
                 return removed
             self.expired += 1
-            self._keep(number, self.deadlines.first_key(number))
-            key = self.deadlines.take_first(number)
-            if self.usage is not None:
-                self.usage.forget(number, key)
-            self.used_bytes -= len(key) + KEY_BYTES + DEADLINE_BYTES
-            self._drop(key, self.buckets[number].pop(key))
-            self._moving_replaced(number, key, -1)
+            self._remove(key)
             self.note(EXPIRED, key, b"expired")
         return count_max
 
     def clear(self) -> None:
         """Remove all keys, in a time that does not depend on their number: see `lazy_free`."""
-        for frozen in self.views:
-            if frozen is not None:
-                frozen.keep_all()
         # A key that is not there does not change.
-        absent = {
-            key: number
-            for key, number in self.watched.items()
-            if key not in self.buckets[bucket_of(key)]
-        }
-        parts = self.deadlines.clear()
-        if self.field_deadlines is not None:
-            parts += self.field_deadlines.clear()
-        if self.usage is not None:
-            parts.append(self.usage.clear())
-        parts += (RemovedBuckets(self.buckets), RemovedKeys(self._live))
-        self.buckets, self._live = [NO_KEYS] * BUCKET_COUNT, {}
-        self.used_bytes = self.collection_count = 0
+        absent = {key: each for key, each in self.watched.items() if self.table.get(key) is None}
+        parts = [*self._retire(), RemovedKeys(self._live)]
+        self.table, self.field_deadlines, self._live = KeyTable(), None, OrderedDict()
         self.note(FLUSHED, b"")
         self.set_moving(self.moving)
         self.watched.update(absent)
         self.touched = dict.fromkeys(sorted(self.awaited))
         self.lazy_free(parts)
 
-    def _store(self, number: int, key: bytes, value: Value) -> None:
-        bucket = self.buckets[number]
-        old = bucket.get(key)
+    def _put(self, key: bytes, value: Value, deadline_ms: int) -> Value | None:
+        self._keep(key)
+        is_overlay = self.on_miss is not None  # too short-lived for pages to pay off
+        return self.table.put(key, value, deadline_ms, not is_overlay)
+
+    def _store(self, key: bytes, value: Value, deadline_ms: int) -> None:
+        old = self._put(key, value, deadline_ms)
         if self.usage is not None:
-            self.usage.stored(number, key, old is None)
+            self.usage.stored(self.table.bucket_of(key), key, old is None)
         if self.moving is not None:
-            self._moving_replaced(number, key, 1 if old is None else 0)
-        if old is None:
-            if bucket is NO_KEYS:
-                bucket = self.buckets[number] = {}
-            self.used_bytes += len(key) + KEY_BYTES
-        else:
+            self._moving_replaced(self.table.bucket_of(key), key, 1 if old is None else 0)
+        if old is not None:
             self._drop(key, old)
-        if isinstance(value, bytes):
-            self.used_bytes += len(value)
-        else:
-            value.counted_bytes = value.size_bytes
+        if not isinstance(value, bytes):
             value.is_dropped = False
-            self.used_bytes += value.counted_bytes
-            self.collection_count += not isinstance(value, LongString)
             self._index_fields(key, value.first_deadline_ms())
             if not isinstance(value, PackedCollection):
                 self._use(key)
             if self.awaited and key in self.awaited:
                 self.touched[key] = None
-        bucket[key] = value
 
     def _drop(self, key: bytes, value: Value) -> None:
         """Take note that a value is not in its key any more."""
         if isinstance(value, bytes):
-            self.used_bytes -= len(value)
             return
-        self.used_bytes -= value.counted_bytes
-        self.collection_count -= not isinstance(value, LongString)
         self._index_fields(key, 0)
         if self.awaited and key in self.awaited:
             self.touched[key] = None
@@ -758,8 +744,8 @@ class KeySpace(KeyBuckets):
             if self._dropped_bytes > LARGE_BYTES:
                 self.lazy_free(value.allocations())
 
-    def _keep(self, number: int, key: bytes) -> None:
+    def _keep(self, key: bytes) -> None:
         """Let a key be kept as it is before it changes, if there are frozen keys."""
         for view in self.views:
             if view is not None:
-                view.keep(number, key)
+                view.keep(key)

@@ -15,7 +15,7 @@ from rafter_kv.values.packed_collection import PackedCollection
 
 
 class RemovedBuckets:
-    """The buckets of keys that are gone: dicts of values or of deadlines, or heaps of deadlines."""
+    """The buckets of keys that are gone: their objects, pages, deadlines or usage records."""
 
     __slots__ = ("_buckets",)
 

@@ -5,20 +5,17 @@ See docs/internals/slots.md.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import msgpack
 
 from rafter_kv.slot_table import SlotTable, unpack_table
 from rafter_kv.slots import SLOT_COUNT, slot_of
-from rafter_kv.values.kinds import KINDS
+from rafter_kv.values.kinds import KINDS, STRING_KIND
 
 if TYPE_CHECKING:
     from rafter_kv.results import Arguments
     from rafter_kv.values.collection import Collection, Value
-
-STRING_KIND: Final = 0
-"""The type of a string, beside those of `KINDS`."""
 
 
 class KeyObserver:
@@ -91,10 +88,11 @@ class SlotState:
         return 0 if table is None else table.epoch
 
     def add_part(self, kind: int, part: bytes) -> None:
-        """Add a piece of a string, or a packed part of the image of a collection."""
+        """Add a chunk of a string, or an encoded part of a collection: see `migration.chunks`."""
         if kind != STRING_KIND:
-            value = self._value = KINDS[kind]() if self._value is None else self._value
-            value.take_part(msgpack.unpackb(part))
+            value = self._value = KINDS[abs(kind)]() if self._value is None else self._value
+            take = value.take_packed_part if kind < 0 else value.take_part
+            take(msgpack.unpackb(part))
         self._kind = kind
         self._parts.append(part)
 

@@ -15,77 +15,68 @@ The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
   `[10, [name, source, …]]`, of functions;
 - PIECE `[11, chunk]`, of a batch that is still to come (`rafter_core.sessions.batch`), in order;
 - SLOTS `[12, record]`, one of `SlotState.records`, before all keys;
+- PAGES `[13, bucket, index, [page, …]]`, the pages of a bucket from an index on, before its other
+  keys (`rafter_kv.state.table.records`);
+- PACKED `[14, kind, key, deadline_ms or nil, data]`, a `PackedCollection`;
+- CHUNKED `[15, …]`, like COLLECTION, with the parts of `Collection.packed_parts`;
 - END `[3, sessions, keys, deadlines]`, the counts, last.
 
 Format versions: 1 (strings in database 0), 2 (any value in any database, and scripts), 3 (SLOTS).
-An image has the oldest version that can hold it. A build reads every older version and refuses
-newer ones.
+From feature level 3 on, snapshots have version 4 (PAGES, PACKED and CHUNKED). Before, they have the
+oldest version that can hold them. A build reads every older version and refuses newer ones.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from enum import IntEnum
 from typing import Any, Final
 
 import msgpack
 from xxhash import xxh3_64_intdigest
 
-from rafter_core.long_bytes import bytes_header, views_of
 from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.sessions.session import Session, Sessions
-from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.results import finish, in_parts
 from rafter_kv.state.databases import DATABASES, Databases
 from rafter_kv.state.giving_way import give_way
 from rafter_kv.state.image_frames import (
     CHUNK_BYTES,
     Body,
+    FrameKind,
     bodies_in,
     body_of,
     chunks_of,
     free_frame,
     unpacked,
 )
-from rafter_kv.state.keyspace import BUCKET_COUNT
+from rafter_kv.state.key_frames import key_bodies, page_bodies
 from rafter_kv.state.removed import dropped, free
 from rafter_kv.state.scripts import ScriptStore, script_name
 from rafter_kv.state.slot_state import MovingSlots
+from rafter_kv.state.table.frozen_keys import FrozenKeys
+from rafter_kv.state.table.hashing import BUCKET_COUNT
+from rafter_kv.state.table.records import decode, select_slots
 from rafter_kv.state.transactions import Transactions
-from rafter_kv.values.collection import Collection, Value
+from rafter_kv.values.collection import Collection
 from rafter_kv.values.kinds import KINDS, NUMBERS
 from rafter_kv.values.long_string import LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
 
 FORMAT_NAME: Final = "rafter-kv"
-FORMAT_VERSION: Final = 3
-_ARRAY_OF_2, _ARRAY_OF_3, _ARRAY_OF_6 = b"\x92", b"\x93", b"\x96"
+FORMAT_VERSION: Final = 4
+_ARRAY_OF_2: Final = b"\x92"
 _FIELDS: Final = 3
 """Of a key in a frame: key, value and deadline."""
-
-
-class FrameKind(IntEnum):
-    """The first element of a frame's body."""
-
-    HEADER = 0
-    SESSION = 1
-    KEYS = 2
-    END = 3
-    COLLECTION = 4
-    MORE = 5
-    DATABASE = 6
-    FORGOTTEN = 7
-    TRANSACTION = 8
-    SCRIPTS = 9
-    LIBRARIES = 10
-    PIECE = 11
-    SLOTS = 12
 
 
 class PreparedSnapshot:
     """A group's state, held still for one image. Close it when the image is made or given up."""
 
     __slots__ = (
+        "_expires_count",
         "_forgotten",
         "_hidden",
+        "_is_chunked",
+        "_is_packed",
+        "_key_count",
         "_owed",
         "_scripts",
         "_session_count",
@@ -103,17 +94,22 @@ class PreparedSnapshot:
         names_forgotten: bool = False,
         chunks: Sequence[bytes] = (),
         is_backup: bool = False,
+        is_packed: bool = False,
     ) -> None:
         """With `names_forgotten` the image may need format 2 for the forgotten sessions alone.
 
-        A backup has only the keys that the group owns, and nothing about its slots.
+        A backup has only the keys that the group owns, and nothing about its slots. It has no
+        CHUNKED frames, so that a restore can decode a large collection one part at a time.
         """
+        self._is_packed, self._is_chunked = is_packed, is_packed and not is_backup
         moving = databases.migration.moving
         self._hidden: MovingSlots | None = None
         if is_backup and moving is not None and moving.is_hidden:
             self._hidden = moving
         self._slots = [] if is_backup else databases.migration.records()
         self.databases = [(number, keys.freeze()) for number, keys in databases.numbered()]
+        self._key_count = sum([keys.key_count for _, keys in self.databases])
+        self._expires_count = sum([keys.expires_count for _, keys in self.databases])
         self.timestamp_ms = timestamp_ms
         self._forgotten = sessions.forgotten if names_forgotten else []
         self._scripts = script_frames(databases.scripts)
@@ -127,7 +123,7 @@ class PreparedSnapshot:
             not keys.collection_count and not (number and keys.key_count)
             for number, keys in self.databases
         )
-        version = FORMAT_VERSION if self._slots else 1 if is_plain else 2
+        version = FORMAT_VERSION if self._is_packed else 3 if self._slots else 1 if is_plain else 2
         yield [msgpack.packb([FrameKind.HEADER, FORMAT_NAME, version, self.timestamp_ms])]
         yield from map(body_of, self._owed)
         for record in self._slots:
@@ -136,27 +132,40 @@ class PreparedSnapshot:
             yield [msgpack.packb([FrameKind.FORGOTTEN, self._forgotten])]
         for kind, sources in self._scripts:
             yield [msgpack.packb([kind, sources])]
-        keys_count = expires_count = 0
         for database, keys in self.databases:
             if database and not keys.key_count:
                 continue
             if database:
                 yield [msgpack.packb([FrameKind.DATABASE, database])]
             for number in range(BUCKET_COUNT):
-                values, deadlines = keys.bucket(number)
-                for key in [] if self._hidden is None else [*filter(self._hidden.has, values)]:
-                    del values[key]
-                    keys_count -= 1
-                    expires_count -= key in deadlines
-                yield from _keys_bodies(values, deadlines)
-                # This may be the last to hold what was removed meanwhile.
-                large = dropped(values.values())
-                values.clear()
-                free(large)
-            keys_count += keys.key_count
-            expires_count += keys.expires_count
-        counts = self._session_count, keys_count, expires_count
+                yield from self._bucket_bodies(keys, number)
+        counts = self._session_count, self._key_count, self._expires_count
         yield [msgpack.packb([FrameKind.END, *counts])]
+
+    def _bucket_bodies(self, keys: FrozenKeys, number: int) -> Iterator[Body]:
+        pages: list[bytes] = []
+        if self._is_packed:
+            pages, values, deadlines = keys.packed_bucket(number)
+        else:
+            values, deadlines = keys.bucket(number)
+        if self._hidden is not None:
+            for key in [*filter(self._hidden.has, values)]:
+                del values[key]
+                self._omit(deadlines.get(key, 0))
+            for index, page in enumerate(pages):
+                pages[index] = select_slots(page, self._hidden.mask, 0)
+                for _, _, deadline_ms in decode(select_slots(page, self._hidden.mask, 1)):
+                    self._omit(deadline_ms)
+        yield from page_bodies(number, pages)
+        yield from key_bodies(values, deadlines, self._is_packed, self._is_chunked)
+        # This may be the last to hold what was removed meanwhile.
+        large = dropped(values.values())
+        values.clear()
+        free(large)
+
+    def _omit(self, deadline_ms: int) -> None:
+        self._key_count -= 1
+        self._expires_count -= deadline_ms > 0
 
     def close(self) -> None:
         """Release the state. Closing twice is harmless."""
@@ -226,11 +235,22 @@ def read_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
         try:
             frame = unpacked(body)
             kind = frame[0]
+            if kind == FrameKind.HEADER:
+                _check_header(frame[1], frame[2])
         except (ValueError, TypeError, LookupError, msgpack.UnpackException) as error:
             raise SnapshotError(f"frame {number} is malformed: {error}") from error
         yield frame
     if kind != FrameKind.END:
         raise SnapshotError("the snapshot data is truncated")
+
+
+def _check_header(name: str, version: int) -> None:
+    if name != FORMAT_NAME:
+        raise SnapshotError(f"not the snapshot data of a key-value group: {name!r}")
+    if version > FORMAT_VERSION:
+        raise SnapshotError(
+            f"the snapshot data has format {version}, this build reads up to {FORMAT_VERSION}"
+        )
 
 
 class ImageReader:
@@ -246,7 +266,7 @@ class ImageReader:
         self._frames = 0
         # The key, value and deadline whose parts are coming.
         self._collection: tuple[bytes, Collection, int | None] | None = None
-        self._is_complete = False
+        self._is_chunked = self._is_complete = False
 
     def read(self, chunks: Iterable[bytes]) -> None:
         """Read a whole image. Raises SnapshotError if it is not whole and valid."""
@@ -268,8 +288,10 @@ class ImageReader:
         take = _TAKERS.get(kind)
         if take is None:
             raise SnapshotError(f"frame {self._frames} is of an unknown kind {kind!r}")
+        if kind != FrameKind.MORE:
+            self._is_chunked = kind == FrameKind.CHUNKED
         take(self, *fields)
-        if kind == FrameKind.MORE:
+        if kind in (FrameKind.MORE, FrameKind.PAGES):
             give_way()
 
     def _take_forgotten(self, identities: list[int]) -> None:
@@ -283,12 +305,7 @@ class ImageReader:
         self.databases.set_moving(self.databases.migration.moving)
 
     def _take_header(self, name: str, version: int, *fields: int) -> None:
-        if name != FORMAT_NAME:
-            raise SnapshotError(f"not the snapshot data of a key-value group: {name!r}")
-        if version > FORMAT_VERSION:
-            raise SnapshotError(
-                f"the snapshot data has format {version}, this build reads up to {FORMAT_VERSION}"
-            )
+        _check_header(name, version)
         (self.timestamp_ms,) = fields
 
     def _take_session(
@@ -318,9 +335,17 @@ class ImageReader:
         ):
             if type(key) is not bytes or type(value) is not bytes:
                 raise SnapshotError("keys and values are bytes")
-            self._keyspace.put(key, value)
-            if deadline_ms is not None:
-                self._keyspace.set_deadline(key, deadline_ms)
+            self._keyspace.put(key, value, deadline_ms=deadline_ms)
+
+    def _take_pages(self, number: int, first: int, pages: list[Any]) -> None:
+        if not all(type(page) is bytes for page in pages):
+            raise SnapshotError("pages are bytes")
+        self._keyspace.load_pages(number, first, pages)
+
+    def _take_packed(self, number: int, key: bytes, deadline_ms: int | None, data: bytes) -> None:
+        if number not in KINDS or type(key) is not bytes or type(data) is not bytes:
+            raise SnapshotError(f"a packed value of type {number!r} is malformed")
+        self._keyspace.put(key, PackedCollection(number, data), deadline_ms=deadline_ms)
 
     def _take_collection(
         self, number: int, key: bytes, deadline_ms: int | None, part: list[Any], is_last: bool
@@ -335,12 +360,14 @@ class ImageReader:
         if self._collection is None:
             raise SnapshotError(f"frame {self._frames} continues a value that has not begun")
         key, value, deadline_ms = self._collection
-        value.take_part(part)
+        if self._is_chunked:
+            value.take_packed_part(part)
+        else:
+            value.take_part(part)
         if is_last:
             self._collection = None
-            self._keyspace.put(key, pack(value) or value)
-            if deadline_ms is not None:
-                self._keyspace.set_deadline(key, deadline_ms)
+            packed = pack(value)
+            self._keyspace.put(key, value if packed is None else packed, deadline_ms=deadline_ms)
 
     def _take_database(self, number: int) -> None:
         if type(number) is not int or not 0 < number < DATABASES:
@@ -382,58 +409,7 @@ _TAKERS: Final[dict[int, Callable[..., None]]] = {
     FrameKind.LIBRARIES: ImageReader._take_libraries,
     FrameKind.PIECE: ImageReader._take_chunk,
     FrameKind.SLOTS: ImageReader._take_slots,
+    FrameKind.PAGES: ImageReader._take_pages,
+    FrameKind.PACKED: ImageReader._take_packed,
+    FrameKind.CHUNKED: ImageReader._take_collection,
 }
-
-
-def _keys_bodies(values: dict[bytes, Value], deadlines: dict[bytes, int]) -> Iterator[Body]:
-    """Pack one bucket, split where it is large: a packed frame exceeds a chunk by one value."""
-    items: list[bytes | int | None] = []
-    size = 0
-    for count, (key, value) in enumerate(values.items()):
-        if count % STEPS_PER_SLICE == 0:
-            give_way()
-        if isinstance(value, LongString):
-            yield _large_body(key, value.blocks(), deadlines.get(key))
-            continue
-        if isinstance(value, Collection):
-            yield from _collection_bodies(key, value, deadlines.get(key))
-            continue
-        if len(value) > CHUNK_BYTES:
-            yield _large_body(key, views_of(value), deadlines.get(key))
-            continue
-        items += (key, value, deadlines.get(key))
-        size += len(key) + len(value)
-        if size >= CHUNK_BYTES:
-            yield [msgpack.packb([FrameKind.KEYS, items])]
-            items, size = [], 0
-    if items:
-        yield [msgpack.packb([FrameKind.KEYS, items])]
-
-
-def _collection_bodies(key: bytes, value: Collection, deadline_ms: int | None) -> Iterator[Body]:
-    number = value.number if isinstance(value, PackedCollection) else NUMBERS[type(value)]
-    fields = (FrameKind.COLLECTION, number, key, deadline_ms)
-    head = _ARRAY_OF_6 + b"".join(map(msgpack.packb, fields))
-    if isinstance(value, PackedCollection):
-        yield [head, value.data, msgpack.packb(True)]
-        return
-    # A part is packed as soon as it is made, while the processor still has its members at hand.
-    parts = map(msgpack.packb, value.image_parts())
-    part = next(parts)
-    while True:
-        following = next(parts, None)
-        yield [head + part + msgpack.packb(following is None)]
-        if following is None:
-            return
-        head, part = _ARRAY_OF_3 + msgpack.packb(FrameKind.MORE), following
-        give_way()
-
-
-def _large_body(key: bytes, chunks: Body, deadline_ms: int | None) -> Body:
-    """Pack `[KEYS, [key, value, deadline]]` without a copy of the value, which is in chunks."""
-    return [
-        _ARRAY_OF_2 + msgpack.packb(FrameKind.KEYS) + _ARRAY_OF_3 + msgpack.packb(key),
-        bytes_header(sum(map(len, chunks))),
-        *chunks,
-        msgpack.packb(deadline_ms),
-    ]

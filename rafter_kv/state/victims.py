@@ -6,11 +6,11 @@ A hand goes round the buckets of all databases and gathers samples. Of each samp
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.state.key_usage import RECORD_BYTES
-from rafter_kv.state.keyspace import BUCKET_COUNT
+from rafter_kv.state.key_walk import visible_count
+from rafter_kv.state.table.hashing import BUCKET_COUNT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -107,24 +107,19 @@ class Victims:
         return sample
 
     def _count(self, keyspace: KeySpace, number: int) -> int:
-        moving, count = keyspace.moving, len(keyspace.buckets[number])
-        if moving is not None and moving.is_hidden and keyspace.moving_counts[number] == count:
-            return 0
-        return len(keyspace.deadlines.by_bucket[number]) if self.is_volatile else count
+        count = visible_count(keyspace, number)
+        return keyspace.table.expiring_in(number) if count and self.is_volatile else count
 
     def _gather(self, keyspace: KeySpace, number: int, stride: int, sample: list[Any]) -> None:
-        """Rank every `stride`th key of a bucket. The lowest rank is evicted first."""
+        """Rank about one in `stride` keys of a bucket. The lowest rank is evicted first."""
         rules, usage, moving = self._rules, keyspace.usage, keyspace.moving
-        deadlines = keyspace.deadlines.by_bucket[number]
-        keys = iter(deadlines) if self.is_volatile else iter(keyspace.buckets[number])
-        if stride > 1:
-            keys = islice(keys, rules.random.randrange(stride), None, stride)
+        first = rules.random.randrange(stride) if stride > 1 else 0
+        deadlines = keyspace.table.sample_in(number, first, stride, self.is_volatile)
         seen = self._seen.setdefault(keyspace.number, set())
         is_random, is_by_deadline = rules.policy.endswith("random"), rules.policy.endswith("ttl")
-        for key in keys:
+        for key, deadline_ms in deadlines.items():
             if key in seen or (moving is not None and moving.is_hidden and moving.has(key)):
                 continue
-            deadline_ms = deadlines.get(key, 0)
             if 0 < deadline_ms <= self._now_ms:
                 rank = _EXPIRED
             elif is_by_deadline:

@@ -11,6 +11,8 @@ from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 from rafter_kv.values.stream import Stream
 
+STRING_KIND: Final = 0
+"""The type of a string, beside those of `KINDS`."""
 EXPIRING_HASH: Final = 6
 """From feature level 2 on."""
 

@@ -26,17 +26,16 @@ _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
 class PackedCollection(Collection):
     """A collection that nobody changes. `data` is the msgpack of the only part of its image."""
 
-    __slots__ = ("_count", "data", "number")
+    __slots__ = ("data", "number")
 
-    def __init__(self, number: int, count: int, data: bytes) -> None:
+    def __init__(self, number: int, data: bytes) -> None:
         super().__init__()
         self.number = number
         """That of the type in `KINDS`."""
         self.data = data
-        self._count = count
 
     def __len__(self) -> int:
-        return self._count
+        return len(self.unpack())
 
     @property
     def type_name(self) -> str:
@@ -77,4 +76,4 @@ def pack(value: Collection) -> PackedCollection | None:
         return None
     parts = value.image_parts()
     data = _encode(next(parts))
-    return None if next(parts, None) is not None else PackedCollection(number, len(value), data)
+    return None if next(parts, None) is not None else PackedCollection(number, data)

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final, Protocol
 
 from rafter_core.log_event import LogEvent
-from rafter_kv.data_commands.images import RELEASE_OFFSET
+from rafter_kv.data_commands.images import PACKED_PREFIX, RELEASE_OFFSET
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.state.snapshots import PreparedSnapshot
 from rafter_transport.payload import PayloadError
@@ -82,7 +82,8 @@ class BackupImages:
             return  # `read` tells the client
         image = self._images[group] = _Image(name, ahead_ms, self._now_seconds())
         self._snapshots.lend(group)
-        image.writing = self._writer.submit(self._write, image, machine, machine.prepare_image())
+        prepared = machine.prepare_image(name.startswith(PACKED_PREFIX.encode()))
+        image.writing = self._writer.submit(self._write, image, machine, prepared)
         image.writing.add_done_callback(
             lambda _: self._call_soon(partial(self._written, group, image))
         )

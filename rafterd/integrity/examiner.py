@@ -23,7 +23,7 @@ from typing import Final
 from rafter_core.log_event import LogEvent
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.state.digest import StateDigest
-from rafter_kv.state.keyspace import BUCKET_COUNT
+from rafter_kv.state.table.hashing import BUCKET_COUNT
 from rafter_storage.errors import StorageError
 from rafterd import __version__
 from rafterd.integrity.stored_files import StoredFiles

@@ -8,7 +8,7 @@ from rafter_kv.front_end.transaction_lanes import StepResults, TransactionLanes
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import Result, is_error
-from rafter_kv.state.keyspace import BUCKET_COUNT
+from rafter_kv.state.table.hashing import BUCKET_COUNT
 from rafterd.integrity.examiner import FILES, KEYS, UNKNOWN, WORKING, map_query
 from rafterd.integrity.verdict import INCOMPLETE, Verdict, judge, partition
 from rafterd.kv_service.lanes import NO_CLIENT

@@ -38,7 +38,8 @@ from rafter_kv.migration.commands import (
 )
 from rafter_kv.migration.export import CHUNK_BYTES, Export
 from rafter_kv.slot_table import MigrationReport
-from rafter_kv.state.keyspace import BUCKET_COUNT
+from rafter_kv.state.table.hashing import BUCKET_COUNT
+from rafter_kv.version import PACKED_LEVEL
 from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN
 from rafterd.library.routing.router import DISK_FULL
 from rafterd.migration.step_sender import StepError, StepSender, words
@@ -196,7 +197,11 @@ class Driver:
         while self._execute(self._source, EXPORT, mask)[0]:
             self._check_source()
         self._check_source()
-        export = Export(self._machine.databases, self._host.buggify("migration.follow_all"))
+        export = Export(
+            self._machine.databases,
+            self._host.buggify("migration.follow_all"),
+            self._machine.feature_level() >= PACKED_LEVEL,
+        )
         try:
             for rounds in range(ROUNDS_MAX):
                 # The pause may grow when clients write nearly as fast as the copy goes.

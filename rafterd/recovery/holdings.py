@@ -15,7 +15,9 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import MIGRATE
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
+from rafter_kv.state.image_frames import FrameKind
 from rafter_kv.state.snapshots import read_frames
+from rafter_kv.state.table.hashing import BUCKET_COUNT
 from rafter_kv.state.transactions import Hold, Outcome
 from rafter_storage.file_system import FileSystem
 from rafter_storage.salvage import Salvaged
@@ -23,8 +25,7 @@ from rafter_storage.snapshot_reader import SnapshotReader
 from rafterd.library.snapshot.taker import IMAGE_NAME
 from rafterd.recovery.sole_member import CannotRecover, entries_to_apply
 
-_SLOTS_FORMAT: Final = 3
-"""Snapshots of an older format have no record of a migration."""
+_BEFORE_SLOTS: Final = (FrameKind.HEADER, FrameKind.SESSION, FrameKind.TRANSACTION, FrameKind.PIECE)
 
 
 class Copy(IntEnum):
@@ -59,9 +60,11 @@ def may_have_migrated(group: Salvaged, files: FileSystem) -> bool:
     """Return False if a replica never took part in a migration. Applies nothing."""
     if group.snapshot is not None:
         with SnapshotReader(files, group.snapshot) as reader:
-            _kind, _name, version, *_ = next(read_frames(reader.chunks(IMAGE_NAME)))
-        if version >= _SLOTS_FORMAT:
-            return True
+            for kind, *_ in read_frames(reader.chunks(IMAGE_NAME)):
+                if kind == FrameKind.SLOTS:
+                    return True
+                if kind not in _BEFORE_SLOTS:
+                    break
     return any(MIGRATE in entry.payload for entry in entries_to_apply(group))
 
 
@@ -99,8 +102,8 @@ def _holding_of(machine: KeyValueMachine, group: int, founding: SlotTable) -> Ho
         copies = bytes(own or kind * bit for own, bit in zip(copies, moving.mask, strict=True))
     keys = Counter[int]()
     for keyspace in machine.databases.used():
-        for bucket in keyspace.buckets:
-            keys.update(map(slot_of, bucket))
+        for number in range(BUCKET_COUNT):
+            keys.update(map(slot_of, keyspace.table.keys_in(number)))
     holds, outcomes = {**machine.holds}, {**machine.outcomes}
     libraries = {**machine.databases.scripts.libraries}
     return Holding(

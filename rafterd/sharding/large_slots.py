@@ -8,6 +8,7 @@ from typing import Final
 
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import Databases
+from rafter_kv.state.table.hashing import BUCKET_COUNT
 
 KEYS_MAX: Final = 1024
 """The size of the random sample. At most as many old keys are examined besides."""
@@ -21,8 +22,8 @@ def large_slots(databases: Databases) -> dict[int, int]:
     """Return the estimated bytes of the large slots of a group. Takes up to about 10 ms.
 
     Buckets are independent of slots, so the first buckets are a random sample, which reveals hash
-    tags with many keys. Large values tend to be old, so the oldest key of each bucket is examined
-    too. A large value that was created after many other keys may be missed.
+    tags with many keys. Large values tend to be old, so the oldest one of each bucket is examined
+    too. A large value that was created after many others may be missed.
     """
     keyspaces = [keyspace for _, keyspace in databases.numbered() if keyspace.used_bytes > 0]
     total_bytes = sum(keyspace.used_bytes for keyspace in keyspaces)
@@ -30,8 +31,9 @@ def large_slots(databases: Databases) -> dict[int, int]:
     found: Counter[int] = Counter()
     for keyspace in keyspaces:
         count = KEYS_MAX * keyspace.used_bytes // total_bytes
-        sample = {*islice(chain.from_iterable(keyspace.buckets), count)}
-        oldest = islice((next(iter(bucket)) for bucket in keyspace.buckets if bucket), count)
+        table, buckets = keyspace.table, range(BUCKET_COUNT)
+        sample = {*islice(chain.from_iterable(map(table.keys_in, buckets)), count)}
+        oldest = islice(filter(None, map(table.oldest_object_in, buckets)), count)
         small: dict[int, list[int]] = {}
         for key in sample.union(oldest):
             if len(key) > _KEY_BYTES_MAX:
@@ -41,7 +43,7 @@ def large_slots(databases: Databases) -> dict[int, int]:
                 found[slot_of(key)] += size_bytes
             elif key in sample:
                 small.setdefault(slot_of(key), []).append(size_bytes)
-        keys = sum(map(len, keyspace.buckets))
+        keys = keyspace.key_count
         for slot, sizes in small.items():
             scale = keys / len(sample) if len(sizes) >= _HITS_MIN else 1
             found[slot] += round(sum(sizes) * scale)

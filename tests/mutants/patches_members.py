@@ -69,7 +69,7 @@ MUTANTS = (
         (
             Change(
                 "rafter_kv.state.keyspace:KeySpace.take",
-                "value.epoch != self._epoch",
+                "value.epoch != _EPOCH.number",
                 "False",
             ),
         ),
@@ -93,7 +93,7 @@ MUTANTS = (
         (
             Change(
                 "rafter_kv.state.keyspace:KeySpace.changed",
-                "self._exchange(number, key, old, value)",
+                "self._exchange(key, value)",
                 "pass",
             ),
         ),

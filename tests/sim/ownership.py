@@ -18,6 +18,7 @@ from rafter_kv.slot_table import SlotTable, initial_table
 from rafter_kv.slots import SLOT_COUNT, slot_of
 from rafter_kv.state.snapshots import collection_digest
 from rafterd.testing.world import World
+from tests.kv.state.kit import stored_values
 
 COPYING = "a chunk is copied"
 SOURCE_LOCKED = "the source is locked"
@@ -158,8 +159,7 @@ class Ownership:
 
 def _keys(machine: KeyValueMachine) -> Iterator[tuple[int, bytes]]:
     for database, keyspace in machine.databases.numbered():
-        for bucket in filter(None, keyspace.buckets):
-            yield from ((database, key) for key in bucket)
+        yield from ((database, key) for key in stored_values(keyspace))
 
 
 def _contents(machine: KeyValueMachine) -> Contents:
@@ -169,6 +169,5 @@ def _contents(machine: KeyValueMachine) -> Contents:
             keyspace.deadline_ms(key),
         )
         for database, keyspace in machine.databases.numbered()
-        for bucket in filter(None, keyspace.buckets)
-        for key, value in bucket.items()
+        for key, value in stored_values(keyspace).items()
     }

@@ -13,6 +13,7 @@ from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.salvage import EditedLog, Salvaged, absent
 from rafterd.recovery.holdings import Holding, read_holding
 from tests.kv.cli.logged_cluster import LoggedCluster
+from tests.kv.state.kit import stored_values
 
 KEYS = [b"key%d" % number for number in range(24)]
 FOUNDING = initial_table(1)
@@ -59,6 +60,5 @@ def applied(log: Iterable[bytes]) -> KeyValueMachine:
 
 def stored(machine: KeyValueMachine) -> dict[bytes, int]:
     """Return all keys, hidden ones too."""
-    buckets = filter(None, machine.databases.first.buckets)
-    items = [item for bucket in buckets for item in bucket.items()]
+    items = stored_values(machine.databases.first).items()
     return {key: int(value) for key, value in items if isinstance(value, bytes)}

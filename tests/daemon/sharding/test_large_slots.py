@@ -14,5 +14,5 @@ def test_a_large_value_and_a_crowded_hash_tag_stand_out_among_many_keys() -> Non
     keyspace.put(b"large", bytes(1_000_000))
     for number in range(20_000):
         keyspace.put((b"plain%05d" if number % 4 else b"{tag}%05d") % number, bytes(50))
-    expected = {slot_of(b"large"): 1_000_000, slot_of(b"tag"): 5000 * 200}
+    expected = {slot_of(b"large"): 1_000_000, slot_of(b"tag"): 5000 * 83}
     assert large_slots(databases) == pytest.approx(expected, rel=0.2)

@@ -21,6 +21,7 @@ from rafter_kv.rdb.values import (
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.snapshots import PreparedSnapshot, write_image
 from tests.kv.data_commands.test_keys import run
+from tests.kv.state.kit import stored_values
 
 LONG = b"x" * 100
 COUNT = 6000
@@ -80,8 +81,7 @@ def test_keys_come_with_their_values_in_parts_and_deadlines_by_the_time_of_day()
     expected = {
         (number, key): plain_value(value)
         for number, keyspace in databases.numbered()
-        for bucket in keyspace.buckets
-        for key, value in bucket.items()
+        for key, value in stored_values(keyspace).items()
     }
     found: dict[tuple[int, bytes], Value] = {}
     counts: list[int] = []

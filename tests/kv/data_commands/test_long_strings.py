@@ -33,10 +33,11 @@ def test_a_change_keeps_the_deadline_and_does_not_reach_a_snapshot(
     replica = Replica()
     replica.run((b"SET", b"k", before, b"PX", b"5000"))
     machine = replica.machine
-    expected = b"".join(machine.save_snapshot(machine.prepare_snapshot()))
+    expected, restored = machine.hash(), Replica().machine
     prepared = machine.prepare_snapshot()
     assert replica.run(command) == [result]
-    assert b"".join(machine.save_snapshot(prepared)) == expected
+    restored.recover_from_snapshot(machine.save_snapshot(prepared))
+    assert restored.hash() == expected
     text, ttl = machine.lookup(([(b"GET", b"k"), (b"PTTL", b"k")], 0))
     assert isinstance(text, LongCommand)
     assert (text.whole(), ttl) == (after, 5000)

@@ -5,7 +5,7 @@ import pytest
 from rafter_kv.data_commands.table import OPERATIONS
 from rafter_kv.results import NOT_AN_INTEGER, STRING_TOO_LONG, CommandError, LongCommand, Result
 from rafter_kv.state.databases import Databases
-from rafter_kv.state.keyspace import KEY_BYTES, VALUE_BYTES_MAX, KeySpace
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace
 
 
 def run(keyspace: KeySpace, line: bytes, now_ms: int = 0) -> Result:
@@ -125,4 +125,4 @@ def test_every_command_sees_a_long_string_whole_after_its_parts_were_written() -
     assert run(keyspace, b"PTTL k") == 500
     assert run(keyspace, b"SET k new GET") == whole
     assert run(keyspace, b"GET k") == b"new"
-    assert keyspace.used_bytes == KEY_BYTES + len(b"k" + b"new")
+    assert keyspace.used_bytes == keyspace.bytes_of(b"k", 0) == 20

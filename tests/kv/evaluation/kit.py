@@ -16,6 +16,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.state.snapshots import collection_digest
 from tests.kv.fibers import run_in
+from tests.kv.state.kit import stored_values
 
 T = TypeVar("T")
 NOW_MS = 1_700_000_000_000
@@ -55,8 +56,7 @@ class State:
             )
             for number, keyspace in self.machine.databases.numbered()
             if keyspace.key_count
-            for bucket in filter(None, keyspace.buckets)
-            for key, value in bucket.items()
+            for key, value in stored_values(keyspace).items()
         }
 
     def overlay(self, now_ms: int = NOW_MS) -> Overlay:

@@ -11,6 +11,7 @@ from rafter_kv.migration.export import Export
 from rafter_kv.results import LongResult
 from rafter_kv.slot_table import initial_table
 from rafter_kv.state.snapshots import collection_digest
+from tests.kv.state.kit import stored_values
 
 HALF = range(0, 16384, 2)
 
@@ -47,7 +48,7 @@ class Group:
         """Return value and deadline of all keys that have not expired, hidden ones too."""
         found = {}
         for number, keyspace in self.machine.databases.numbered():
-            for key in [key for bucket in keyspace.buckets for key in bucket]:
+            for key in stored_values(keyspace):
                 value: Any = keyspace.look_at(key, self.now_ms)
                 if hasattr(value, "whole"):
                     value = value.whole()
@@ -65,14 +66,14 @@ class Move:
         self.table = initial_table(1).with_moved(1, slots, 2)
         self.sent_bytes = self._chunks = 0
 
-    def begin(self, *, follows_all: bool = False) -> None:
+    def begin(self, *, follows_all: bool = False, is_packed: bool = True) -> None:
         mask = self.table.mask_of(2)
         self.source.migrate(SWEEP)
         self.target.migrate(SWEEP)
         self.target.migrate(IMPORT, mask)
         while self.source.migrate(EXPORT, mask)[0]:
             pass
-        self.export = Export(self.source.machine.databases, follows_all)
+        self.export = Export(self.source.machine.databases, follows_all, is_packed)
 
     def send(self, time_ms: int = 0) -> Any:
         if self.export.is_round_over:

@@ -1,11 +1,11 @@
 from rafter_kv.migration.chunks import import_chunk
-from rafter_kv.state.databases import Databases
 from rafter_kv.state.scripts import script_name
 from tests.kv.migration.kit import Move
 
 
 def test_a_chunk_is_imported_incrementally() -> None:
-    move, databases = Move(), Databases()
+    move = Move()
+    databases = move.target.machine.databases
     move.source.run(*[f"SET {number} v" for number in range(1000)])
     move.begin()
     counts = [databases.first.key_count for _ in import_chunk(databases, move.export.next_chunk())]

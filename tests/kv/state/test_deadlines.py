@@ -20,7 +20,7 @@ def take_all(deadlines: Deadlines, now_ms: int) -> list[tuple[int, bytes]]:
     taken = []
     while (number := deadlines.due_bucket(now_ms)) is not None:
         first_key = deadlines.first_key(number)
-        assert deadlines.take_first(number) == first_key
+        assert deadlines.discard(number, first_key)
         taken.append((number, first_key))
     return taken
 
@@ -42,7 +42,7 @@ def test_keys_come_due_in_an_order_that_past_changes_do_not_touch(
     for (number, key), deadline_ms in truth.items():
         restored.set(number, key, deadline_ms)
 
-    assert len(lived) == len(truth)
+    assert sum(map(len, lived.by_bucket)) == len(truth)
     assert lived.next_ms() == min(truth.values(), default=None)
     expected = sorted(
         (deadline_ms, number, key)
@@ -51,14 +51,14 @@ def test_keys_come_due_in_an_order_that_past_changes_do_not_touch(
     )
     assert take_all(lived, now_ms) == [(number, key) for _, number, key in expected]
     assert take_all(restored, now_ms) == [(number, key) for _, number, key in expected]
-    assert len(lived) == len(truth) - len(expected)
+    assert sum(map(len, lived.by_bucket)) == len(truth) - len(expected)
 
 
 def test_outdated_entries_do_not_pile_up() -> None:
     deadlines = Deadlines(BUCKETS)
     for deadline_ms in range(100_000, 0, -1):
         deadlines.set(deadline_ms % BUCKETS, b"key", deadline_ms)
-    assert len(deadlines) == BUCKETS
+    assert sum(map(len, deadlines.by_bucket)) == BUCKETS
     assert all(len(heap) <= 2 + HEAP_SLACK for heap in deadlines._heaps)
     assert len(deadlines._due_buckets) <= 4 * BUCKETS
     assert deadlines.next_ms() == 1
@@ -74,26 +74,17 @@ def test_discarding_frees_what_a_bucket_held() -> None:
     assert deadlines.next_ms() is None
 
 
-def test_clear_leaves_nothing_due() -> None:
-    deadlines = Deadlines(BUCKETS)
-    deadlines.set(1, b"key", 5)
-    assert [len(part) for part in buckets_in(deadlines.clear())] == [1, 1]
-    assert deadlines.due_bucket(10) is None
-    assert len(deadlines) == 0
-
-
 def test_its_parts_are_all_that_grows_with_the_deadlines() -> None:
     deadlines = Deadlines(4)
-    assert not any(deadlines.parts())
+    assert not buckets_in(deadlines.parts())
     for number in range(4):
         deadlines.set(number, b"k%d" % number, number)
-    assert [len(part) for part in deadlines.parts()] == [1] * 8
+    assert [len(part) for part in buckets_in(deadlines.parts())] == [1] * 8
 
 
-def test_a_deadline_that_was_discarded_before_all_were_hides_no_later_one() -> None:
+def test_a_deadline_that_was_discarded_hides_no_later_one() -> None:
     deadlines = Deadlines(BUCKETS)
     deadlines.set(1, b"key", 5)
     deadlines.discard(1, b"key")
-    deadlines.clear()
     deadlines.set(1, b"key", 9)
     assert deadlines.next_ms() == 9

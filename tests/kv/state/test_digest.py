@@ -7,7 +7,7 @@ import pytest
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import finish
 from rafter_kv.state.digest import StateDigest
-from rafter_kv.state.keyspace import BUCKET_COUNT, bucket_of
+from rafter_kv.state.table.hashing import BUCKET_COUNT, bucket_of
 from tests.kv.migration.kit import Group
 
 CONTENT = (

@@ -7,8 +7,9 @@ from rafter_kv.results import finish
 from rafter_kv.state.digest import StateDigest
 from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.expired_fields import FIELDS_PER_ENTRY_MAX
-from rafter_kv.state.keyspace import BUCKET_COUNT, bucket_of
+from rafter_kv.state.table.hashing import BUCKET_COUNT
 from tests.kv.migration.kit import Group, Move
+from tests.kv.state.kit import stored_values
 
 
 def setting(key: str, count: int, life_ms: int) -> str:
@@ -22,12 +23,16 @@ def test_entries_remove_expired_fields_incrementally_on_all_replicas_alike() -> 
     group.now_ms += 20
     group.restart_follower()
     assert group.run("HLEN h") == 1
-    stored = group.machine.databases.first.buckets[bucket_of(b"h")]
-    assert len(stored[b"h"]) == 301 - FIELDS_PER_ENTRY_MAX
+    keyspace = group.machine.databases.first
+    assert len(stored_values(keyspace)[b"h"]) == 301 - FIELDS_PER_ENTRY_MAX
     for _ in range(2):
         group.run("DBSIZE")
         group.restart_follower()
-    assert (len(stored[b"h"]), group.run("DBSIZE"), group.machine.next_deadline_ms) == (1, 1, None)
+    assert (
+        len(stored_values(keyspace)[b"h"]),
+        group.run("DBSIZE"),
+        group.machine.next_deadline_ms,
+    ) == (1, 1, None)
 
 
 def test_a_watched_hash_changes_when_a_field_is_due_even_before_its_removal() -> None:

@@ -49,8 +49,7 @@ def test_a_scan_misses_no_key_that_stays_while_others_come_and_go(data: st.DataO
 @pytest.mark.interpreted
 def test_keys_that_share_a_place_are_returned_together(monkeypatch: pytest.MonkeyPatch) -> None:
     same = 5 << 10 | 3
-    monkeypatch.setattr("rafter_kv.state.key_walk.xxh3_64_intdigest", lambda _: same)
-    monkeypatch.setattr("rafter_kv.state.keyspace._digest", lambda _: same.to_bytes(8, "big"))
+    monkeypatch.setattr("rafter_kv.state.table.hashing._digest", lambda _: same.to_bytes(8, "big"))
     keyspace = filled(20)
     page = page_of(keyspace, 0, 1, 0)
     assert (len(page.keys), page.position) == (20, 0)
@@ -66,7 +65,7 @@ def test_a_position_out_of_range_is_refused(position: int) -> None:
 def test_a_large_bucket_is_scanned_in_slices_and_each_of_its_keys_once(count: int) -> None:
     keyspace = KeySpace()
     for number in (3, 4):
-        keyspace.buckets[number] = {b"%d:%d" % (number, at): b"" for at in range(2000)}
+        keyspace.table.objects[number] = {b"%d:%d" % (number, at): b"" for at in range(2000)}
     assert len([*scan_keys(keyspace, 0, min(count, 700), 0)]) >= 2000 // STEPS_PER_SLICE
     pages = [page_of(keyspace, 0, count, 0)]
     while pages[-1].position:

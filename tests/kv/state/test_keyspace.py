@@ -9,17 +9,13 @@ from xxhash import xxh3_64_intdigest
 
 from rafter_kv.results import finish
 from rafter_kv.state.key_walk import keys_of, scan_keys
-from rafter_kv.state.keyspace import (
-    BUCKET_COUNT,
-    BUCKET_MASK,
-    DEADLINE_BYTES,
-    KEY_BYTES,
-    KeySpace,
-    bucket_of,
-)
+from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.table.hashing import BUCKET_COUNT, BUCKET_MASK, bucket_of
+from rafter_kv.state.table.pages import memory_of
 from rafter_kv.values.collection import Value
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.packed_collection import PackedCollection
+from tests.kv.state.kit import stored_values
 
 
 def filled(count: int) -> KeySpace:
@@ -31,9 +27,7 @@ def filled(count: int) -> KeySpace:
 
 def contents(keyspace: KeySpace) -> dict[bytes, tuple[Value, int | None]]:
     return {
-        key: (value, deadlines.get(key))
-        for bucket, deadlines in zip(keyspace.buckets, keyspace.deadlines.by_bucket, strict=True)
-        for key, value in bucket.items()
+        key: (value, keyspace.deadline_ms(key)) for key, value in stored_values(keyspace).items()
     }
 
 
@@ -91,7 +85,7 @@ def test_the_bucket_of_a_key_is_the_same_at_every_replica() -> None:
     # Positions of a scan outlive a change of leader: this may not change between versions.
     keyspace = filled(1)
     assert xxh3_64_intdigest(b"key:0") & BUCKET_MASK == 640
-    assert keyspace.buckets[640] == {b"key:0": b"0"}
+    assert keyspace.table.keys_in(640) == [b"key:0"]
     assert BUCKET_COUNT == 1024
 
 
@@ -145,10 +139,11 @@ def test_what_keys_take_is_counted_through_all_changes(
     keyspace = KeySpace()
     for name, key, number in changes:
         OPERATIONS[name](keyspace, key, number)
-        assert keyspace.used_bytes == sum(
-            len(key) + len(value) + KEY_BYTES + (0 if deadline_ms is None else DEADLINE_BYTES)
+        sizes = [
+            len(key) + len(value) + (7 if deadline_ms is None else 13)
             for key, (value, deadline_ms) in contents(keyspace).items()
-        )
+        ]
+        assert keyspace.used_bytes == sum(map(memory_of, sizes))
 
 
 def hashes(keyspace: KeySpace, count: int) -> None:
@@ -159,7 +154,7 @@ def hashes(keyspace: KeySpace, count: int) -> None:
 
 
 def packed_count(keyspace: KeySpace) -> int:
-    values = [value for bucket in keyspace.buckets for value in bucket.values()]
+    values = stored_values(keyspace).values()
     return sum(isinstance(value, PackedCollection) for value in values)
 
 
@@ -231,7 +226,7 @@ def test_a_collection_that_was_packed_since_it_was_taken_is_changed_all_the_same
     assert isinstance(value, HashValue)
     for number in range(1, 10):
         keyspace.take(b"h%d" % number, 0)
-    assert keyspace.buckets[bucket_of(b"h0")][b"h0"] is not value
+    assert keyspace.table.get(b"h0") is not value
     value.put(b"g", b"new")
     keyspace.changed(b"h0", value)
     again = keyspace.read(b"h0", 0)
@@ -251,6 +246,8 @@ def test_frozen_keys_do_not_see_what_is_changed_after_it_was_unpacked() -> None:
     value.put(b"f", b"changed")
     keyspace.changed(b"h0", value)
     (seen,) = [bucket[b"h0"] for bucket in copies if b"h0" in bucket]
+    assert isinstance(seen, PackedCollection)
+    seen = seen.unpack()
     assert isinstance(seen, HashValue)
     assert seen.get(b"f") == b"0"
 

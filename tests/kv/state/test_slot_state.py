@@ -1,5 +1,6 @@
 from rafter_kv.slot_table import initial_table
-from rafter_kv.state.slot_state import STRING_KIND, MovingSlots, SlotState
+from rafter_kv.state.slot_state import MovingSlots, SlotState
+from rafter_kv.values.kinds import STRING_KIND
 
 
 def test_a_group_that_saw_no_migration_stores_nothing_about_its_slots() -> None:

@@ -13,19 +13,14 @@ from rafter_core.sessions.session import Sessions
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.state import giving_way
 from rafter_kv.state.databases import Databases
-from rafter_kv.state.image_frames import CHUNK_BYTES
+from rafter_kv.state.image_frames import CHUNK_BYTES, FrameKind
 from rafter_kv.state.key_walk import keys_of
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.state.snapshots import (
-    FrameKind,
-    ImageReader,
-    PreparedSnapshot,
-    read_frames,
-    write_image,
-)
+from rafter_kv.state.snapshots import ImageReader, PreparedSnapshot, read_frames, write_image
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.long_string import LongString
 from rafter_kv.values.packed_collection import PackedCollection
+from tests.kv.state.kit import stored_values
 
 # Written by format version 1; it must stay readable for good.
 FIXTURE_VERSION_1 = (
@@ -208,9 +203,13 @@ def test_a_damaged_image_is_refused(data: st.DataObject) -> None:
         ([HEADER, HEADER, END], "exactly one header"),
         ([HEADER, END, END], "trailing bytes"),
         ([[FrameKind.HEADER, "other", 1, 99], END], "not the snapshot data of a key-value group"),
-        ([[FrameKind.HEADER, "rafter-kv", 4, 99], END], "format 4, this build reads up to 3"),
+        ([[FrameKind.HEADER, "rafter-kv", 5, 99], END], "format 5, this build reads up to 4"),
         ([[FrameKind.HEADER, "rafter-kv", 1], END], "malformed"),
-        ([HEADER, [13], END], "unknown kind 13"),
+        ([HEADER, [16], END], "unknown kind 16"),
+        ([HEADER, [FrameKind.PAGES, 0, 0, [b"cut"]], END], "malformed"),
+        ([HEADER, [FrameKind.PAGES, 0, 2, [b""]], END], "out of order"),
+        ([HEADER, [FrameKind.PAGES, 1024, 0, [b""]], END], "unexpected pages"),
+        ([HEADER, [FrameKind.PACKED, 9, b"k", None, b""], END], "malformed"),
         ([HEADER, [FrameKind.PIECE, 5], END], "a chunk of a batch is bytes"),
         ([HEADER, 5, END], "malformed"),
         ([HEADER, [FrameKind.KEYS, [b"k", b"v"]], END], "malformed"),
@@ -268,14 +267,16 @@ def test_small_collections_are_packed_when_they_are_read() -> None:
     keyspace.put(b"h", fields)
     reader = ImageReader()
     reader.read([image(keyspace, Sessions())])
-    (found,) = [value for bucket in reader.databases.first.buckets for value in bucket.values()]
+    (found,) = stored_values(reader.databases.first).values()
     assert isinstance(found, PackedCollection)
     assert found.unpack().type_name == "hash"
 
 
 def test_the_thread_of_an_image_may_rest_within_a_bucket(monkeypatch: pytest.MonkeyPatch) -> None:
     databases = Databases()
-    databases.first.buckets[0] = {b"%d" % number: b"v" for number in range(20 * STEPS_PER_SLICE)}
+    databases.first.table.objects[0] = {
+        b"%d" % number: b"v" for number in range(20 * STEPS_PER_SLICE)
+    }
     rests: list[None] = []
     monkeypatch.setattr(giving_way, "rest", lambda: rests.append(None))
     assert len([*PreparedSnapshot(databases, Sessions(), 0).bodies()]) == 3

@@ -33,9 +33,9 @@ def test_each_policy_chooses_its_kind_of_keys(policy: str, kinds: str) -> None:
         keys = [f"{kind}{number}" for number in range(300)]
         cache.run(*[f"SET {key} v" + f" EX {life}" * bool(life) for key in keys])
         cache.read("DBSIZE", *[f"GET {key}" for key in keys] * reads)
-    victims = chosen(cache, 25_000)
+    victims = chosen(cache, 5000)
     assert {chr(key[0]) for key in victims.keys[0]} == {*kinds}
-    assert abs(victims.size_bytes - 25_000) < 400
+    assert abs(victims.size_bytes - 5000) < 80
     assert len({*victims.keys[0]}) == len(victims.keys[0])
     assert not victims.is_exhausted
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from itertools import chain
 from typing import Any
 
 import msgpack
@@ -17,6 +16,7 @@ from tests.differential.replies import are_alike_together
 from tests.kv.evaluation.kit import NOW_MS
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.kv.random_commands import random_lists
+from tests.kv.state.kit import stored_values
 from tests.kv.transactions.kit import Client, connected, script
 
 NAMES = [b"key:%d" % number for number in range(12)]
@@ -159,7 +159,7 @@ def data_of(client: Client) -> dict[tuple[int, bytes], object]:
         for group, databases in client.front.databases.items()
         for number, keyspace in databases.numbered()
         if keyspace.key_count
-        for key in [*chain.from_iterable(filter(None, keyspace.buckets))]
+        for key in stored_values(keyspace)
     }
 
 

@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
-from rafter_kv.state.keyspace import BUCKET_COUNT, BUCKET_MASK
+from rafter_kv.state.table.hashing import BUCKET_COUNT, BUCKET_MASK
 from rafter_kv.values.collection import Value
 from tests.kv.state.test_keyspace import contents, filled
 
@@ -67,10 +67,12 @@ class ChangedMeanwhile(dict[bytes, Any]):
 
 @pytest.mark.parametrize("of_deadlines", [False, True], ids=["values", "deadlines"])
 @pytest.mark.parametrize("change", ["put", "add", "remove", "persist", "clear", "twice"])
+@pytest.mark.parametrize("size", [1, 5000], ids=["record", "object"])
 def test_a_change_while_a_bucket_is_read_makes_no_difference(
-    change: str, of_deadlines: bool
+    change: str, of_deadlines: bool, size: int
 ) -> None:
     keyspace = filled(3000)
+    keyspace.put(b"key:0", bytes(size))
     keyspace.set_deadline(b"key:0", 50)
     before = contents(keyspace)
     number = xxh3_64_intdigest(b"key:0") & BUCKET_MASK
@@ -93,7 +95,8 @@ def test_a_change_while_a_bucket_is_read_makes_no_difference(
                 keyspace.clear()
 
     frozen = keyspace.freeze()
-    where: list[Any] = keyspace.deadlines.by_bucket if of_deadlines else keyspace.buckets
+    table = keyspace.table
+    where: list[Any] = table.object_deadlines.by_bucket if of_deadlines else table.objects
     where[number] = bucket = ChangedMeanwhile(where[number])
     bucket.change = act
     values, deadlines = frozen.bucket(number)
@@ -123,7 +126,7 @@ def test_frozen_keys_hold_on_to_nothing_that_was_read_or_given_up() -> None:
     assert sum(map(len, filter(None, frozen._originals))) == 1
     frozen.close()
     assert not any(frozen._originals)
-    assert frozen._cleared is None
+    assert frozen._table is None
 
 
 def test_frozen_keys_given_up_for_later_ones_refuse_to_be_read() -> None:
