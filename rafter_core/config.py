@@ -39,9 +39,9 @@ class Config:
     `async_storage_writes` chooses how the driver acknowledges a Ready: with `storage_done` and
     `apply_done`, several in flight at a time, or (off) with `advance`, one after the other.
     `messages_wait_for_term` keeps every message until its term and vote are durable; without it
-    requests for votes leave at once, as in etcd. It has no effect in the synchronous mode, where
-    the driver stores before it sends. It must be off with `rafter_core.storage_messages`, where
-    `storage_done` is never called.
+    requests for votes leave as soon as the log is durable, and the candidate leads once its term
+    is. It has no effect in the synchronous mode, where the driver stores before it sends. It must
+    be off with `rafter_core.storage_messages`, where `storage_done` is never called.
 
     `eager_commit` sends an empty append as soon as the commit index advances. Switched off,
     followers learn it from the next append or heartbeat: half the messages, later applies on

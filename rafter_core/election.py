@@ -1,7 +1,8 @@
 """Elections: pre-votes, votes, counting them, and a leader's check that it still has a quorum.
 
-A vote leaves once it is durable, and a candidate counts its own vote only then. Requests for votes
-wait until the new term is durable, unless `Config.messages_wait_for_term` is off.
+A vote leaves once it is durable, and a candidate does not lead before its own vote is. Requests for
+votes wait until the new term is durable, unless `Config.messages_wait_for_term` is off. They always
+wait until the log that they describe is durable.
 """
 
 from __future__ import annotations
@@ -131,7 +132,8 @@ def handle_vote_response(raft: Raft, message: Message) -> None:
     if result is VoteResult.WON:
         if is_pre_vote:
             _request_votes(raft, b"")
-        else:
+        elif raft.node_id in raft.tracker.votes:
+            # The term is durable, so this node cannot lead it again after a crash.
             raft.become_leader()
             # Once this no-op is committed, so is everything before it (paper 5.4.2, 8).
             append_entries(raft, [(EntryKind.NORMAL, b"")])
@@ -203,6 +205,11 @@ def _send_vote_requests(
     context: bytes,
 ) -> None:
     log = raft.log
+    # After a crash this node may campaign in the same term again, and receive the votes for these
+    # requests. They must not have been granted for entries that it has lost.
+    is_log_unstable = bool(log.unstable.entries) or log.unstable.snapshot is not None
+    must_wait = kind is VOTE and is_log_unstable and raft.config.async_storage_writes
+    requests = raft.messages_after_sync if must_wait else raft.messages
     for voter in raft.tracker.membership.all_voters:
         if voter == raft.node_id:
             # The candidate's vote for itself is a message too, and counts once it is durable.
@@ -210,7 +217,7 @@ def _send_vote_requests(
                 Message(kind=response_kind, to=voter, sender=voter, term=term)
             )
             continue
-        raft.messages.append(
+        requests.append(
             Message(
                 kind=kind,
                 to=voter,

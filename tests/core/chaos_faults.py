@@ -10,11 +10,13 @@ import random
 from typing import TYPE_CHECKING, NamedTuple
 
 from rafter_core import (
+    NUMBER_MAX,
     Change,
     ChangeKind,
     ConfChange,
     ConfChangeError,
     Config,
+    EntryKind,
     Membership,
     NotLeader,
     ProposalDropped,
@@ -78,6 +80,16 @@ class Options(NamedTuple):
     message_bytes_max: int = 1 << 20
     inflight_messages_max: int = 256
     committed_bytes_per_ready_max: int = 4 << 20
+    election_timeout_ticks: int = ELECTION_TIMEOUT_TICKS
+    heartbeat_ticks: int = 1
+    lease_ticks_max: int = NUMBER_MAX
+    messages_wait_for_term: bool = True
+    step_down_on_removal: bool = True
+    validate_conf_changes: bool = True
+    forward_proposals: bool = True
+    inflight_bytes_max: int = 16 << 20
+    uncommitted_bytes_max: int = 64 << 20
+    pending_reads_max: int = 4096
 
 
 class Traits(NamedTuple):
@@ -98,7 +110,7 @@ class Traits(NamedTuple):
         return Config(
             node_id=node_id,
             applied=applied,
-            election_timeout_ticks=ELECTION_TIMEOUT_TICKS,
+            election_timeout_ticks=options.election_timeout_ticks,
             pre_vote=self.pre_vote,
             check_quorum=self.check_quorum,
             eager_commit=self.eager_commit,
@@ -109,6 +121,15 @@ class Traits(NamedTuple):
             message_bytes_max=options.message_bytes_max,
             inflight_messages_max=options.inflight_messages_max,
             committed_bytes_per_ready_max=options.committed_bytes_per_ready_max,
+            heartbeat_ticks=options.heartbeat_ticks,
+            lease_ticks_max=options.lease_ticks_max,
+            messages_wait_for_term=options.messages_wait_for_term,
+            step_down_on_removal=options.step_down_on_removal,
+            validate_conf_changes=options.validate_conf_changes,
+            forward_proposals=options.forward_proposals,
+            uncommitted_bytes_max=options.uncommitted_bytes_max,
+            pending_reads_max=options.pending_reads_max,
+            inflight_bytes_max=max(options.inflight_bytes_max, options.message_bytes_max),
         )
 
 
@@ -157,6 +178,16 @@ def draw_options(draw: random.Random, count: int) -> Options:
         message_bytes_max=draw.choice((1, 64, 1 << 20)),
         inflight_messages_max=draw.choice((1, 2, 256)),
         committed_bytes_per_ready_max=draw.choice((1, 128, 4 << 20)),
+        election_timeout_ticks=draw.choice((8, ELECTION_TIMEOUT_TICKS)),
+        heartbeat_ticks=draw.choice((1, 1, 2)),
+        lease_ticks_max=draw.choice((0, 3, NUMBER_MAX, NUMBER_MAX)),
+        messages_wait_for_term=draw.random() < 0.5,
+        step_down_on_removal=draw.random() < 0.7,
+        validate_conf_changes=draw.random() < 0.7,
+        forward_proposals=draw.random() < 0.7,
+        inflight_bytes_max=draw.choice((1, 200, 16 << 20)),
+        uncommitted_bytes_max=draw.choice((1, 200, 64 << 20, 64 << 20)),
+        pending_reads_max=draw.choice((2, 4096, 4096, 4096)),
     )
 
 
@@ -230,8 +261,23 @@ def _change(cluster: Cluster, node: Node) -> None:
     is_growing = all(item.kind in _GROWING for item in change.changes)
     if not is_growing and not (node.raw.is_leader and keeps_majority(membership, change)):
         return
-    with contextlib.suppress(ProposalDropped):
-        node.call(lambda: node.raw.propose_conf_change(change))
+    if cluster.options.validate_conf_changes or _is_valid(node, change):
+        with contextlib.suppress(ProposalDropped):
+            node.call(lambda: node.raw.propose_conf_change(change))
+
+
+def _is_valid(node: Node, change: ConfChange) -> bool:
+    """Check a change as a driver must if `validate_conf_changes` is off."""
+    raw = node.raw
+    try:
+        changer.change_membership(raw.membership, change)
+    except ConfChangeError:
+        return False
+    return raw.is_leader and all(
+        entry.kind is EntryKind.NORMAL
+        for page in raw._raft.log.scan(raw.applied + 1, raw.last_index + 1, NUMBER_MAX)
+        for entry in page
+    )
 
 
 def keeps_majority(membership: Membership, change: ConfChange) -> bool:

@@ -30,6 +30,13 @@ if TYPE_CHECKING:
     from tests.core.harness import Cluster
 
 ASKING_KINDS = (MessageKind.PRE_VOTE, MessageKind.PRE_VOTE_RESPONSE)
+EARLY_KINDS = (
+    *ASKING_KINDS,
+    MessageKind.VOTE,
+    MessageKind.HEARTBEAT_RESPONSE,
+    MessageKind.TRANSFER_LEADER,
+)
+"""Messages that may leave before their term is durable if `messages_wait_for_term` is off."""
 
 
 class Node:
@@ -223,11 +230,15 @@ class Node:
 
     def send(self, messages: Sequence[Message], *, is_after_sync: bool) -> None:
         """Hand messages to the network."""
+        early = ASKING_KINDS if self.cluster.options.messages_wait_for_term else EARLY_KINDS
         for message in messages:
-            if message.kind not in ASKING_KINDS:
+            if message.kind is MessageKind.VOTE and message.term > self.stored_term():
+                assert self.storage.holds(message.log_term, message.index), (
+                    "asked for votes with a log that is not durable"
+                )
+            if message.kind not in early:
                 self.spoken_term = max(self.spoken_term, message.term)
-                stored = self.storage.initial_state()[0].term
-                assert message.term <= stored, "spoke of a term that is not durable"
+                assert message.term <= self.stored_term(), "spoke of a term that is not durable"
             if message.kind is MessageKind.SNAPSHOT:
                 self.reports.append((self.cluster.now + self.draw.randrange(1, 20), message.to))
             target = self.cluster.nodes[message.to]
@@ -235,6 +246,9 @@ class Node:
                 kept = [e for e in message.entries if e.kind is EntryKind.NORMAL and e.payload]
                 assert not kept, f"a payload was sent to a witness: {kept}"
             self.cluster.post(message)
+
+    def stored_term(self) -> int:
+        return self.storage.initial_state()[0].term
 
     def _move(self, machine: Machine) -> None:
         self.machine = machine

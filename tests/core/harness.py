@@ -10,7 +10,7 @@ What is checked while it runs: one leader per term (election safety), equal entr
 index) (log matching), committed entries are in every later leader's log (leader completeness),
 replicas apply equal sequences and reach equal states and configurations, by snapshots too (state
 machine safety; storage_model.py), a leader commits only what a quorum has stored, the commit index
-of a node never goes back while it runs, terms survive a crash once any message spoke of them, and
+of a node never goes back while it runs, terms survive a crash once a message relied on them, and
 reads see every write that was applied anywhere before they were asked for.
 
 Once all faults stop, liveness: a leader that all members agree on within 10 election timeouts, a
@@ -327,6 +327,10 @@ class Cluster:
         """Wake who sleeps, and stop who was removed if nothing restrains its campaigns."""
         if self.now % ELECTION_TIMEOUT_TICKS == 0:
             self.read(is_anywhere=True)
+        if not self.options.step_down_on_removal:
+            for node in self.running():
+                if node.raw.is_leader and node.node_id not in node.raw.membership.all_voters:
+                    node.start()  # it would lead until its operator stops it
         traits = [node.traits for node in self.nodes.values()]
         if all(item.pre_vote and item.check_quorum for item in traits):
             return

@@ -5,13 +5,16 @@ CHAOS_SEEDS in the environment makes the wild part longer: so many seeds instead
 
 from __future__ import annotations
 
+import dataclasses
 import os
+import random
 
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from tests.core.chaos_faults import Faults, Options
+from rafter_core import Config
+from tests.core.chaos_faults import Faults, Options, draw_options, draw_traits
 from tests.core.harness import Cluster, chaos
 from tests.scale import scaled
 
@@ -30,6 +33,7 @@ VARIANTS = {
     "lazy commit": Options(eager_commit=0),
     "mixed modes": NEWCOMERS._replace(modes=MODES),
     "message form": NEWCOMERS._replace(modes=("messages",)),
+    "early messages": NEWCOMERS._replace(modes=MODES[:2], messages_wait_for_term=False),
     "synchronous": NEWCOMERS._replace(modes=("synchronous",)),
     "bootstrap": Options(founding="bootstrap", outsiders=1, durable_machine=0.5),
     "witness": Options(founding="snapshot", has_witness=True, outsiders=1),
@@ -46,6 +50,15 @@ VARIANTS = {
 def test_clusters_of_any_kind_stay_safe_and_recover(seed_base: int) -> None:
     for seed in range(seed_base, min(seed_base + BATCH, WILD_SEEDS)):
         chaos(seed)
+
+
+def test_every_option_of_the_core_is_randomized() -> None:
+    draw, configs = random.Random(1), []
+    for number in range(1, 50):
+        options = draw_options(draw, 3)
+        configs.append(draw_traits(draw, options, is_witness=False).config(number, number, options))
+    for field in dataclasses.fields(Config):
+        assert len({getattr(config, field.name) for config in configs}) > 1, field.name
 
 
 @pytest.mark.parametrize("name", VARIANTS)
@@ -128,7 +141,7 @@ def test_a_seed_replays_exactly() -> None:
 
 
 def test_chaos_is_not_idle() -> None:
-    clusters = [chaos(seed, steps=200) for seed in range(5000, 5020)]
+    clusters = [chaos(seed, steps=200) for seed in range(5020, 5040)]
 
     def total(name: str) -> int:
         return sum(getattr(cluster, name) for cluster in clusters)

@@ -21,7 +21,7 @@ from rafter_core import (
     StepError,
 )
 from rafter_core.conf_change import encode
-from tests.core.support import THREE, Driven, both_modes, of_kind, with_and_without_pre_vote
+from tests.core.support import THREE, Driven, both_modes, entry, of_kind, with_and_without_pre_vote
 
 VOTE = MessageKind.VOTE
 VOTE_RESPONSE = MessageKind.VOTE_RESPONSE
@@ -66,6 +66,30 @@ def test_requests_leave_before_the_sync_if_messages_do_not_wait_for_the_term() -
     assert ready.hard_state == HardState(1, 1, 0)
     assert [(m.kind, m.to) for m in ready.messages] == [(VOTE, 2), (VOTE, 3)]
     assert ready.messages_after_sync == []
+
+
+def test_a_candidate_with_a_majority_leads_only_once_its_own_vote_is_durable() -> None:
+    driven = Driven(pre_vote=False, messages_wait_for_term=False)
+    driven.node.campaign()
+    ready = driven.node.ready()
+    for voter in (2, 3):
+        driven.node.step(Message(kind=VOTE_RESPONSE, to=1, sender=voter, term=1))
+    assert driven.node.leader == 0
+    driven.storage.store(ready)
+    driven.node.storage_done(ready)
+    assert driven.node.is_leader
+
+
+def test_requests_for_votes_wait_for_the_entries_that_they_describe() -> None:
+    driven = Driven(pre_vote=False, messages_wait_for_term=False)
+    driven.node.step(
+        Message(kind=MessageKind.APPEND, to=1, sender=2, term=1, entries=[entry(1, 1)])
+    )
+    driven.node.ready()
+    driven.node.campaign()
+    ready = driven.node.ready()
+    assert ready.messages == []
+    assert [(m.kind, m.index) for m in ready.messages_after_sync] == [(VOTE, 1), (VOTE, 1)]
 
 
 def test_votes_wait_for_the_sync_though_messages_do_not_wait_for_the_term() -> None:
