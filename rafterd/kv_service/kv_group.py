@@ -29,6 +29,7 @@ from rafterd.kv_service import long_answers
 from rafterd.kv_service.entry_keys import EntryKeys
 from rafterd.kv_service.lock_reports import LockReports
 from rafterd.kv_service.locked_keys import LockedKeys, refuse
+from rafterd.kv_service.read_barrier import WAITING_MAX, ReadBarrier
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.kv_service.waiting_list import CallWaiter, WaiterId, WaitingList
 from rafterd.library.counters import Counter
@@ -72,6 +73,7 @@ class KvService(GroupService):
         self.locked_keys = LockedKeys(machine, request_timeout_seconds)
         self._lock_reports: LockReports | None = None
         self._may_expire_more = False
+        self._barrier = ReadBarrier(machine)
         self._entry_keys: EntryKeys | None = None
         # Requests that the next one takes along, and what cancels the timer that does so as well.
         self._lingering: list[Request] = []
@@ -126,6 +128,11 @@ class KvService(GroupService):
         self._check_epoch(request)
         self._push(request)
 
+    def _push(self, request: Request) -> None:
+        if request.is_read and self._is_settled:  # otherwise it is queued again later
+            request.admitted_ms = self.now_ms()
+        super()._push(request)
+
     def _receive_direct(self, request: Request, scripts: ScriptHooks) -> None:
         name = request.batch.commands[0][0]
         if name == RECALL:
@@ -157,10 +164,14 @@ class KvService(GroupService):
         pending = [request for entry in self.in_flight for request in entry.writes]
         return pending + [request for request in self._queue if not request.is_read]
 
+    def pending_requests(self) -> list[Request]:
+        """Return the pending writes, and the reads that may still run at the time of one."""
+        return [request for entry in self.in_flight for request in entry.writes] + [*self._queue]
+
     def keep_waiting_alive(self) -> None:
         """Send a keepalive for each request that waits, as it may behind a long script."""
         self.locked_keys.long_script_ms = self.now_ms()
-        for request in [*self._queue, *self.locked_keys.waiting()]:
+        for request in [*self._barrier.waiting, *self._queue, *self.locked_keys.waiting()]:
             self.keep_alive(request)
 
     def _end_lingering(self) -> None:
@@ -174,13 +185,10 @@ class KvService(GroupService):
         for request in requests:
             self._check_epoch(request)
             if not request.opens:
-                self._queue.append(request)
-                self._queued_writes += not request.is_read
+                self._push(request)
         for request in requests:
             if request.opens and self.scripts is not None:
                 self.scripts.lock_wait_ended(request)
-        if requests and self._queue:
-            self._scheduler.mark(self.replica)
 
     def _check_epoch(self, request: Request) -> None:
         """Refuse a request for keys that has passed the locks, if slots have moved since its table.
@@ -223,7 +231,7 @@ class KvService(GroupService):
             self.time.approach(self.machine.timestamp_ms)
             if not self.locked_keys.is_idle:
                 self.enqueue(self.locked_keys.end_waits(self.now_ms()))
-            if self._queue:
+            if self._queue or self._barrier.waiting:
                 self._scheduler.mark(self.replica)  # one may wait for a change of members
         else:
             self.time.follow(self.machine.timestamp_ms)
@@ -285,11 +293,25 @@ class KvService(GroupService):
                 self.enqueue([request])
 
     def advance(self) -> None:
-        """Expire further keys, and then do as `GroupService.advance`."""
+        """Do as `GroupService.advance`, and propose the entries that expiration needs."""
         if self._may_expire_more:
             self._may_expire_more = False
             self.expire_due_keys()
+        if (
+            self._barrier.waiting
+            and self.is_settled
+            and not (self._queued_writes or self.in_flight)
+        ):
+            if self._scheduler.is_disk_full:
+                self._queue.extendleft(reversed(self._barrier.take()))
+            else:
+                self._propose([], [], [], set(), self.now_ms())
         super().advance()
+
+    def _start_reads(self) -> None:
+        super()._start_reads()
+        if self.scripts is not None and not self.locked_keys.is_idle:
+            self.scripts.requests_ended()
 
     def leadership_lost(self) -> None:
         """Refuse all waiting requests, and forget locks, overlays and blocked clients."""
@@ -297,6 +319,7 @@ class KvService(GroupService):
         self._lock_reports = None  # it refers to this object
         if self.scripts is not None:
             self.scripts.leadership_lost()
+        self._refuse_delayed_reads()
         self._queue.extend([*self._lingering, *self.locked_keys.clear()])
         self._lingering = []
         super().leadership_lost()
@@ -305,7 +328,15 @@ class KvService(GroupService):
         """Wake blocked clients, and propose in the next round what waited for the entry."""
         self.waiting.poll()
         self._may_expire_more = not writes  # an entry removes only so many keys
+        if self._barrier.waiting:
+            self._scheduler.mark(self.replica)
         super().entry_applied(writes)
+
+    def entry_committed(self, timestamp_ms: int) -> None:
+        """Run the reads that have waited for this time."""
+        self._barrier.committed_ms = timestamp_ms
+        if self._barrier.waiting:
+            self.read(self._barrier.take())
 
     def close(self) -> None:
         """Stop the scripts of the group."""
@@ -314,8 +345,15 @@ class KvService(GroupService):
             self.scripts = None  # they refer to each other
 
     def read(self, requests: list[Request]) -> None:
-        """Evaluate reads; long ones incrementally."""
-        long_answers.read(self, self.machine, requests)
+        """Evaluate reads, long ones incrementally, or delay them: see `ReadBarrier`."""
+        last_writes = self.pending_writes() if self._scheduler.is_disk_full else None
+        long_answers.read(self, self.machine, self._barrier.admit(requests, last_writes))
+        if len(self._barrier.waiting) > WAITING_MAX:
+            self._refuse_delayed_reads()
+
+    def _refuse_delayed_reads(self) -> None:
+        for request in self._barrier.take():
+            self.answer(request, ReplyStatus.NOT_LEADER)
 
     def answer_writes(self, requests: list[Request], outcomes: list[Any]) -> None:
         """Answer the requests of an entry that was just applied; long results page by page."""
@@ -351,7 +389,7 @@ class KvService(GroupService):
         if not self.locked_keys.is_idle:
             self.enqueue(self.locked_keys.applied(requests, self.now_ms()))
             if self.scripts is not None:
-                self.scripts.writes_ended()
+                self.scripts.requests_ended()
 
     def _may_enter(self, request: Request, writes: list[Request], now_ms: int, /) -> bool:
         """Return whether a batch may follow `writes` in the entry that is forming.

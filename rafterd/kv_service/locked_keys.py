@@ -304,13 +304,18 @@ def refuse(request: Request, error: str) -> None:
     request.replace(refuse_all(request.batch, error))
 
 
+def keys_of_request(request: Request) -> dict[bytes, None] | None:
+    """Return the keys that a request names, or None for all keys. The result is cached."""
+    if request.keys_batch is not request.batch:
+        request.keys_batch, request.keys = request.batch, keys_of(request.batch.commands, KEYS_MAX)
+    return request.keys
+
+
 def may_touch(request: Request, keys: Iterable[bytes] | None) -> bool:
     """Return whether a request may touch one of some keys; None stands for all keys."""
     if keys is None or request.timestamp_ms or request.size_bytes > _INSPECTED_BYTES_MAX:
         return True
-    if request.keys_batch is not request.batch:
-        request.keys_batch, request.keys = request.batch, keys_of(request.batch.commands)
-    own = request.keys
+    own = keys_of_request(request)
     return own is None or any(key in own for key in keys)
 
 

@@ -24,19 +24,18 @@ def read(service: GroupService, machine: KeyValueMachine, requests: list[Request
     if replica.slow_reads:
         replica.add_slow_read(_read_incrementally(service, machine, requests))
         return
-    now_ms = service.now_ms()
     for position, request in enumerate(requests):
         commands = request.batch.commands
         is_long = len(commands) > 1 and sum(map(len, commands)) > READ_ARGUMENTS_MAX
         if is_long or (position and machine.is_late()):
             replica.add_slow_read(_read_incrementally(service, machine, requests[position:]))
             return
-        results = machine.look_up_some(commands, now_ms)
+        results = machine.look_up_some(commands, request.admitted_ms)
         count = len(results)
         if take_long_results(machine) or count < len(commands):
             is_last = count == len(commands)
             replica.add_slow_read(answer_in_pages(service, machine, request, results, 0, is_last))
-            replica.add_slow_read(_read_rest(service, machine, request, count, now_ms))
+            replica.add_slow_read(_read_rest(service, machine, request, count))
             replica.add_slow_read(_read_incrementally(service, machine, requests[position + 1 :]))
             return
         service.answer(request, ReplyStatus.DONE, results)
@@ -47,19 +46,19 @@ def _read_incrementally(
     service: GroupService, machine: KeyValueMachine, requests: list[Request]
 ) -> Work:
     for request in requests:
-        yield from _read_rest(service, machine, request, 0, service.now_ms())
+        yield from _read_rest(service, machine, request, 0)
         machine.lazy_free(request.batch.commands)
     service.count_keys()
 
 
 def _read_rest(
-    service: GroupService, machine: KeyValueMachine, request: Request, begin: int, now_ms: int
+    service: GroupService, machine: KeyValueMachine, request: Request, begin: int
 ) -> Work:
     """Evaluate the reads of a batch from a position on, and send a page for each slice."""
     commands = request.batch.commands
     while begin < len(commands):
         end, steps = slice_end(commands, begin)
-        results = machine.look_up_some(commands[begin:end], now_ms)
+        results = machine.look_up_some(commands[begin:end], request.admitted_ms)
         is_last = begin + len(results) == len(commands)
         if take_long_results(machine):
             yield from answer_in_pages(service, machine, request, results, begin, is_last)

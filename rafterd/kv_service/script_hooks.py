@@ -43,8 +43,8 @@ class ScriptHooks:
         """Return up to which time keys may be removed: open transactions still see later ones."""
         raise NotImplementedError
 
-    def writes_ended(self) -> None:
-        """Record that writes were applied or dropped."""
+    def requests_ended(self) -> None:
+        """Record that writes were applied or dropped, or that reads have left the queue."""
         raise NotImplementedError
 
     def leadership_lost(self) -> None:

@@ -176,9 +176,9 @@ class ScriptService(ScriptHooks):
         """See `ScriptHooks`."""
         return self._workspaces.expiry_ms(now_ms)
 
-    def writes_ended(self) -> None:
+    def requests_ended(self) -> None:
         """See `ScriptHooks`."""
-        self._workspaces.writes_ended()
+        self._workspaces.requests_ended()
 
     def leadership_lost(self) -> None:
         """See `ScriptHooks`."""

@@ -3,6 +3,10 @@
 A workspace lives in the leader's memory only. Each request names it by a token that changes with
 every call, so a transaction notices a new leader, an expired lease and a repeated request alike,
 and starts again. `rafter_kv.script_requests` lists the requests.
+
+A transaction runs at a fixed timestamp, so it must not find a key that another request has already
+seen expired. Its timestamp is therefore chosen after the earlier requests for its expiring keys. If
+it locks a key later, and that has expired since the timestamp, it starts again.
 """
 
 from __future__ import annotations
@@ -35,11 +39,13 @@ from rafter_kv.state.databases import split_database
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.locked_keys import may_touch, refuse
 from rafterd.kv_service.long_answers import answer_in_pages
+from rafterd.kv_service.read_barrier import may_expire
 from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN
 from rafterd.library.routing.requests import ReplyStatus, Request
 
 LEASE_MILLISECONDS: Final = 1000
 """A workspace whose coordinator is silent for this long is discarded."""
+_NEVER_MS: Final = (1 << 62) - 1
 
 MakeEvaluator = Callable[[int, Fiber, Claim], Evaluator]
 
@@ -56,7 +62,7 @@ class _Workspace:
         self.keys: dict[bytes, None] | None = {}
         """The keys that it has locked; None for all."""
         self.blockers: list[Request] = []
-        """Writes to these keys that were admitted before the locks, and may still be pending."""
+        """Requests for these keys that were admitted before the locks and may still be pending."""
         self.evaluator: Evaluator | None = None
         self.call: tuple[Request | None, Fiber] | None = None
         """The call in progress; one from this shard may have no request."""
@@ -66,7 +72,7 @@ class _Workspace:
 
     @property
     def request(self) -> Request | None:
-        """The CALL in progress."""
+        """The OPEN or CALL in progress."""
         return None if self.call is None else self.call[0]
 
 
@@ -102,7 +108,10 @@ class Workspaces(LocalWorkspaces):
         header = request.batch.commands[0]
         name, number = header[0], int(header[1])
         workspace = self._open.get(number)
-        if name == OPEN:
+        earlier = None if workspace is None else workspace.request
+        if earlier is not None and earlier.ticket == request.ticket:
+            earlier.attempt = request.attempt
+        elif name == OPEN:
             self._lock(request, number)
         elif workspace is None:
             if name == CLOSE:
@@ -115,8 +124,6 @@ class Workspaces(LocalWorkspaces):
         elif name != CALL:
             workspace.heard_ms, workspace.long_kind = self._service.now_ms(), int(header[2])
             self._answer(request, OK)
-        elif (earlier := workspace.request) is not None and earlier.ticket == request.ticket:
-            earlier.attempt = request.attempt
         elif workspace.call is not None or int(header[2]) != workspace.token:
             self._answer(request, LOST)
         else:
@@ -152,7 +159,22 @@ class Workspaces(LocalWorkspaces):
         workspace = self._open[number] = _Workspace(number, 1 + self._new_number() // 8, now_ms)
         workspace.keys = _named(request.batch.commands[0])
         self._find_blockers(workspace, workspace.keys)
-        wall_ms = now_ms - service.time.ahead_ms
+        if workspace.blockers and may_expire(self._machine.databases, workspace.keys, 0, _NEVER_MS):
+            fiber = Fiber(self._slices)
+            workspace.call = request, fiber
+            fiber.start(partial(self._open_after_blockers, request, workspace))
+        else:
+            self._answer_open(request, workspace)
+
+    def _open_after_blockers(self, request: Request, workspace: _Workspace) -> None:
+        self._await_blockers(workspace)
+        workspace.call = None
+        workspace.now_ms = workspace.heard_ms = self._service.now_ms()
+        self._answer_open(request, workspace)
+
+    def _answer_open(self, request: Request, workspace: _Workspace) -> None:
+        service = self._service
+        wall_ms = workspace.now_ms - service.time.ahead_ms
         self._answer(request, [workspace.token, wall_ms, int(not service.may_grow)])
 
     def _claim(self, workspace: _Workspace, keys: Iterable[bytes] | None) -> bool:
@@ -168,7 +190,18 @@ class Workspaces(LocalWorkspaces):
                     return False
                 held.update(more)
                 self._find_blockers(workspace, more)
-        assert workspace.call is not None, "only calls claim keys"
+                return self._await_unexpired(workspace, more)
+        self._await_blockers(workspace)
+        return True
+
+    def _await_unexpired(self, workspace: _Workspace, keys: Collection[bytes] | None) -> bool:
+        """Wait for the blockers; return whether no key has expired since the timestamp."""
+        self._await_blockers(workspace)
+        now_ms = self._service.now_ms()
+        return not may_expire(self._machine.databases, keys, workspace.now_ms, now_ms)
+
+    def _await_blockers(self, workspace: _Workspace) -> None:
+        assert workspace.call is not None, "only calls wait"
         fiber = workspace.call[1]
         while True:
             workspace.is_blocked = self._is_blocked(workspace)
@@ -177,17 +210,17 @@ class Workspaces(LocalWorkspaces):
             elif self._machine.is_mid_entry:
                 fiber.pause()
             else:
-                return True
+                return
 
     def _find_blockers(self, workspace: _Workspace, keys: Collection[bytes] | None) -> None:
         if keys is None or keys:
-            pending = self._service.pending_writes()
+            pending = self._service.pending_requests()
             workspace.blockers += [request for request in pending if may_touch(request, keys)]
 
     def _is_blocked(self, workspace: _Workspace) -> bool:
         """Return whether pending entries may still change locked keys or remove expired ones."""
         if workspace.blockers:
-            pending = set(self._service.pending_writes())
+            pending = set(self._service.pending_requests())
             workspace.blockers = [each for each in workspace.blockers if each in pending]
         return bool(workspace.blockers) or any(
             entry.expiry_ms > workspace.now_ms for entry in self._service.in_flight
@@ -199,15 +232,19 @@ class Workspaces(LocalWorkspaces):
         self, request: Request, workspace: _Workspace, fiber: Fiber, make_evaluator: MakeEvaluator
     ) -> None:
         service, commands = self._service, request.batch.commands
-        evaluator = workspace.evaluator
+        evaluator, is_locked_late = workspace.evaluator, False
         if evaluator is None:
+            opened_ms = workspace.now_ms
             workspace.now_ms = self._group_time(int(commands[0][4]), int(commands[0][5]))
+            is_locked_late = bool(workspace.blockers) or workspace.now_ms < opened_ms
             evaluator = make_evaluator(workspace.now_ms, fiber, partial(self._claim, workspace))
             workspace.evaluator = evaluator
         evaluator.overlay.fiber = fiber
         workspace.token += 1
         results: list[Any] = [None]
         try:
+            if is_locked_late and not self._await_unexpired(workspace, workspace.keys):
+                raise CommandError(HELD)
             results += [self._execute(workspace, evaluator, each) for each in commands[1:]]
             results[0] = [workspace.token, int(evaluator.overlay.written_bytes > 0)]
         except (CommandError, ScriptStopped) as error:
@@ -292,8 +329,9 @@ class Workspaces(LocalWorkspaces):
         self._unlock(workspace)
         if workspace.is_killed or not is_current:
             self._answer(request, KILLED if workspace.is_killed else LOST)
-        else:  # an empty read, which is answered when the leadership is confirmed
+        else:  # an empty read, which is answered once leadership and expirations are confirmed
             request.replace(request.batch.with_commands([(TOGETHER,)]))
+            request.keys_batch, request.keys = request.batch, workspace.keys
             self._service.enqueue([request])
 
     def _unlock(self, workspace: _Workspace) -> None:
@@ -317,8 +355,8 @@ class Workspaces(LocalWorkspaces):
             self._discard(workspace)
         self._prepared.clear()
 
-    def writes_ended(self) -> None:
-        """Wake the calls that wait for earlier writes; forget transactions without locks."""
+    def requests_ended(self) -> None:
+        """Wake the calls that wait for earlier requests; forget transactions without locks."""
         if self._prepared:
             for number in [each for each in self._prepared if not self._held.is_held(each)]:
                 del self._prepared[number]
@@ -332,7 +370,7 @@ class Workspaces(LocalWorkspaces):
     def tick(self, is_evaluating: bool) -> None:
         """Expire leases, and send keepalives for the calls that work or wait for a script."""
         now_ms = self._service.now_ms()
-        self.writes_ended()
+        self.requests_ended()
         for workspace in [*self._open.values()]:
             if workspace.call is None:
                 if workspace.heard_ms + LEASE_MILLISECONDS < now_ms:

@@ -89,6 +89,7 @@ class ProposedEntry(Proposal):
         "is_open",
         "rounds",
         "service",
+        "timestamp_ms",
         "writers",
         "writes",
     )
@@ -109,6 +110,7 @@ class ProposedEntry(Proposal):
         self.after = after
         self.writers = writers
         self.is_open = True
+        self.timestamp_ms = 0
         self.expiry_ms = 0
         """The entry removes keys that expired by this time."""
         self.batches: list[Batch] = [request.batch for request in writes]
@@ -120,6 +122,7 @@ class ProposedEntry(Proposal):
 
     def before_apply(self) -> None:
         """Answer the reads that the commit of this entry proves to be new enough."""
+        self.service.entry_committed(self.timestamp_ms)
         for number in self.rounds:
             self.service.finish_round(number)
         before = self.before
@@ -427,7 +430,8 @@ class GroupService(ReplicaListener):
         self._chunks = None
         return True
 
-    def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:  # noqa: ARG002
+    def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:
+        entry.timestamp_ms = now_ms
         if not self.replica.propose(payload, entry):
             return False
         self._scheduler.mark(self.replica)
@@ -564,6 +568,9 @@ class GroupService(ReplicaListener):
 
     def close(self) -> None:
         """Free what outlives a leadership; the group is no longer served here."""
+
+    def entry_committed(self, timestamp_ms: int) -> None:
+        """Handle the commit of an entry, just before it is applied. May be called repeatedly."""
 
     def count_keys(self) -> None:
         """Publish the statistics of the commands that were just executed."""

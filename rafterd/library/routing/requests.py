@@ -60,10 +60,11 @@ class Request:
     `origin` and `detour` keep their order; `reported_ms` is when it was last reported as BLOCKED.
 
     Reads may have a `confirmation`: the id and the term of the follower in the router's shard, at a
-    time after all of them began.
+    time after all of them began. They see the keys as of `admitted_ms`, when they were queued.
     """
 
     __slots__ = (
+        "admitted_ms",
         "attempt",
         "batch",
         "confirmation",
@@ -105,6 +106,7 @@ class Request:
         self.opens = 0
         self.has_scripts = False
         self.timestamp_ms = 0
+        self.admitted_ms = 0
         self.keys: dict[bytes, None] | None = None
         self.keys_batch: Batch | None = None
 

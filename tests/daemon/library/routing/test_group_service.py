@@ -179,6 +179,8 @@ class Bench:
         self.put("read", words, [], sequence=0)
         self.turn()
         self.echo()
+        if not self.answers:  # an expiration has to be committed first
+            self.acknowledge()
         [(_, status, results)] = self.taken()
         assert status is DONE
         return results
@@ -664,6 +666,7 @@ def test_reads_hide_what_is_past_its_deadline_on_the_clock() -> None:
     bench.submit("read", "GET k")
     bench.turn()
     bench.echo()
+    bench.acknowledge()
     assert bench.taken() == [("read", DONE, [None])]
 
 
@@ -752,7 +755,7 @@ def test_reads_go_on_in_the_next_turn_when_the_time_is_over_and_see_the_same_mom
     assert pieces == [
         ("many", 0, [1, 1, 1], False),
         *[("many", start, [1], start == 9) for start in range(3, 10)],
-        ("next", 0, [0], True),
+        ("next", 0, [1], True),
     ]
 
 
