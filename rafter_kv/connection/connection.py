@@ -340,7 +340,9 @@ class RespConnection(FlowControl):
             slots.popleft()
             if pushes is not None:
                 pushes.slot_sent(slot, parts)
-            self._count(slot, now_seconds)
+            self.last_seconds = now_seconds  # waiting for a reply is not idle time
+            if statistics.count(slot, now_seconds):
+                show_commands(self, slot, now_seconds)
             self.unanswered_commands -= len(replies)
             if slot.is_last:
                 self._closes_when_answered = True
@@ -370,10 +372,6 @@ class RespConnection(FlowControl):
             self._prepare_to_leave()
         elif self.is_reading_paused:
             self._resume_reading()
-
-    def _count(self, slot: ReplySlot, now_seconds: float) -> None:
-        if self._statistics.count(slot, now_seconds):
-            show_commands(self, slot, now_seconds)
 
     def select(self, database: int) -> None:
         """Execute the commands on keys from the next one on in another database."""

@@ -417,6 +417,19 @@ def test_a_connection_that_nobody_uses_is_closed_and_one_that_waits_is_not() -> 
         until(lambda: client_count(server) == 0)
 
 
+def test_time_spent_blocked_is_not_idle_time(server: FakeServer) -> None:
+    with RawClient(server.port) as client:
+        client.command(b"PING")
+        (connection,) = server.front_end.clients.connections.values()
+        client.send(request(b"BLPOP", b"k", b"0"))
+        until(lambda: connection.blocked is not None)
+        blocked_seconds = time.monotonic()
+        with RawClient(server.port) as other:
+            other.command(b"RPUSH", b"k", b"v")
+        client.reply()
+        assert connection.last_seconds > blocked_seconds
+
+
 def test_a_part_of_a_request_counts_as_use(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         assert client.command(b"PING") == b"+PONG\r\n"
