@@ -9,18 +9,16 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.connection.redaction import without_secrets
 from rafter_kv.front_end.latency_history import COMMAND, FAST_COMMAND
 from rafter_kv.server_commands.command import find
 from rafter_kv.server_commands.table import COMMANDS
-from rafter_kv.state.databases import DATABASES, split_database
+from rafter_kv.state.databases import DATABASE_NUMBERS
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from rafter_kv.front_end.front_end import ClientConnection
     from rafter_kv.front_end.reply_slot import ReplySlot
 
-_REDACTED: Final = b"(redacted)"
 _HIDDEN: Final = frozenset(("admin", "skip_monitor"))
 """Flags of commands that monitors do not see."""
 _LETTERS: Final = {
@@ -68,7 +66,7 @@ def show_waiting(connection: ClientConnection, slot: ReplySlot) -> None:
     requests, slot.requests = slot.requests, []
     watch = connection.front_end.clients.watch
     if requests and watch.is_monitored:
-        watch.show(_lines(connection, slot, requests))
+        watch.show(_lines(connection, slot, requests[:1]))  # the others have not run yet
 
 
 def _lines(connection: ClientConnection, slot: ReplySlot, requests: list[list[bytes]]) -> bytes:
@@ -82,8 +80,8 @@ def _lines(connection: ClientConnection, slot: ReplySlot, requests: list[list[by
         spec = find(COMMANDS, name) if name else None
         if spec is None or not _HIDDEN.isdisjoint(spec.flags):
             continue
-        if name == b"SELECT" and request[1].isdigit() and int(request[1]) < DATABASES:
-            database = int(request[1])
+        if name == b"SELECT":
+            database = DATABASE_NUMBERS.get(request[1], database)
         words = b" ".join([b'"%b"' % _escaped(word) for word in without_secrets(request)])
         parts.append(b"%b%d %b] %b\r\n" % (begin, database, address, words))
     return b"".join(parts)
@@ -93,32 +91,3 @@ def _escaped(word: bytes) -> bytes:
     if word.isalnum():
         return word
     return b"".join([_ESCAPED[byte] for byte in word])
-
-
-def without_secrets(request: list[bytes]) -> Sequence[bytes]:
-    """Return a request as it may be shown: without passwords and the mark of a database."""
-    _, plain = split_database(request)
-    name = plain[0]
-    if name == b"AUTH":
-        return [name, *[_REDACTED] * (len(plain) - 1)]
-    if name == b"ACL" and len(plain) > 2 and plain[1].upper() == b"SETUSER":
-        return [*plain[:3], *[_REDACTED] * (len(plain) - 3)]
-    if name == b"CONFIG":
-        for at in range(2, len(plain)):
-            if plain[at].lower() == b"requirepass":
-                return [*plain[: at + 1], *[_REDACTED] * (len(plain) - at - 1)]
-    if name == b"MIGRATE":
-        shown, hidden = [*plain[:6]], 0
-        for word in plain[6:]:
-            shown.append(_REDACTED if hidden else word)
-            hidden = hidden - 1 if hidden else {b"AUTH": 1, b"AUTH2": 2}.get(word.upper(), 0)
-        return shown
-    if name == b"HELLO":
-        for at in range(2, len(plain)):
-            if plain[at].upper() == b"AUTH":
-                return [
-                    *plain[: at + 1],
-                    *[_REDACTED] * len(plain[at + 1 : at + 3]),
-                    *plain[at + 3 :],
-                ]
-    return plain

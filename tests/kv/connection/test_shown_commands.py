@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.connection.shown_commands import without_secrets
 from rafter_kv.front_end.command_watch import WatchSettings
 from rafter_kv.front_end.slow_log import SlowCommand
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
@@ -95,20 +94,21 @@ def test_the_latency_history_tells_fast_commands_from_others(server: FakeServer)
     assert [event for event, *_ in listed] == [b"fast-command", b"command"]
 
 
-@pytest.mark.parametrize(
-    ("shown", "plain"),
-    [
-        ("AUTH (redacted)", "AUTH secret"),
-        ("AUTH (redacted) (redacted)", "AUTH user secret"),
-        ("HELLO 3 auth (redacted) (redacted) SETNAME me", "HELLO 3 auth user secret SETNAME me"),
-        ("HELLO 3 AUTH (redacted)", "HELLO 3 AUTH user"),
-        ("HELLO 3", "HELLO 3"),
-        ("ACL setuser bob (redacted) (redacted)", "ACL setuser bob on >secret"),
-        ("GET AUTH", "@3 GET AUTH"),
-    ],
-)
-def test_passwords_are_not_shown(shown: str, plain: str) -> None:
-    assert [*without_secrets(plain.encode().split())] == shown.encode().split()
+def test_commands_after_a_blocking_one_are_shown_once_and_without_passwords(
+    server: FakeServer,
+) -> None:
+    with RawClient(server.port) as monitor, RawClient(server.port) as client:
+        monitor.command(b"MONITOR")
+        client.send(b"BLPOP k 0.01\r\nauth secret\r\nconfig set masterauth secret\r\nPING\r\n")
+        shown = [monitor.reply().partition(b"] ")[2].strip() for _ in range(3)]
+    assert shown == [b'"BLPOP" "k" "0.01"', b'"AUTH" "(redacted)"', b'"PING"']
+
+
+def test_a_database_number_of_any_length_is_shown(server: FakeServer) -> None:
+    with RawClient(server.port) as monitor, RawClient(server.port) as client:
+        monitor.command(b"MONITOR")
+        assert client.command(b"SELECT", b"1" * 5000).startswith(b"-ERR")
+        assert b'"SELECT" "111' in monitor.reply()
 
 
 WATCHED = (

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from rafter_kv.connection.shown_commands import without_secrets
+from rafter_kv.connection.redaction import without_secrets
 from rafter_kv.server_commands.command import categories_of
 from rafter_kv.server_commands.migrate import local
 from tests.kv.fake_front_end import serving
