@@ -18,6 +18,7 @@ from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.ignored_parameters import IGNORED_DEFAULTS, OLD_NAMES, parse_ignored
 from rafter_kv.server_commands.local_command import ADMIN, quoted, server_commands
+from rafter_kv.server_commands.user_rules import with_passwords
 from rafter_kv.state.databases import DATABASES
 
 if TYPE_CHECKING:
@@ -121,8 +122,7 @@ def _set_password(
     """Replace the passwords in the line of the default user."""
     if rule is None:
         return {}, OK
-    words = [word for word in users[DEFAULT_USER].split() if not word.startswith((b"#", b"nopass"))]
-    return {DEFAULT_USER: b" ".join([*words[:3], rule.encode(), *words[3:]])}, OK
+    return {DEFAULT_USER: with_passwords(users[DEFAULT_USER], [rule.encode()])}, OK
 
 
 def _refusal(name: bytes, reason: str) -> str:

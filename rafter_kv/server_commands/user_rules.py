@@ -299,6 +299,12 @@ def edited_line(name: bytes, line: bytes, rules: Iterable[bytes], commands: Comm
     return described(parse_user(name, [*line.split()[2:], *rules], commands))
 
 
+def with_passwords(line: bytes, rules: Iterable[bytes]) -> bytes:
+    """Return a user's line with other passwords: `#digest` rules, or `nopass`."""
+    words = [word for word in line.split() if not word.startswith((b"#", b"nopass"))]
+    return b" ".join([*words[:3], *rules, *words[3:]])
+
+
 def described(user: User) -> bytes:
     """Return a user as a line of a list."""
     return b" ".join(

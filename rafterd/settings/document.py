@@ -13,12 +13,18 @@ from hashlib import sha256
 import msgspec
 
 from rafter_kv.front_end.user import DEFAULT_USER
+from rafter_kv.server_commands.user_rules import with_passwords
 from rafterd.settings.files import Lines, NodeFiles, is_open
 
 
 @lru_cache(maxsize=1 << 14)
 def _fingerprint(line: bytes) -> bytes:
     return sha256(line).digest()[:8]
+
+
+def _default_line_key(node: int) -> bytes:
+    """Return a key of `Document.imported` that cannot be the name of a user."""
+    return b"default %d" % node
 
 
 class Document(msgspec.Struct):
@@ -33,7 +39,11 @@ class Document(msgspec.Struct):
     files: dict[int, dict[bytes, bytes]] = {}
     """For each node, a fingerprint of each user in its files, to detect edits."""
     imported: dict[bytes, bytes] = {}
-    """For each user, the fingerprint of the last edit. Its copies on other nodes have no effect."""
+    """For each user, the fingerprint of the last edit. Its copies on other nodes have no effect.
+
+    It also has the fingerprint of `user default` in each node's ACL file, which distinguishes an
+    edit of that line from one of `requirepass`. Older versions would drop a separate field.
+    """
     loads: int = 0
     """Counts ACL LOAD, which replaces `initial` and closes the connections of changed users."""
     values: dict[str, str] = {}
@@ -59,6 +69,7 @@ class Document(msgspec.Struct):
         """Apply the edits to a node's files since their last import. The first finds no edits."""
         users, before = files.users, self.files.get(node)
         found = {name: _fingerprint(line) for name, line in users.items()}
+        is_default_edited = self._record_default_line(node, files)
         if before is None:
             self.files[node] = found
             if node in self.original:
@@ -76,7 +87,20 @@ class Document(msgspec.Struct):
             fingerprint = found.get(name, b"")
             if fingerprint not in (before.get(name, b""), self.imported.get(name)):
                 self.imported[name] = fingerprint
-                self.changed[name] = users.get(name, b"")
+                line = users.get(name, b"")
+                if name == DEFAULT_USER and not is_default_edited:
+                    line = _after_password_edit(self.users(node, local)[name], line, files.password)
+                self.changed[name] = line
+
+    def _record_default_line(self, node: int, files: NodeFiles) -> bool:
+        """Record the line of the default user in a node's ACL file; return whether it changed."""
+        key, line = _default_line_key(node), (files.acl or {}).get(DEFAULT_USER)
+        before = self.imported.get(key)
+        if line is None:
+            self.imported.pop(key, None)
+        else:
+            self.imported[key] = _fingerprint(line)
+        return self.imported.get(key) != before
 
     def _offer_initial(self, node: int, local: Lines) -> None:
         if is_open(local):
@@ -104,5 +128,18 @@ class Document(msgspec.Struct):
 
     def keep_nodes(self, nodes: list[int]) -> None:
         """Forget all other nodes."""
+        for node in self.files.keys() - nodes:
+            self.imported.pop(_default_line_key(node), None)
         self.original = [node for node in self.original if node in nodes]
         self.files = {node: found for node, found in self.files.items() if node in nodes}
+
+
+def _after_password_edit(current: bytes, in_files: bytes, password: bytes) -> bytes:
+    """Return the default user after an edit of `requirepass`.
+
+    A password that the user already has ends a rotation, which keeps the permissions. Any other
+    resets the user to what the files say, so that an operator can regain access.
+    """
+    if b"#" + password not in current.split():
+        return in_files
+    return with_passwords(current, [word for word in in_files.split() if word.startswith(b"#")])

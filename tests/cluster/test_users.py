@@ -90,10 +90,12 @@ def test_a_user_is_created_and_deleted_on_all_shards_before_the_reply(three: Clu
 def test_passwords_overlap_and_a_reloaded_file_ends_the_rotation(three: Cluster) -> None:
     assert ask(three[1], ROOT, "CONFIG SET requirepass old", "ACL SETUSER default >new") == "OK"
     assert [logs_in(three[3], each) for each in ("first", "old", "new")] == [False, True, True]
+    assert ask(three[1], ROOT, "ACL SETUSER default -keys") == "OK"
     (three[2].directory / "password2").write_bytes(b"\xef\xbb\xbfnew\r\n")
     reload(three[2])
     wait_for(lambda: not logs_in(three[3], "old"), "the old password is gone")
     assert logs_in(three[3], "new")
+    assert "no permissions" in str(ask(three[3], "new", "KEYS *"))
 
 
 def test_scripts_obey_selectors_and_read_only_keys_on_any_node(three: Cluster) -> None:

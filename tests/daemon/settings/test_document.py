@@ -1,5 +1,7 @@
 from itertools import permutations
 
+import pytest
+
 from rafter_kv.front_end.user import digest_of
 from rafterd.settings.document import Document
 from rafterd.settings.files import NodeFiles
@@ -54,3 +56,26 @@ def test_temporary_users_leave_nothing_behind() -> None:
     for line in (b"user eve on -@all", b""):
         document.change_users({b"eve": line}, FIRST.users)
     assert document == founded(FIRST)
+
+
+@pytest.mark.parametrize("acl", [None, {b"default": b"user default on ~* +@all"}])
+@pytest.mark.parametrize("accepted", [(b"old", b"new"), (b"new",)])
+def test_a_rotation_keeps_the_permissions_and_an_unused_password_resets_them(
+    acl: dict[bytes, bytes] | None, accepted: tuple[bytes, ...]
+) -> None:
+    old, new, unused = (NodeFiles(digest_of(each), acl) for each in (b"old", b"new", b"unused"))
+    document = founded(old, old)
+    restricted = b"user default on #%b ~app:* +@all -flushall"
+    document.change_users({b"default": restricted % b" #".join(map(digest_of, accepted))}, {})
+    for node in (0, 1):
+        assert start(document, node, new) == {b"default": restricted % new.password}
+    assert start(document, 0, unused) == unused.users
+
+
+def test_an_edit_of_the_default_line_applies_although_the_password_is_known() -> None:
+    document = founded(FIRST)
+    for rules in (b"~* +@all -keys", b"~* +@all -flushall"):
+        files = NodeFiles(FIRST.password, {b"default": b"user default on " + rules})
+        assert start(document, 0, files) == files.users
+    document.keep_nodes([])
+    assert document.imported.keys() == {b"app", b"default"}
