@@ -36,6 +36,7 @@ from rafter_kv.resp.reply_encoding import Encoder
 from rafter_kv.results import CHANGED, CROSS_SLOT, NO_ARRAY, OK, CommandError, Result, is_error
 from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.local_command import find_subcommand
+from rafter_kv.server_commands.revocation import recheck, revoked_commands
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
@@ -67,18 +68,23 @@ def execute_queued(connection: FlowControl, order: CommandOrder | None) -> Resul
     assert queued is not None, "see MULTI"
     connection.discard()
     commands = queued.commands
+    forbidden = recheck(connection, [b"EXEC"], b"multi") if connection.is_checked else None
+    if forbidden is not None:
+        return f"{_ABORTED}NOPERM {forbidden.text}"
+    revoked = revoked_commands(connection, commands) if queued.needs_check else None
     if not commands and not watched:
         return []
     sample_transaction(connection.front_end.clients.statistics.sampler, commands, watched)
     slot = connection.own_slot()
     connection.count_request(slot, queued.size_bytes)
     if connection.tracking is not None:
-        track(connection, commands, is_transaction=True)
+        allowed = [each for at, each in enumerate(commands) if not (revoked and at in revoked)]
+        track(connection, allowed, is_transaction=True)
         if connection.tracking.has_keys:
             connection.hold_pushes()
     position = connection.current_position
-    if watched or not submit_small(connection, queued, slot, position, order):
-        Execution(connection, commands, slot, position).begin(watched)
+    if watched or revoked or not submit_small(connection, queued, slot, position, order):
+        Execution(connection, commands, slot, position).begin(watched, revoked)
     return PENDING
 
 
@@ -119,6 +125,7 @@ class Execution(CommandSource):
         "_protocols",
         "_recorded",
         "_replies",
+        "_revoked",
         "_slot",
         "_specs",
         "_table",
@@ -155,6 +162,7 @@ class Execution(CommandSource):
         front_end = connection.front_end
         self._table = front_end.table
         self._watched: dict[tuple[int, bytes], bytes] = {}
+        self._revoked: dict[int, str] | None = None
         self._is_keyless = False  # whether a command is for whole groups, and cannot be rerouted
         self._has_effects = front_end.feature_level >= EFFECTS_LEVEL
         self._job: Job | None = None
@@ -174,9 +182,14 @@ class Execution(CommandSource):
 
     # The plan: what each group has to do ------------------------------------------------------
 
-    def begin(self, watched: dict[tuple[int, bytes], bytes]) -> None:
-        """Execute the commands, unless one of the watched keys has changed."""
-        recorded, self._watched = self._recorded, watched
+    def begin(
+        self, watched: dict[tuple[int, bytes], bytes], revoked: dict[int, str] | None = None
+    ) -> None:
+        """Execute the commands, unless one of the watched keys has changed.
+
+        Those at the positions in `revoked` are answered with its errors instead.
+        """
+        recorded, self._watched, self._revoked = self._recorded, watched, revoked
         for (database, key), token in watched.items():
             part = recorded.part(recorded.group_by_slot[slot_of(key)])
             part.watched += [b"%d" % database, key, token]
@@ -197,6 +210,10 @@ class Execution(CommandSource):
             spec = find_subcommand(COMMANDS[command[0]], command)
             assert not isinstance(spec, str), "it was checked when it was queued"
             self._specs.append(spec)
+            if self._revoked is not None and position in self._revoked:
+                replies.note(position, b"")
+                deliver((replies,), (position,), (self._revoked[position],))
+                continue
             replies.note(position, spec.name)
             if self._is_own(spec):
                 self._own.append(position)
@@ -309,7 +326,7 @@ class Execution(CommandSource):
         self._forget()
         again = Execution(self._connection, commands, self._slot, self._position, self._is_alone)
         again._holds_connection = True
-        again.begin(self._watched)
+        again.begin(self._watched, self._revoked)
 
     # The end ----------------------------------------------------------------------------------
 

@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING
 
 from mypy_extensions import mypyc_attr
 
+from rafter_core.sessions.completion import deliver
 from rafter_kv.connection.client_watch import ClientWatch
 from rafter_kv.connection.push_queue import PushQueue
 from rafter_kv.connection.unread_replies import UnreadReplies
 from rafter_kv.front_end.front_end import SLOW_SECONDS_MAX, ClientConnection
 from rafter_kv.results import LongResult
+from rafter_kv.server_commands.revocation import may_listen, recheck
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from rafter_kv.front_end.front_end import FrontEnd
-    from rafter_kv.front_end.reply_slot import ReplySlot
+    from rafter_kv.front_end.reply_slot import Replies, ReplySlot
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -92,6 +95,19 @@ class FlowControl(ClientConnection):
     def when_first(self, action: Callable[[], None]) -> None:
         """Call `action` once the commands before the present one are answered."""
         raise NotImplementedError
+
+    # -- permissions that change
+
+    def may_listen(self) -> bool:
+        """See `ClientConnection`."""
+        return may_listen(self)
+
+    def refuse_if_revoked(self, command: list[bytes], attempt: Replies) -> bool:
+        """See `CommandSource`."""
+        forbidden = recheck(self, command)
+        if forbidden is not None:
+            self.call_later(0.0, partial(deliver, [attempt], [0], [f"-NOPERM {forbidden.text}"]))
+        return forbidden is not None
 
     # -- a client that does not read
 

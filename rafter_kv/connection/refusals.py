@@ -153,6 +153,9 @@ def refuse_forbidden(
         if is_transaction and route[0] in _LOGINS:
             commands[position] = _NO_LOGIN
             continue
+        if is_transaction and route[0] == b"EXEC":
+            is_transaction = False
+            continue  # see `execute_queued`: a forbidden EXEC discards the transaction
         forbidden = why_forbidden(user, route[5], command)
         if forbidden is not None:
             commands[position] = RefusedCommand(f"-NOPERM {forbidden.text}")

@@ -308,7 +308,10 @@ class BlockedCommand(KeyWaiter):
         for tried in [*self._called] if self._is_across else [group]:
             del self._called[tried], self._states[tried]
         self._is_trying, self._tried, self._confirmed = True, group, 0
-        attempt = _Attempt(self._slot.connection, self)
+        source = self._slot.connection
+        attempt = _Attempt(source, self)
+        if source.is_checked and source.refuse_if_revoked(self._command, attempt):
+            return
         if self._is_across or joint:
             job = Job(attempt)
             job.steps.append(Step(self._groups.database, command, 0))

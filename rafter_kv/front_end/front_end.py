@@ -20,7 +20,7 @@ from rafter_kv.front_end.reply_slot import SilentSlot
 from rafter_kv.front_end.scan_walks import slots_of_groups
 from rafter_kv.front_end.sentinel_view import SentinelView
 from rafter_kv.front_end.topology import own_groups
-from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, User
+from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, INTERNAL, User
 from rafter_kv.front_end.user_list import UserList
 
 if TYPE_CHECKING:
@@ -125,7 +125,7 @@ class ClientConnection(Subscriber):
         self.peer_address = self.local_address = ""
         self.name = self.library_name = self.library_version = b""
         self.connected_seconds = 0.0
-        self.last_seconds = 0.0  # when the last request came
+        self.last_seconds = 0.0  # of the last request or reply
         self.last_name = b""  # of the last command
         self.current_slot: ReplySlot | None = None
         self.current_position = 0
@@ -176,6 +176,10 @@ class ClientConnection(Subscriber):
 
     def accept_login(self, user: User) -> None:
         """Take the commands that a user may execute, from the next one on."""
+        raise NotImplementedError
+
+    def may_listen(self) -> bool:
+        """Return whether the user's permissions cover its subscriptions and MONITOR."""
         raise NotImplementedError
 
     def select(self, database: int) -> None:
@@ -316,32 +320,31 @@ class ClientRegistry:
         return True
 
     def use_users(self, users: Mapping[bytes, User], keeps_changed: bool = False) -> None:
-        """Go by another list of users. Clients of those that were removed are closed.
+        """Replace the users, and close the connections of those that were removed or changed.
 
-        So are clients of those that were changed. With `keeps_changed` they go on with other
-        rights, unless they have subscriptions or MONITOR, which nobody would check again.
+        With `keeps_changed`, a connection of a changed user continues with the new permissions,
+        unless these forbid one of its subscriptions or its MONITOR.
         """
         self.users = users
         for connection in [*self.connections.values()]:
             before = connection.user
             user = users.get(before.name)
-            if connection.must_log_in or (user is None and before.name == DEFAULT_USER):
+            is_unlisted = before is INTERNAL or (user is None and before.name == DEFAULT_USER)
+            if connection.must_log_in or is_unlisted:
                 continue
-            is_listening = connection.is_subscribed or connection in self.watch.monitors
             if user is not None and user.definition == before.definition:
                 connection.user = user
-            elif (
-                user is not None
-                and keeps_changed
-                and (not is_listening or user.permissions == before.permissions)
-            ):
+                continue
+            connection.is_checked = True
+            if connection.queued is not None:
+                connection.queued.needs_check = True
+            if user is not None and keeps_changed:
                 connection.user = user
-                connection.is_checked = True
-            else:
-                # Its held commands may still be dispatched while earlier replies are pending.
-                connection.user = before._replace(commands=frozenset(), selectors=())
-                connection.is_checked = True
-                connection.kill()
+                if user.permissions == before.permissions or connection.may_listen():
+                    continue
+            # Its held commands may still be dispatched while earlier replies are pending.
+            connection.user = before._replace(commands=frozenset(), selectors=())
+            connection.kill()
 
     def remove(self, client_id: int) -> None:
         """Forget a connection that is lost; it may be unknown."""

@@ -16,13 +16,15 @@ class QueuedCommands:
     Once one was refused, all are: see `refuse`.
     """
 
-    __slots__ = ("_bytes_max", "commands", "is_refused", "size_bytes", "small_count")
+    __slots__ = ("_bytes_max", "commands", "is_refused", "needs_check", "size_bytes", "small_count")
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self.commands: list[list[bytes]] = []
         self.size_bytes = 0
         self.is_refused = False
+        self.needs_check = False
+        """Whether the user's permissions have changed since MULTI."""
         self.small_count = -1
         """The number of commands at which `is_small` last held, which saves a second pass."""
 

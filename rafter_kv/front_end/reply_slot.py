@@ -68,6 +68,14 @@ class CommandSource:
         """
         raise NotImplementedError
 
+    def refuse_if_revoked(self, command: list[bytes], attempt: Replies) -> bool:
+        """Check the permissions of a blocked command again, before it is retried.
+
+        Returns True if it is now forbidden. The attempt gets the error in a later loop iteration.
+        Called only while the source `is_checked`.
+        """
+        raise NotImplementedError
+
     def can_execute_alone(self) -> bool:
         """Tell whether `execute_alone` works: not in a transaction, nor at feature level 0."""
         return False

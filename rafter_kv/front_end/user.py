@@ -89,3 +89,5 @@ def digest_of(password: bytes) -> bytes:
 
 EVERYTHING: Final = User(DEFAULT_USER)
 """The user who may do everything. Its password is that of the server."""
+INTERNAL: Final = User(DEFAULT_USER)
+"""The user of the server's connections to itself. ACL changes do not affect it."""

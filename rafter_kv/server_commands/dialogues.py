@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.front_end.reply_slot import PENDING
-from rafter_kv.front_end.user import EVERYTHING
+from rafter_kv.front_end.user import INTERNAL
 from rafter_kv.resp.reply_encoding import error_text
 from rafter_kv.results import CommandError, is_error
 
@@ -77,7 +77,7 @@ async def connect_to_shard(connection: ClientConnection) -> socket.socket:
     inner = type(connection)(connection.front_end, False)
     loop = asyncio.get_running_loop()
     await loop.connect_accepted_socket(lambda: cast("asyncio.Protocol", inner), ours)
-    inner.accept_login(EVERYTHING)
+    inner.accept_login(INTERNAL)
     # With a queue of pushes it never moves to another shard, which would look its user up by name.
     inner.push(b"")
     return theirs

@@ -27,6 +27,7 @@ from rafter_kv.server_commands.dialogues import (
     run_as_task,
 )
 from rafter_kv.server_commands.local_command import ADMIN, quoted, server_commands
+from rafter_kv.server_commands.revocation import require_permission
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
@@ -39,6 +40,7 @@ _PROCESS_SECONDS: Final = 3600.0
 _EXIT_SECONDS: Final = 10.0
 _OPTIONS: Final = (b"capa", b"rdb-only", b"listening-port", b"ip-address", b"version")
 _FLAGS: Final = ("admin", "noscript", "no_async_loading", "no_multi")
+_NEEDS_ALL_KEYS: Final = "-NOPERM An export contains all keys, so it requires the ACL rule allkeys"
 
 local: Final = server_commands(group="server")
 
@@ -54,7 +56,7 @@ def _exporting() -> asyncio.Lock:
                "file.")  # fmt: skip
 def _sync(connection: ClientConnection, _command: list[bytes]) -> Result:
     if connection.user.matches_key is not None:
-        return "-NOPERM An export contains all keys, so it requires the ACL rule allkeys"
+        return _NEEDS_ALL_KEYS
     if connection.current_position:
         return "-ERR SYNC and PSYNC are invalid with pending output"
     return run_as_task(connection, partial(_export, connection))
@@ -68,6 +70,7 @@ async def _export(connection: ClientConnection) -> Result:
     try:
         async with _exporting(), _export_process(connection) as child:
             while isinstance(chunk := await child.reply(), bytes):
+                _check_permissions(connection)
                 connection.push(head + chunk)
                 head = b""
                 await _drain(connection)
@@ -82,6 +85,12 @@ async def _export(connection: ClientConnection) -> Result:
     if is_connected(connection):
         connection.close_after_replies()
     return Encoded(mark)
+
+
+def _check_permissions(connection: ClientConnection) -> None:
+    require_permission(connection, [b"SYNC"])
+    if connection.user.matches_key is not None:
+        raise CommandError(_NEEDS_ALL_KEYS)
 
 
 async def _drain(connection: ClientConnection) -> None:

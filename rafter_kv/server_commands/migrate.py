@@ -17,6 +17,7 @@ from rafter_kv.data_commands.declare import VARIES
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server_commands.dialogues import Dialogue, asyncio, connect_to_shard, run_as_task
 from rafter_kv.server_commands.local_command import quoted, server_commands
+from rafter_kv.server_commands.revocation import require_permission
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
@@ -124,6 +125,7 @@ async def _migrate(connection: ClientConnection, command: list[bytes]) -> Result
         with closing(target), closing(Dialogue(streams, _SHARD_SECONDS)) as shard:
             await shard.call([b"SELECT", b"%d" % connection.database])
             for position in options.key_positions:
+                require_permission(connection, [*command[:3], command[position], *command[4:6]])
                 result = await _move(shard, target, command[position], options)
                 is_found |= result == OK
                 refusal = refusal or (None if result == OK else result)
