@@ -72,9 +72,12 @@ class Slices:
     def lazy_free(self, parts: Sequence[object]) -> None:
         """Free large objects part by part, since freeing a million objects takes long too.
 
-        See `freeing`.
+        See `freeing`. Runs no other work, since the caller may be in the middle of a change.
         """
-        self.begin(freeing([*parts]))
+        if self._works:
+            self.begin_soon(freeing([*parts]))
+        else:
+            self.begin(freeing([*parts]))
 
     def close(self) -> None:
         """Stop all work, and start none from now on."""

@@ -8,6 +8,7 @@ from time import thread_time
 from typing import Any, Final, TypeVar
 
 from greenlet import getcurrent, greenlet
+from mypy_extensions import mypyc_attr
 
 from rafter_core.slices import STEPS_PER_TURN, Slices, Work
 
@@ -25,11 +26,28 @@ class Cancelled(Exception):
     """Raised where a fiber is suspended when it is cancelled. Only the fiber itself catches it."""
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Gate:
+    """Decides when a fiber may run."""
+
+    def is_closed(self) -> bool:
+        """Return whether the fiber must stay suspended."""
+        raise NotImplementedError
+
+    def call_when_open(self, wake: Callable[[], None]) -> bool:
+        """Arrange for a later call of `wake`, or return False to be polled."""
+        raise NotImplementedError
+
+
 class Fiber:
-    """Runs one function. What that raises goes to whoever resumed it."""
+    """Runs one function. What that raises goes to whoever resumed it.
+
+    The function neither starts nor continues after a suspension while its `gate` is closed.
+    """
 
     __slots__ = (
         "_body",
+        "_gate",
         "_greenlet",
         "_host",
         "_is_cancelled",
@@ -40,7 +58,8 @@ class Fiber:
         "is_done",
     )  # fmt: skip
 
-    def __init__(self, slices: Slices) -> None:
+    def __init__(self, slices: Slices, gate: Gate | None = None) -> None:
+        self._gate = gate
         self._slices = slices
         self._body: Callable[[], None] | None = None
         self._greenlet: Any = None
@@ -117,7 +136,17 @@ class Fiber:
         self.pause()
 
     def pause(self) -> None:
-        """Suspend for one loop iteration."""
+        """Suspend for one loop iteration, and then for as long as the gate is closed."""
+        self._suspend()
+        self._pass_gate()
+
+    def _pass_gate(self) -> None:
+        gate = self._gate
+        while gate is not None and gate.is_closed():
+            self._is_waiting = gate.call_when_open(self.wake)
+            self._suspend()
+
+    def _suspend(self) -> None:
         self.cost = 0
         if not self._is_cancelled:
             if self._host is None:
@@ -154,6 +183,7 @@ class Fiber:
         body, self._body = self._body, None
         assert body is not None, "a fiber runs once"
         try:
+            self._pass_gate()
             body()
         except Cancelled:
             pass

@@ -21,6 +21,11 @@ class KeyedMachine(ServedMachine):
         return {}
 
     @property
+    def is_mid_entry(self) -> bool:
+        """Whether an entry is half applied. Its keys must not be read then."""
+        return False
+
+    @property
     def epoch(self) -> int:
         """Requests that an older slot table has routed here must be refused."""
         return 0

@@ -77,8 +77,6 @@ class KeyValueMachine(MachineState):
         self._watch: KeyWatch | None = None
         self.publish: Callable[[Arguments], None] | None = None
         """Takes each PUBLISH and SPUBLISH of scripts, in entries that this replica has proposed."""
-        self.is_mid_entry = False
-        """Whether an entry is half applied."""
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
         self._replies = ReplyBudget()
@@ -163,7 +161,7 @@ class KeyValueMachine(MachineState):
     def _begin_entry(self, update: Update, batches: list[Batch] | None) -> list[Any]:
         """Let the time of an entry come, and return the fields of its batches."""
         timestamp_ms, items, expiry_ms = unpack_payload(update.payload)
-        self.is_mid_entry = True
+        self._is_mid_entry = True
         if self._chunks or (items and items[0] is None):
             items = gather_chunks(self._chunks, items)
         assert batches is None or 4 * len(batches) == len(items), "the batches are not the entry's"
@@ -181,7 +179,7 @@ class KeyValueMachine(MachineState):
         return items
 
     def _end_entry(self, batches: list[Batch] | None) -> None:
-        self.is_mid_entry = False
+        self._is_mid_entry = False
         if self._watch is not None:
             self._watch.entry_ended(self._databases)
         if batches is None:
@@ -201,7 +199,7 @@ class KeyValueMachine(MachineState):
         recorded = dict(zip(batch.write_positions, written, strict=True))
         results: list[Result] = []
         for at, command in enumerate(batch.commands):
-            result = recorded[at] if at in recorded else self.lookup(([command], 0))[0]
+            result = recorded[at] if at in recorded else self._look_up([command], 0, False)[0]
             if isinstance(result, LongCommand):
                 result = yield from result.executed()
             results.append(result)

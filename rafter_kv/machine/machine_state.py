@@ -10,6 +10,7 @@ from typing import Any, Final
 from mypy_extensions import mypyc_attr
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.errors import InvariantError
 from rafter_core.sessions.session import Sessions
 from rafter_core.slices import Slices
 from rafter_kv.data_commands.long_strings import whole_text
@@ -72,6 +73,7 @@ class MachineState(KeyedMachine):
         """Evaluates a RUN that is a read, given its database and the time; set by the server."""
         self.has_long_results = False
         """Whether long results were made since this was reset. No entry is applied meanwhile."""
+        self._is_mid_entry = False
         self._sessions = Sessions()
         self._transactions = Transactions()
         self._timestamp_ms = 0
@@ -82,6 +84,17 @@ class MachineState(KeyedMachine):
         # The databases that these are of, None once they may have changed.
         self._counted: Databases | None = None
         self._watched_keys = WatchedKeys(secrets.randbits(64))
+
+    @property
+    def is_mid_entry(self) -> bool:
+        """See `KeyedMachine`. Reads and snapshots raise InvariantError then."""
+        return self._is_mid_entry
+
+    def _check_between_entries(self) -> None:
+        if self._is_mid_entry:
+            raise InvariantError(
+                f"the state was read while entry {self._databases.first.entry} was half applied"
+            )
 
     @property
     def timestamp_ms(self) -> int:
@@ -258,10 +271,12 @@ class MachineState(KeyedMachine):
         """
         assert isinstance(query, tuple), "a query is (commands, now_ms)"
         commands, now_ms = query
+        self._check_between_entries()
         return self._look_up(commands, now_ms, False)
 
     def look_up_some(self, commands: Sequence[Arguments], now_ms: int) -> list[Any]:
         """Do as `lookup` for the first commands: one at least, and all if there is time."""
+        self._check_between_entries()
         return self._look_up(commands, now_ms, True)
 
     def _look_up(self, commands: Sequence[Arguments], now_ms: int, may_stop: bool) -> list[Result]:
@@ -339,6 +354,7 @@ class MachineState(KeyedMachine):
         Takes no time that grows with the number of keys. One at a time: an earlier one that is
         still open is given up, and reading on in it raises. `save_snapshot` closes it.
         """
+        self._check_between_entries()
         return PreparedSnapshot(
             self._databases,
             self._sessions,

@@ -36,6 +36,7 @@ from rafter_kv.script_requests import (
 )
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.state.databases import split_database
+from rafterd.kv_service.entry_gate import EntryGate
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.locked_keys import may_touch, refuse
 from rafterd.kv_service.long_answers import answer_in_pages
@@ -89,6 +90,7 @@ class Workspaces(LocalWorkspaces):
         self._service = service
         self._machine = machine
         self._slices = slices
+        self._gate = EntryGate(service.replica, machine)
         self._new_number = new_number
         self._held = service.locked_keys
         self._open: dict[int, _Workspace] = {}
@@ -127,7 +129,7 @@ class Workspaces(LocalWorkspaces):
         elif workspace.call is not None or int(header[2]) != workspace.token:
             self._answer(request, LOST)
         else:
-            fiber = Fiber(self._slices)
+            fiber = Fiber(self._slices, self._gate)
             workspace.call, workspace.long_kind = (request, fiber), int(header[3])
             fiber.start(partial(self._call, request, workspace, fiber, make_evaluator))
 
@@ -160,7 +162,7 @@ class Workspaces(LocalWorkspaces):
         workspace.keys = _named(request.batch.commands[0])
         self._find_blockers(workspace, workspace.keys)
         if workspace.blockers and may_expire(self._machine.databases, workspace.keys, 0, _NEVER_MS):
-            fiber = Fiber(self._slices)
+            fiber = Fiber(self._slices, self._gate)
             workspace.call = request, fiber
             fiber.start(partial(self._open_after_blockers, request, workspace))
         else:
@@ -205,12 +207,9 @@ class Workspaces(LocalWorkspaces):
         fiber = workspace.call[1]
         while True:
             workspace.is_blocked = self._is_blocked(workspace)
-            if workspace.is_blocked:
-                fiber.wait()
-            elif self._machine.is_mid_entry:
-                fiber.pause()
-            else:
+            if not workspace.is_blocked:
                 return
+            fiber.wait()
 
     def _find_blockers(self, workspace: _Workspace, keys: Collection[bytes] | None) -> None:
         if keys is None or keys:
@@ -263,7 +262,7 @@ class Workspaces(LocalWorkspaces):
             return []
         if workspace.is_killed or workspace.blockers or evaluator.ahead_ms:
             return []
-        fiber = evaluator.overlay.fiber = Fiber(self._slices)
+        fiber = evaluator.overlay.fiber = Fiber(self._slices, self._gate)
         workspace.call = None, fiber
         results: list[Result] = [LOST, None]
 
@@ -273,10 +272,11 @@ class Workspaces(LocalWorkspaces):
                 results[0] = evaluator.overlay.written_bytes
             except (CommandError, ScriptStopped) as error:
                 results[0] = error.line
-            finally:
-                workspace.call = None
 
-        fiber.run_within(caller, run)
+        try:
+            fiber.run_within(caller, run)
+        finally:
+            workspace.call = None
         caller.spend(32)
         return results
 

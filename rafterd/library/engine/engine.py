@@ -473,7 +473,7 @@ class Engine(RoundScheduler):
         self._rest.add(replica)
 
     def read_slowly(self, replica: Replica, reading: Work) -> None:
-        """Do incremental work while a replica applies nothing. An entry may be half applied."""
+        """Do incremental work between two entries of a replica, which applies nothing meanwhile."""
         replica.add_slow_read(reading)
         if replica not in self._working:
             self._working[replica] = None

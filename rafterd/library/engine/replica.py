@@ -442,7 +442,7 @@ class Replica:
     # Incremental work -------------------------------------------------------------------------
 
     def add_slow_read(self, reading: Work) -> None:
-        """Run a read that takes long before the next entry is applied."""
+        """Run a long read between entries: after one that has begun, and before the next."""
         self.slow_reads.append(reading)
         self.is_busy = True
 
@@ -456,7 +456,7 @@ class Replica:
     def continue_work(self) -> Work:
         """Do the work that is too long for one loop iteration, and what has queued behind it."""
         while True:
-            if self.slow_reads:
+            if self.slow_reads and not self._is_begun:
                 yield from self.slow_reads.popleft()
             elif self.is_condemned and self._backlog:
                 self._backlog.clear()
@@ -505,8 +505,8 @@ class Replica:
         if proposal is not None:
             if not is_begun:
                 proposal.before_apply()
-            while self.slow_reads:
-                yield from self.slow_reads.popleft()
+                while self.slow_reads:
+                    yield from self.slow_reads.popleft()
             # Leadership may have been lost meanwhile, and the proposal with it.
             if self._proposals and self._proposals[0][2] is proposal:
                 self._proposals.popleft()

@@ -118,12 +118,16 @@ class Bench:
             if self.node.has_ready():
                 ready = self.replica.take_ready()
                 if self.replica.is_busy:
-                    self.slices.append(list(self.replica.continue_work()))
+                    self.continue_work()
                 self.messages += [m for m in ready.messages if m.to == 2]
                 self.storage.store(ready)
                 self.node.storage_done(ready)
             elif not self.scheduler.rounds_asked:
                 return
+
+    def continue_work(self) -> None:
+        """Finish the replica's incremental work."""
+        self.slices.append(list(self.replica.continue_work()))
 
     def acknowledge(self) -> None:
         """Let node 2 store all entries it was sent."""
