@@ -116,6 +116,15 @@ def test_large_things_are_let_go_of_part_by_part() -> None:
     assert not left
 
 
+def test_freeing_runs_no_other_work_within_its_caller() -> None:
+    loop, steps = Loop(), [1]
+    loop.slices.begin_soon(steps.pop() for _ in range(1))
+    loop.slices.lazy_free([[1]])
+    assert steps == [1]
+    loop.turn()
+    assert steps == []
+
+
 def test_the_collector_never_has_very_many_new_objects_to_look_through() -> None:
     """It would not begin by itself: as many are freed as are made."""
     old, new = [[number] for number in range(50_000)], list[list[int]]()

@@ -11,6 +11,7 @@ from xxhash import xxh3_64_intdigest
 from rafter_core.sessions.served_machine import SnapshotError
 from rafter_core.sessions.session import Sessions
 from rafter_core.slices import STEPS_PER_SLICE
+from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.state import giving_way
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.image_frames import CHUNK_BYTES, FrameKind
@@ -20,6 +21,7 @@ from rafter_kv.state.snapshots import ImageReader, PreparedSnapshot, read_frames
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.long_string import LongString
 from rafter_kv.values.packed_collection import PackedCollection
+from tests.kv.evaluation.kit import State
 from tests.kv.state.kit import stored_values
 
 # Written by format version 1; it must stay readable for good.
@@ -281,3 +283,15 @@ def test_the_thread_of_an_image_may_rest_within_a_bucket(monkeypatch: pytest.Mon
     monkeypatch.setattr(giving_way, "rest", lambda: rests.append(None))
     assert len([*PreparedSnapshot(databases, Sessions(), 0).bodies()]) == 3
     assert len(rests) >= 20
+
+
+@pytest.mark.parametrize("command", [b"MOVE jobs 1", b"COPY jobs jobs DB 1", b"SWAPDB 0 1"])
+def test_a_snapshot_omits_later_writes_to_a_list_from_another_database(command: bytes) -> None:
+    live, restored = State(), KeyValueMachine()
+    live.machine.prepare_snapshot().close()
+    live.run([b"RPUSH", b"jobs", *[b"job"] * 1000])
+    live.run(command.split())
+    before, prepared = live.machine.hash(), live.machine.prepare_snapshot()
+    assert live.run([b"RPUSH", b"jobs", b"later"], 1) == 1001
+    restored.recover_from_snapshot(live.machine.save_snapshot(prepared))
+    assert restored.hash() == before
