@@ -42,6 +42,10 @@ ARGUMENT_COUNTS: dict[str, tuple[int, ...]] = {
     "put": (2,),
     "take": (0,),
     "read_part": (1,),
+    "acquire": (1,),
+    "renew": (0,),
+    "persist": (0,),
+    "read_holder": (0,),
 }
 """The kinds of operations, with the numbers of arguments each takes.
 
@@ -84,6 +88,8 @@ class Operation(msgspec.Struct):
     - `read_all` () -> (value, ...): a queue in its order, or a set sorted
     - `put` (part, value) -> None, `take` () -> value, `read_part` (part,) -> (value, ...): those of
       a pool, whose values lie in several keys
+    - `acquire` (value,) -> whether a lease was free, and so was set with a TTL; `renew`, `persist`
+      () -> whether it was held, and so now has a TTL or none; `read_holder` () -> value
 
     Raises HistoryError if the fields contradict each other.
     """

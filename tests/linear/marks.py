@@ -14,7 +14,7 @@ from typing import Any
 from tests.linear.history import Operation, Outcome
 
 Mark = tuple[Any, bytes | None]
-READS = frozenset({"read", "read_many", "read_all", "read_part", "has_member"})
+READS = frozenset({"read", "read_many", "read_all", "read_part", "has_member", "read_holder"})
 _OVERWRITES = {
     "read",
     "read_many",

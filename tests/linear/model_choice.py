@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from tests.linear.history import History, HistoryError, Operation
+from tests.linear.lease_model import Lease
 from tests.linear.member_models import MemberSet, Pool, Queue
 from tests.linear.models import AppendList, Batch, Counter, Model, Register
 
@@ -12,6 +13,7 @@ OF_KIND: dict[str, Model] = {
     **dict.fromkeys(("push", "pop"), Queue()),
     **dict.fromkeys(("add_member", "remove_member", "has_member", "draw_member"), MemberSet()),
     **dict.fromkeys(("put", "take", "read_part"), Pool()),
+    **dict.fromkeys(Lease.shapes, Lease()),
     "read_all": Queue(),  # alone: nothing was ever there
 }
 """The models that a single operation tells."""

@@ -10,7 +10,7 @@ from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import Any, ClassVar
 
 from tests.linear.history import HistoryError, Operation, Outcome
-from tests.linear.marks import marks_seen
+from tests.linear.marks import READS, marks_seen
 from tests.linear.shapes import (
     Shapes,
     fits,
@@ -52,6 +52,10 @@ class Model(abc.ABC):
         if operation.outcome is not Outcome.OK or (is_optional and operation.result is None):
             return UNTOLD
         return operation.result
+
+    def never_acts(self, operation: Operation) -> bool:
+        """Return whether an operation changes no state in which its answer fits."""
+        return operation.kind in READS or self.observed(operation) is False
 
     def marks(self, state: Any) -> Iterable[tuple[Any, bytes]]:
         """Yield the (sub-key, value) pairs of a state, if operations replace whole values."""

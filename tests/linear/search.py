@@ -32,7 +32,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from tests.linear.history import Operation, Outcome
-from tests.linear.marks import READS, Mark, are_overwrites, marks_seen, marks_written_once
+from tests.linear.marks import Mark, are_overwrites, marks_seen, marks_written_once
 from tests.linear.models import UNTOLD, Model
 from tests.linear.unknown import Narrowed, narrow
 
@@ -94,10 +94,7 @@ class _Search:
         self.bounded_count = len(bounded)
         self.model = model
         self.observed = [model.observed(one) for one in self.operations]
-        self.never_acts = [
-            one.kind in READS or observed is False
-            for one, observed in zip(self.operations, self.observed, strict=True)
-        ]
+        self.never_acts = [model.never_acts(one) for one in self.operations]
         self.predecessors = _predecessors(self.operations[: len(bounded)])
         self.twins = _twins(opened)
         self.witnesses = _witnesses(self.operations, model)

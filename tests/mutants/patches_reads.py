@@ -4,15 +4,47 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
+from tests.sim.plans import quick_with_transactions
 
 ROUTER = "tests/daemon/library/routing/test_router.py::"
 AGAIN = "tests/daemon/library/routing/test_router_repetition.py::"
 THESIS = "tests/paper/test_thesis_6_reads.py::"
 LEASES = "tests/sim/test_leases.py::"
 CORE_LEASES = "tests/core/test_leases.py::"
+BARRIER = "tests/daemon/kv_service/test_read_barrier.py::"
 REPEATERS = Sim(("reset", "shard crash"))
+RENEWALS = Sim(("slow disk",), change=quick_with_transactions)
 
 MUTANTS = (
+    Mutant(
+        "expired-key-comes-back",
+        "a read finds a key expired while a renewal with an earlier timestamp is in flight",
+        (
+            Change(
+                "rafterd.kv_service.read_barrier:ReadBarrier._must_wait",
+                "request.admitted_ms <= final_ms",
+                "True",
+            ),
+        ),
+        RENEWALS,
+    ),
+    Mutant(
+        "script-renews-expired-key",
+        "a cross-group script finds an undeclared key that others have seen expired",
+        (
+            Change(
+                "rafterd.kv_service.workspaces:Workspaces._await_unexpired",
+                "not may_expire(self._machine.databases, keys, workspace.now_ms, now_ms)",
+                "True",
+            ),
+        ),
+        Script(
+            (
+                BARRIER
+                + "test_a_transaction_restarts_if_it_reaches_a_group_after_its_key_has_expired",
+            )
+        ),
+    ),
     Mutant(
         "read-before-first-commit",
         "a new leader serves reads before it has committed in its term",

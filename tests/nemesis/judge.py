@@ -181,6 +181,8 @@ async def read_all(
 def final_value(target: Object, result: Any) -> Any:
     """Return what the cheap checks call the final value of an object."""
     step = reading(target.sort, target.name)
+    if step.kind == "read_holder":
+        return None  # it may still expire
     if step.kind == "read_many":
         return dict(zip(step.arguments[0], result, strict=True))
     return result

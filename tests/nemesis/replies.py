@@ -84,6 +84,12 @@ def was_there(reply: Any) -> bool:
     raise StrangeReplyError(f"{reply!r} keys are not zero or one")
 
 
+def succeeded(reply: Any) -> bool:
+    """Return whether a conditional command on one key or field took effect."""
+    only = reply[0] if isinstance(reply, list) and len(reply) == 1 else reply
+    return was_there(only) if isinstance(only, int) else value(only) is not None
+
+
 # ---- replies to the commands of a transaction ----------------------------------------------------
 
 
@@ -117,6 +123,11 @@ def balanced(reply: Any) -> int | None:
     if sum(each or 0 for each in accounts):
         raise StrangeReplyError(f"{reply!r}: the sum is not 0")
     return count
+
+
+def last(result_of: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Return what takes the result of the last command."""
+    return lambda reply: result_of(_several(reply)[-1])
 
 
 def last_integer(reply: Any) -> int:

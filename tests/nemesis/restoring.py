@@ -18,7 +18,7 @@ from tests.linear.history import History
 from tests.nemesis import judge
 from tests.nemesis.clients import Address, Recorder
 from tests.nemesis.judge import Check
-from tests.nemesis.workload import Object
+from tests.nemesis.workload import LEASES, Object
 
 READER = 999
 RETRY_SECONDS = 2.0
@@ -53,7 +53,7 @@ class Backup:
         if self._error:
             return Check("restore", "no backup", [self._error])
         # The last read of a pool stands for what is left of it in the end.
-        objects = [each for each in objects if each.sort != "pool"]
+        objects = [each for each in objects if each.sort not in ("pool", *LEASES)]
         recorder = Recorder()
         with running_cluster(self._path.with_name("restored"), 1, groups=groups) as cluster:
             address = HOST, cluster[1].client_port

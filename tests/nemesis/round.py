@@ -24,7 +24,7 @@ from tests.nemesis.plan import GROWTH_FAULTS, Plan
 from tests.nemesis.resharding import final_table
 from tests.nemesis.restoring import Backup
 from tests.nemesis.status import LeaderWatch, Led
-from tests.nemesis.workload import SUMS, TEAM_CLIENTS, Team
+from tests.nemesis.workload import LEASES, SUMS, TEAM_CLIENTS, Team
 
 TEAMS = 3
 THINK_SECONDS = 0.03
@@ -128,9 +128,12 @@ async def _run_clients(
     generator = random.Random(f"{plan.seed}/{plan.number}/clients")
     teams = [Team(number, random.Random(generator.random())) for number in range(TEAMS)]
     teams.append(Team(TEAMS, random.Random(generator.random()), SUMS))  # scripts meet every fault
+    leases = Team(TEAMS + 1, random.Random(generator.random()), LEASES)
+    teams.append(leases)
+    clients = _clients([*teams, leases.observers()], ground.addresses, recorder, generator)
     watch = LeaderWatch(ground.addresses, random.Random(generator.random()))
     workers = [
-        *(client.run for client in _clients(teams, ground.addresses, recorder, generator)),
+        *(client.run for client in clients),
         Ballast(
             ground.addresses,
             BALLAST_PER_SECOND_WITH_DISK if plan.small_disk else BALLAST_PER_SECOND,

@@ -9,7 +9,6 @@ from tests.linear.history import History, Operation, Outcome
 from tests.linear.model_choice import models_by_kind
 from tests.nemesis.replies import StrangeReplyError
 from tests.nemesis.workload import (
-    OBJECTS_AT_A_TIME,
     OPERATIONS_MAX,
     SORTS,
     SUMS,
@@ -186,7 +185,7 @@ def test_objects_of_several_groups_have_two_to_five_keys() -> None:
 
 def test_objects_are_let_go_before_a_checker_has_too_much_of_them() -> None:
     team = Team(0, random.Random(3))
-    for _ in range(OBJECTS_AT_A_TIME * OPERATIONS_MAX * 5):
+    for _ in range(len(SORTS) * OPERATIONS_MAX):
         team.next_step()
     assert max(each.operations for each in team.objects) == OPERATIONS_MAX
     assert {each.sort for each in team.objects} == set(SORTS)

@@ -8,6 +8,7 @@ what was written to them long ago is read again in the end.
 
 from __future__ import annotations
 
+import copy
 import random
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -49,6 +50,13 @@ local values = {}
 for at, key in ipairs(ARGV) do values[at] = redis.call('GET', key) end
 return values
 """
+RUN_UNDECLARED = b"""
+for _, key in ipairs(KEYS) do redis.call('GET', key) end
+return redis.call(unpack(ARGV))
+"""
+"""Runs the command in its arguments, after reading other keys."""
+LEASE_MILLISECONDS = (5, 20, 60, 200)
+"""About as long as commits take, so that renewals and reads often race with the expiration."""
 POOL_PART = b"all"
 FIELD = b"count"
 WAITS_SECONDS = (0.05, 0.05, 0.05, 0.5, 0.5, 0.5, 0.5, 0.0)
@@ -299,6 +307,36 @@ def _sum(sort: str, generator: random.Random, name: bytes, value: bytes) -> Step
     return Step("add", (delta,), script, replies.total)
 
 
+def _lease(sort: str, generator: random.Random, key: bytes, value: bytes) -> Step:
+    """Use a key or hash field with a short TTL: directly, in a script, or in a transaction."""
+    ttl, field = b"%d" % generator.choice(LEASE_MILLISECONDS), (b"FIELDS", b"1", FIELD)
+    others = [b"%s.%s" % (key, part.encode()) for part in generator.sample(SPREAD_PARTS, 2)]
+    kind = generator.choices(("read_holder", "acquire", "renew", "persist"), (2, 3, 5, 1))[0]
+    commands: dict[str, Words] = {
+        "acquire": (b"SET", key, value, b"NX", b"PX", ttl),
+        "renew": (b"PEXPIRE", key, ttl),
+        "persist": (b"GETEX", key, b"PERSIST"),
+    }
+    if sort == "lease_field":
+        commands = {
+            "acquire": (b"HSETEX", key, b"FNX", b"PX", ttl, *field, value),
+            "renew": (b"HGETEX", key, b"PX", ttl, *field),
+            "persist": (b"HGETEX", key, b"PERSIST", *field),
+        }
+    step = reading(sort, key.decode())
+    if kind in commands:
+        step = Step(kind, (value,) if kind == "acquire" else (), commands[kind], replies.succeeded)
+    chance = generator.random()
+    if chance < 0.15:
+        declared = generator.sample([key, *others], generator.randint(1, 2))
+        script = (b"EVAL" if step.is_write else b"EVAL_RO", RUN_UNDECLARED, b"%d" % len(declared))
+        return step._replace(words=(*script, *declared, *step.words))
+    if chance < 0.2:
+        both = [(b"GET", others[0]), step.words]
+        return _together(kind, step.arguments, both, replies.last(step.result_of))
+    return step
+
+
 def _read_together(sort: str, name: str) -> Step:
     """Return the transaction that reads a whole object."""
     commands = [(b"GET", key) for key in keys_of(sort, name)]
@@ -331,7 +369,11 @@ SORTS: dict[str, Callable[[random.Random, bytes, bytes], Step]] = {
     "tally": _tally,
     "sum": partial(_sum, "sum"),
     "tagged_sum": partial(_sum, "tagged_sum"),
+    "lease": partial(_lease, "lease"),
+    "lease_field": partial(_lease, "lease_field"),
 }
+LEASES = ("lease", "lease_field")
+"""Objects that expire, so that two copies or two final reads may differ."""
 SUMS = ("sum", "tagged_sum")
 """Objects for scripts: with keys in any groups, and with keys under one hash tag."""
 OF_SEVERAL_GROUPS = ("spread", "mirror", "ledger", "tally")
@@ -369,6 +411,9 @@ def reading(sort: str, name: str) -> Step:
         return Step("read_all", (), (b"SMEMBERS", *keys), replies.members)
     if sort == "hash":
         return Step("read", (), (b"HGET", *keys, FIELD), replies.counter_value)
+    if sort in LEASES:
+        words = (b"GET", *keys) if sort == "lease" else (b"HGET", *keys, FIELD)
+        return Step("read_holder", (), words, replies.value)
     result_of = replies.counter_value if sort == "counter" else replies.value
     return Step("read", (), (b"GET", *keys), result_of)
 
@@ -396,7 +441,11 @@ class Team:
     """The objects of some clients: no more than TEAM_CLIENTS ever work on one of them at once."""
 
     def __init__(
-        self, number: int, generator: random.Random, sorts: Iterable[str] = tuple(SORTS)
+        self,
+        number: int,
+        generator: random.Random,
+        sorts: Iterable[str] = tuple(SORTS),
+        at_a_time: int = OBJECTS_AT_A_TIME,
     ) -> None:
         self.objects: list[Object] = []
         """All there have been."""
@@ -404,16 +453,25 @@ class Team:
         self._number = number
         self._generator = generator
         self._sorts = list(sorts)
-        self._current = [self._new_object() for _ in range(OBJECTS_AT_A_TIME)]
+        self._current = [self._new_object() for _ in range(at_a_time)]
         self._values = 0
+        self._only_reads = False
+
+    def observers(self) -> Team:
+        """Return a team that only reads the same objects, and so never waits for a commit."""
+        team = copy.copy(self)
+        team._only_reads = True
+        return team
 
     def next_step(self) -> tuple[Object, Step]:
         """Return an operation to run, with a value that nobody else writes."""
-        place = self._generator.randrange(OBJECTS_AT_A_TIME)
+        place = self._generator.randrange(len(self._current))
         chosen = self._current[place]
         if chosen.is_used_up:
             chosen = self._current[place] = self._new_object()
         chosen.operations += 1
+        if self._only_reads:
+            return chosen, reading(chosen.sort, chosen.name)
         self._values += 1
         value = b"%d.%d" % (self._number, self._values)
         return chosen, SORTS[chosen.sort](self._generator, chosen.name.encode(), value)

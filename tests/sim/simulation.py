@@ -22,6 +22,7 @@ from rafterd.testing.world import Violation, World
 from tests.linear.cheap import check_all
 from tests.linear.checker import check
 from tests.linear.history import History
+from tests.linear.lease_model import Lease
 from tests.linear.member_models import MemberSet, Pool, Queue
 from tests.linear.models import AppendList, Batch, Counter, Model, Register
 from tests.sim.backups import RESTORED, Backup
@@ -69,6 +70,7 @@ MODELS: dict[str, Model] = {
     "mirror": AppendList(),
     "ledger": Counter(),
     "tally": Counter(),
+    "lease": Lease(),
 }
 
 

@@ -1,7 +1,7 @@
 """Clients of a simulation that run transactions over several groups: those of the nemesis.
 
 They transfer between accounts, append to mirrored strings, count under WATCH, and set keys by MSET,
-COPY and scripts (`tests/nemesis/workload.py`).
+COPY and scripts (`tests/nemesis/workload.py`). Others renew and observe a lease that expires.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from rafterd.testing.world import NANOSECONDS, World
 from tests.linear.history import History, Outcome
 from tests.nemesis.clients import RETRY_SECONDS, Address, Client, Connection, LostError, Recorder
 from tests.nemesis.judge import READERS_FROM, read_all
-from tests.nemesis.workload import OF_SEVERAL_GROUPS, Object, Team, keys_of
+from tests.nemesis.workload import LEASES, OF_SEVERAL_GROUPS, Object, Team, keys_of
 from tests.sim.nodes import SimNode
 from tests.sim.plans import CLIENT_PORT, Plan, host_of
 
@@ -27,6 +27,9 @@ TURNS = (20, 100)
 WRITES = ("write_many", "append", "add")
 EXECUTED = "transactions executed"
 """Counted for each write that was acknowledged and needed the keys of several groups."""
+LEASE_THINK_SECONDS = 0.025
+LEASES_ACQUIRED = "leases acquired"
+"""Nobody releases a lease, so all but the first follow an expiration."""
 
 
 class Transactors:
@@ -57,10 +60,17 @@ class Transactors:
     def begin(self) -> None:
         turns = min(max(self._plan.operations // 100, TURNS[0]), TURNS[1])
         think_seconds = self._plan.work_seconds / turns
-        anywhere = [(host_of(1), CLIENT_PORT)]
-        for number in range(FIRST_CLIENT, FIRST_CLIENT + CLIENTS):
+        self._start(self._team, CLIENTS, think_seconds)
+        draw = self._world.draw
+        leases = Team(self._team.database, draw, draw.sample(LEASES, len(LEASES)), at_a_time=1)
+        self._start(leases, 1, LEASE_THINK_SECONDS)
+        self._start(leases.observers(), 2, LEASE_THINK_SECONDS)
+
+    def _start(self, team: Team, count: int, think_seconds: float) -> None:
+        anywhere, first = [(host_of(1), CLIENT_PORT)], FIRST_CLIENT + len(self._tasks)
+        for number in range(first, first + count):
             client = Client(
-                number, self._team, anywhere, self._recorder, self._world.draw, think_seconds,
+                number, team, anywhere, self._recorder, self._world.draw, think_seconds,
                 lambda _address: Connection.open(self._any_address()),
             )  # fmt: skip
             self._tasks.append(self._loop.create_task(self._work(client)))
@@ -85,6 +95,9 @@ class Transactors:
             is_unexpected = self._plan.expects_no_errors and error != "no answer in time"
             if is_unexpected or error.startswith("RAFTER."):
                 self._world.violated(f"a transaction failed with {error}")
+        self._world.tally[LEASES_ACQUIRED] += sum(
+            each.kind == "acquire" and each.result is True for each in self.history.operations
+        )
         wide = {each.name for each in self._team.objects if len(self._groups_of(each)) > 1}
         self._world.tally[EXECUTED] += sum(
             each.key in wide and each.outcome is Outcome.OK and each.kind in WRITES
