@@ -137,10 +137,11 @@ class BlockedCommand(KeyWaiter):
             request = ReadRequest(self._command)
             consumer_group, wanted = request.group, request.count
         self.places = {}
+        is_cross_group = self._is_across or len(self._parts) > 1
         for group, positions in self._parts.items():
             keys = [self._keys[at] for at in positions]
             self.places[group] = AwaitedKeys(
-                group, database, kind, keys, [], consumer_group, wanted
+                group, database, kind, keys, [], consumer_group, wanted, is_cross_group
             )
 
     def _is_outdated(self) -> bool:

@@ -20,7 +20,8 @@ class AwaitedKeys(NamedTuple):
     `kind` is the type, as TYPE names it, that makes a key ready. `seen` are, for each key of a
     stream, the last id that the command knows; then a key is ready when it has a later one.
     With a `consumer_group` it is ready when that group has undelivered entries, or is gone. The
-    command then takes up to `wanted` entries, or all if that is 0.
+    command then takes up to `wanted` entries, or all if that is 0. `is_cross_group` means
+    that it also has keys in other groups, so that later commands of its shard may overtake it.
     """
 
     group: int
@@ -30,6 +31,7 @@ class AwaitedKeys(NamedTuple):
     seen: list[bytes]
     consumer_group: bytes | None = None
     wanted: int = 1
+    is_cross_group: bool = False
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

@@ -8,7 +8,8 @@ Items of the channel WAITING, to the leader's shard and back:
   `[ANSWER, 0, 0, …]` asks for all waiters of the shard again.
 
 From feature level 2 on, the BEGIN of XREADGROUP also has its consumer group and its COUNT, and the
-state of a call is CALLED_FOR plus the index of the first ready key.
+state of a call is CALLED_FOR plus the index of the first ready key. From level 3 on, the BEGIN of a
+cross-group command has these two fields, with nil for no consumer group, followed by true.
 
 What is lost is made good by a later word: a shard tells the leader of its waiters again after a
 change of the leader or a break of the link, and the leader then looks at the keys.
@@ -32,11 +33,17 @@ END: Final = 1
 ANSWER: Final = 2
 _BEGIN_FIELDS: Final[list[type]] = [int, int, int, int, int, str, list, list]
 _FIELDS: Final[dict[int, list[list[type]]]] = {
-    BEGIN: [_BEGIN_FIELDS, [*_BEGIN_FIELDS, bytes, int]],
+    BEGIN: [
+        _BEGIN_FIELDS,
+        [*_BEGIN_FIELDS, bytes, int],
+        [*_BEGIN_FIELDS, bytes, int, bool],
+        [*_BEGIN_FIELDS, type(None), int, bool],
+    ],
     END: [[int, int, int]],
     ANSWER: [[int, int, int, int]],
 }
 _DETAILS_LEVEL: Final = 2
+_CROSS_GROUP_LEVEL: Final = 3
 _KEYS_MAX: Final = 1 << 20
 REPLANS_MAX: Final = 512
 """Waiters that follow a new slot table at once, and then with each tick."""
@@ -219,13 +226,15 @@ class ClientKeyWaits(KeyWaits):
         self._groups[group][number] = leader, term  # before the leader calls, perhaps at once
         service = self._services.get(group)
         if leader == self._node and service is not None and service.is_settled:
-            began_ms = int(1000 * waiter.began_seconds)
-            service.waiting.begin((leader, self._shard, number), awaited, began_ms)
+            began_us = int(1e6 * waiter.began_seconds)
+            service.waiting.begin((leader, self._shard, number), awaited, began_us)
             return
         waited_ms = int(1000 * (now_seconds - waiter.began_seconds))
         item: list[Any] = [BEGIN, group, number, max(0, waited_ms)]
         item += [awaited.database, awaited.kind, awaited.keys, awaited.seen]
-        if awaited.consumer_group is not None and self.feature_level >= _DETAILS_LEVEL:
+        if awaited.is_cross_group and self.feature_level >= _CROSS_GROUP_LEVEL:
+            item += [awaited.consumer_group, awaited.wanted, True]
+        elif awaited.consumer_group is not None and self.feature_level >= _DETAILS_LEVEL:
             item += [awaited.consumer_group, awaited.wanted]
         if not self._post(leader, group, item):
             self._groups[group][number] = None
@@ -256,8 +265,8 @@ class ClientKeyWaits(KeyWaits):
             if kind == BEGIN:
                 self._send(node, shard, [ANSWER, group, number, int(Answer.NOT_LEADER)])
         elif kind == BEGIN:
-            began_ms = int(1000 * self._now_seconds()) - item[3]
-            service.waiting.begin((node, shard, number), AwaitedKeys(group, *item[4:]), began_ms)
+            began_us = int(1e6 * self._now_seconds()) - 1000 * item[3]
+            service.waiting.begin((node, shard, number), AwaitedKeys(group, *item[4:]), began_us)
         else:
             service.waiting.end((node, shard, number))
 

@@ -5,6 +5,11 @@ members, as many of them are called as there are members, and each then tries to
 ordinary command, which the log has once. Who is called and gets nothing waits on in its old place.
 So a lost call, a lost leader or a lost client loses no member of any key.
 
+Waiters that one entry wakes form a *wave*. Tries from different shards would race, so a waiter is
+notified only when those before it in its wave and lines have ended. Consecutive waiters of one
+shard are notified together, since their router keeps the order. Waves do not wait for each other,
+which would limit a busy queue to one member per commit.
+
 The consumers of a stream have a line for each consumer group, whose members are the undelivered
 entries. XREAD takes nothing away: its line is ordered by the ID that each waiter has seen, and all
 are called who are behind the stream. No change of a key visits a waiter that it does not call.
@@ -21,7 +26,8 @@ A waiter for a key that has moved to another group is called: its try learns the
 The list is no part of the replicated state. The routers tell a new leader of all their waiters.
 """
 
-from bisect import bisect_left, insort
+from bisect import bisect_left, bisect_right, insort
+from collections import deque
 from collections.abc import Callable
 from typing import Final
 
@@ -48,7 +54,16 @@ _RESERVED_ENTRIES_MAX: Final = 4096
 class _Line:
     """Those who wait for the same of one key."""
 
-    __slots__ = ("consumer_group", "is_for_all", "kind", "place", "reserved", "size", "turns")
+    __slots__ = (
+        "consumer_group",
+        "is_for_all",
+        "kind",
+        "place",
+        "reserved",
+        "size",
+        "turns",
+        "waves",
+    )
 
     def __init__(self, place: Place, kind: str, consumer_group: bytes | None) -> None:
         self.place = place
@@ -60,20 +75,35 @@ class _Line:
         self.size = 0
         """The number of waiters, called or not."""
         self.reserved = 0
+        self.waves: dict[int, list[tuple[int, WaiterId, bytes]]] = {}
+        """By wave, the turns of those who have a reservation here or elsewhere, in order."""
 
 
 class _Waiter:
     """A waiter as the leader knows it."""
 
-    __slots__ = ("awaited", "called_for", "is_called", "is_old_call", "share", "turns")
+    __slots__ = (
+        "awaited",
+        "began_us",
+        "called_for",
+        "is_called",
+        "is_notified",
+        "is_old_call",
+        "share",
+        "turns",
+        "wave",
+    )
 
-    def __init__(self, awaited: AwaitedKeys) -> None:
+    def __init__(self, awaited: AwaitedKeys, began_us: int) -> None:
         self.awaited = awaited
+        self.began_us = began_us
+        self.wave = 0
         self.turns: list[tuple[_Line, tuple[int, WaiterId, bytes]]] = []
         self.share = awaited.wanted or _RESERVED_ENTRIES_MAX
         self.called_for: _Line | None = None
         """Where its share is reserved."""
         self.is_called = False
+        self.is_notified = False
         self.is_old_call = False
 
 
@@ -85,8 +115,11 @@ class WaitingList:
 
     __slots__ = (
         "_call",
+        "_candidates",
         "_epoch",
         "_holder_of",
+        "_is_notifying",
+        "_last_wave",
         "_late_nodes",
         "_lines",
         "_machine",
@@ -107,6 +140,10 @@ class WaitingList:
         self._late_nodes: dict[int, set[int]] = {}
         # By transaction, those who are told nothing before its end.
         self._unsure: dict[int, list[WaiterId]] = {}
+        self._last_wave = 0
+        # Called waiters whose turn to be notified may have come.
+        self._candidates: deque[WaiterId] = deque()
+        self._is_notifying = False
 
     def __len__(self) -> int:
         return len(self._waiters)
@@ -115,23 +152,27 @@ class WaitingList:
         """Return how many wait for a key."""
         return sum([line.size for line in self._lines.get(place, {}).values()])
 
-    def begin(self, waiter: WaiterId, awaited: AwaitedKeys, began_ms: int) -> None:
+    def begin(self, waiter: WaiterId, awaited: AwaitedKeys, began_us: int) -> None:
         """Put a waiter in line, by the time at which its command began, and call it if it may.
 
         One that is known waits on: it was called and got nothing, or tells of itself again.
         """
+        wave, earlier = self._wave_of(waiter), self._waiters.get(waiter)
+        if earlier is not None:
+            began_us = earlier.began_us
         freed = self._remove(waiter)
-        known = self._waiters[waiter] = _Waiter(awaited)
+        known = self._waiters[waiter] = _Waiter(awaited, began_us)
         for at, key in enumerate(awaited.keys):
             line = self._line_for(awaited, key)
             seen = awaited.seen[at] if awaited.seen else b"0-0"
-            turn = parse_id(seen) if line.is_for_all else began_ms, waiter, seen
+            turn = parse_id(seen) if line.is_for_all else began_us, waiter, seen
             insort(line.turns, turn)
             line.size += 1
             known.turns.append((line, turn))
-        self._tell(waiter, known)
+        self._tell(waiter, known, wave)
         if freed is not None:
-            self._serve(freed)
+            self._serve(freed, wave)
+        self._notify()
 
     def _line_for(self, awaited: AwaitedKeys, key: bytes) -> _Line:
         place, consumer_group = (awaited.database, key), awaited.consumer_group
@@ -145,7 +186,7 @@ class WaitingList:
             line = lines[name] = _Line(place, awaited.kind, consumer_group)
         return line
 
-    def _tell(self, waiter: WaiterId, known: _Waiter) -> None:
+    def _tell(self, waiter: WaiterId, known: _Waiter, wave: int) -> None:
         """Tell a waiter whether it may try now, once that is known."""
         if self._is_misplaced(known):
             self._call_one(waiter, None)
@@ -157,9 +198,11 @@ class WaitingList:
         for line, _ in known.turns:
             kind = self._machine.kind_of_key(line.place[0], line.place[1])[0]
             if kind == line.kind:
-                self._serve(line)
+                self._serve(line, wave)
             elif kind or line.consumer_group is not None:  # the try will fail
                 self._call_one(waiter, None)
+            if known.called_for is not None and self._could_overtake(waiter, known):
+                break  # silence could hold up its try in another group
             if known.is_called:
                 return
         self._call(waiter, False)
@@ -182,9 +225,11 @@ class WaitingList:
 
     def end(self, waiter: WaiterId) -> None:
         """Take a waiter out of its lines; then others may be called in its place."""
+        wave = self._wave_of(waiter)
         freed = self._remove(waiter)
         if freed is not None:
-            self._serve(freed)
+            self._serve(freed, wave)
+        self._notify()
 
     def _remove(self, waiter: WaiterId) -> _Line | None:
         """Forget a waiter whose shard was heard from; return the line where it had reserved."""
@@ -210,19 +255,28 @@ class WaitingList:
         if line is not None:
             line.reserved -= known.share
             del self._reserving[waiter]
+            self._consider_successors(known)
+            for each, turn in known.turns:
+                turns = each.waves[known.wave]
+                del turns[bisect_left(turns, turn)]
+                if not turns:
+                    del each.waves[known.wave]
         return line
 
     def expire_calls(self) -> bool:
         """Pass on what was already reserved the last time; return whether reservations are left."""
-        freed: list[_Line | None] = []
+        late = {waiter[0] for waiter, known in self._reserving.items() if known.is_old_call}
+        freed: dict[_Line | None, int] = {}
         for waiter, known in [*self._reserving.items()]:
-            if known.is_old_call:
+            if waiter[0] in late:
                 self._late_nodes[waiter[0]] = set()
-                freed.append(self._release(waiter, known))
-            known.is_old_call = True
-        for line in dict.fromkeys(freed):
+                freed[self._release(waiter, known)] = known.wave
+                self._candidates.append(waiter)
+            known.is_old_call = known.is_notified
+        for line, wave in freed.items():
             assert line is not None
-            self._serve(line)
+            self._serve(line, wave)
+        self._notify()
         return bool(self._reserving)
 
     def end_all_of(self, node: int, shard: int) -> None:
@@ -242,12 +296,13 @@ class WaitingList:
 
     def poll(self) -> None:
         """Call those who may try, after entries were applied."""
+        wave = self._last_wave = self._last_wave + 1
         if self._unsure:
             for number in [each for each in self._unsure if each not in self._machine.holds]:
                 for waiter in self._unsure.pop(number):
                     known = self._waiters.get(waiter)
                     if known is not None and not known.is_called:
-                        self._tell(waiter, known)
+                        self._tell(waiter, known, wave)
         if self._lines:
             if self._epoch != self._machine.epoch:
                 self._epoch = self._machine.epoch
@@ -256,9 +311,10 @@ class WaitingList:
                         self._call_one(waiter, None)
             for place in self._machine.take_touched():
                 for line in [*self._lines.get(place, {}).values()]:
-                    self._serve(line)
+                    self._serve(line, wave)
+            self._notify()
 
-    def _serve(self, line: _Line) -> None:
+    def _serve(self, line: _Line, wave: int) -> None:
         """Call waiters from the head of a line while the key has something for them."""
         machine, turns = self._machine, line.turns
         if not turns:
@@ -276,17 +332,65 @@ class WaitingList:
                 database, key, line.consumer_group, _RESERVED_ENTRIES_MAX
             )
         while turns and (count < 0 or line.reserved < count):
-            self._call_one(turns[0][1], line)
+            self._call_one(turns[0][1], line, wave)
 
-    def _call_one(self, waiter: WaiterId, called_for: _Line | None) -> None:
-        """Call a waiter, which may begin again before this returns."""
+    def _call_one(self, waiter: WaiterId, called_for: _Line | None, wave: int = 0) -> None:
+        """Take a waiter out of its turns and reserve its share; `_notify` has to follow."""
         known = self._waiters[waiter]
         known.is_called = True
         for line, turn in known.turns:
             del line.turns[bisect_left(line.turns, turn)]
         heard = self._late_nodes.get(waiter[0])
         if called_for is not None and (heard is None or waiter[1] in heard):
-            known.called_for = called_for
+            known.called_for, known.wave = called_for, wave
             called_for.reserved += known.share
             self._reserving[waiter] = known
-        self._call(waiter, True)
+            for line, turn in known.turns:
+                insort(line.waves.setdefault(wave, []), turn)
+        self._candidates.append(waiter)
+
+    # The order within a wave ------------------------------------------------------------------
+
+    def _wave_of(self, waiter: WaiterId) -> int:
+        """Return the wave that inherits a waiter's reservation; a new one if it has none."""
+        known = self._reserving.get(waiter)
+        if known is not None:
+            return known.wave
+        self._last_wave += 1
+        return self._last_wave
+
+    def _notify(self) -> None:
+        """Notify the called waiters whose turn has come. They may begin or end meanwhile."""
+        if self._is_notifying:
+            return
+        self._is_notifying = True
+        while self._candidates:
+            waiter = self._candidates.popleft()
+            known = self._waiters.get(waiter)
+            if known is None or not known.is_called or known.is_notified:
+                continue
+            if known.called_for is not None:
+                if self._could_overtake(waiter, known):
+                    continue
+                self._consider_successors(known)
+            known.is_notified = True
+            self._call(waiter, True)
+        self._is_notifying = False
+
+    def _could_overtake(self, waiter: WaiterId, known: _Waiter) -> bool:
+        for line, turn in known.turns:
+            turns = line.waves[known.wave]
+            at = bisect_left(turns, turn)
+            if at and (other := turns[at - 1][1]) != waiter:
+                before = self._waiters[other]
+                is_cross_group = known.awaited.is_cross_group or before.awaited.is_cross_group
+                if is_cross_group or other[:2] != waiter[:2] or not before.is_notified:
+                    return True
+        return False
+
+    def _consider_successors(self, known: _Waiter) -> None:
+        for line, turn in known.turns:
+            turns = line.waves[known.wave]
+            at = bisect_right(turns, turn)
+            if at < len(turns):
+                self._candidates.append(turns[at][1])

@@ -57,8 +57,8 @@ MUTANTS = (
         (
             Change(
                 "rafterd.kv_service.waiting_list:WaitingList.begin",
-                "else began_ms",
-                "else -began_ms",
+                "else began_us",
+                "else -began_us",
             ),
         ),
         ANY,

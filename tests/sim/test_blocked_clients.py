@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Iterator
-from itertools import count
+from itertools import count, product
 from typing import Any
 
 import hiredis
@@ -134,6 +134,28 @@ def test_the_earlier_key_is_served_when_a_transaction_fills_both(cluster: Cluste
             producer.ask("MULTI", f"RPUSH {urgent} a", f"RPUSH {later} b", "EXEC")
             assert worker.replies == [[urgent.encode(), b"a"]]
             assert worker.ask(f"BLPOP {first} {urgent} {later} 0") == [later.encode(), b"b"]
+
+
+def test_clients_that_one_write_wakes_are_served_in_order(cluster: Cluster) -> None:
+    urgent, elsewhere = keys_led_by(cluster, 1)[0], keys_led_by(cluster, 2)[0]
+    producer = Client(cluster, 3)
+    for later, nodes, command in product(
+        (urgent, f"{{{urgent}}}later", elsewhere),
+        ((3, 2, 1, 1), (2, 2, 2, 2)),
+        ("BLMPOP 0 2 {} {} LEFT", "BLPOP {} {} 0"),
+    ):
+        workers = [Client(cluster, node, command.format(urgent, later)) for node in nodes]
+        producer.ask("MULTI", f"RPUSH {later} b c d", f"LPUSH {urgent} a", "EXEC")
+        taken = [worker.replies[0][1] for worker in workers]
+        assert taken == sorted(taken), (later, nodes, command)
+
+
+def test_a_pop_does_not_overtake_a_move_to_another_group(cluster: Cluster) -> None:
+    source, target = keys_led_by(cluster, 1)[0], keys_led_by(cluster, 2)[0]
+    commands = [f"BLMOVE {source} {target} LEFT LEFT 0", f"BLPOP {source} 0"] * 3
+    workers = [Client(cluster, 3, command) for command in commands]
+    Client(cluster, 1).ask(f"RPUSH {source} a b c d e f")
+    assert [worker.replies for worker in workers[::2]] == [[b"a"], [b"c"], [b"e"]]
 
 
 def test_a_blocked_reader_sees_all_of_a_transaction(cluster: Cluster) -> None:

@@ -234,3 +234,36 @@ def test_calls_to_a_late_node_reserve_again_once_it_is_heard_from() -> None:
     for number in (1, 2, 3):
         line.begin(number, b"k")
     assert line.push(b"k", 1) == [1]
+
+
+def waiting_on(*nodes: int) -> Line:
+    """Return a list with one waiter for k on each of these nodes, numbered from 0."""
+    line = Line()
+    for number, node in enumerate(nodes):
+        line.list.begin((node, 0, number), AwaitedKeys(1, 0, "list", [b"k"], []), number)
+    return line
+
+
+def test_waiters_that_one_entry_wakes_are_called_shard_by_shard() -> None:
+    line = waiting_on(1, 1, 2, 1)
+    assert line.push(b"k", 3) == [0, 1]
+    line.end(1)  # without taking its member, which passes to the last
+    assert line.called == [0, 1]
+    line.end(0)
+    assert line.called == [0, 1, 2]
+    line.list.end((2, 0, 2))
+    assert line.called == [0, 1, 2, 3]
+
+
+def test_waiters_that_different_entries_wake_do_not_delay_each_other() -> None:
+    line = waiting_on(1, 2)
+    assert line.push(b"k", 1) == [0]
+    assert line.push(b"k", 2) == [1]
+
+
+def test_a_hung_node_delays_a_wave_only_once() -> None:
+    line = waiting_on(2, 1, 2, 1, 3)
+    assert line.push(b"k", 5) == [0]
+    line.list.expire_calls()
+    line.list.expire_calls()
+    assert sorted(line.called) == [0, 1, 2, 3]
