@@ -13,7 +13,7 @@ LEASES = "tests/sim/test_leases.py::"
 CORE_LEASES = "tests/core/test_leases.py::"
 BARRIER = "tests/daemon/kv_service/test_read_barrier.py::"
 REPEATERS = Sim(("reset", "shard crash"))
-RENEWALS = Sim(("slow disk",), change=quick_with_transactions)
+RENEWALS = Sim((), change=quick_with_transactions)
 
 MUTANTS = (
     Mutant(
@@ -24,6 +24,9 @@ MUTANTS = (
                 "rafterd.kv_service.read_barrier:ReadBarrier._must_wait",
                 "request.admitted_ms <= final_ms",
                 "True",
+            ),
+            Change(
+                "rafterd.kv_service.long_answers:read", "request.admitted_ms", "service.now_ms()"
             ),
         ),
         RENEWALS,

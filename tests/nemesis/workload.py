@@ -55,7 +55,7 @@ for _, key in ipairs(KEYS) do redis.call('GET', key) end
 return redis.call(unpack(ARGV))
 """
 """Runs the command in its arguments, after reading other keys."""
-LEASE_MILLISECONDS = (5, 20, 60, 200)
+LEASE_MILLISECONDS = (20, 40, 80, 160)
 """About as long as commits take, so that renewals and reads often race with the expiration."""
 POOL_PART = b"all"
 FIELD = b"count"
@@ -311,7 +311,7 @@ def _lease(sort: str, generator: random.Random, key: bytes, value: bytes) -> Ste
     """Use a key or hash field with a short TTL: directly, in a script, or in a transaction."""
     ttl, field = b"%d" % generator.choice(LEASE_MILLISECONDS), (b"FIELDS", b"1", FIELD)
     others = [b"%s.%s" % (key, part.encode()) for part in generator.sample(SPREAD_PARTS, 2)]
-    kind = generator.choices(("read_holder", "acquire", "renew", "persist"), (2, 3, 5, 1))[0]
+    kind = generator.choices(("read_holder", "acquire", "renew", "persist"), (1, 4, 3, 4))[0]
     commands: dict[str, Words] = {
         "acquire": (b"SET", key, value, b"NX", b"PX", ttl),
         "renew": (b"PEXPIRE", key, ttl),

@@ -63,7 +63,7 @@ class Transactors:
         self._start(self._team, CLIENTS, think_seconds)
         draw = self._world.draw
         leases = Team(self._team.database, draw, draw.sample(LEASES, len(LEASES)), at_a_time=1)
-        self._start(leases, 1, LEASE_THINK_SECONDS)
+        self._start(leases, 2, LEASE_THINK_SECONDS)
         self._start(leases.observers(), 2, LEASE_THINK_SECONDS)
 
     def _start(self, team: Team, count: int, think_seconds: float) -> None:
