@@ -56,9 +56,9 @@ def measure(groups: int, seconds: float) -> tuple[float, float]:
             pids = [pid for node in cluster for pid in node.shard_pids()]
             time.sleep(SETTLE_SECONDS)
             began_seconds = time.monotonic()
-            before = [_used(pid) for pid in pids]
+            before = [usage_of(pid) for pid in pids]
             time.sleep(seconds)
-            after = [_used(pid) for pid in pids]
+            after = [usage_of(pid) for pid in pids]
             passed_seconds = time.monotonic() - began_seconds
         finally:
             cluster.stop()
@@ -71,7 +71,7 @@ def measure(groups: int, seconds: float) -> tuple[float, float]:
     return 100 * cpu_seconds, switches
 
 
-def _used(pid: int) -> tuple[float, int]:
+def usage_of(pid: int) -> tuple[float, int]:
     """Return the seconds that all threads of a process have run, and how often each rested."""
     nanoseconds = switches = 0
     for task in Path(f"/proc/{pid}/task").iterdir():
