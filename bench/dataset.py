@@ -139,7 +139,7 @@ def _measure(launch: Launcher, commands: Path, items: int, rest_seconds: float) 
 
 def _call(port: int, *command: str) -> Any:  # noqa: ANN401 - depends on the command
     with redis.Redis("127.0.0.1", port, socket_timeout=STEP_SECONDS_MAX) as client:
-        return client.execute_command(*command)  # type: ignore[no-untyped-call]
+        return client.execute_command(*command)
 
 
 def _cpu_seconds(pids: list[int]) -> float:

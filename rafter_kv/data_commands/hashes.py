@@ -34,6 +34,7 @@ from rafter_kv.results import (
     MAP,
     NOT_A_FLOAT,
     NOT_AN_INTEGER,
+    OK,
     OUT_OF_RANGE,
     SYNTAX_ERROR,
     Arguments,
@@ -42,11 +43,14 @@ from rafter_kv.results import (
 )
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.seeded_random import SeededRandom
+from rafter_kv.state.unpacked_keys import TINY_BYTES
 from rafter_kv.values.hash_value import HashValue
+from rafter_kv.values.packed_collection import EMPTY_HASH, with_fields
 from rafter_kv.values.table import Table
 
 _REPEATED_MAX: Final = 1 << 20
 """Fields that one HRANDFIELD with a negative count returns."""
+_TINY_ARGUMENTS: Final = 26
 _PER_FIELD: Final = "O(N) where N is the number of fields given."
 _PER_SIZE: Final = "O(N) where N is the size of the hash."
 
@@ -61,6 +65,13 @@ def hset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSET key field value [field value ...], and HMSET."""
     if len(arguments) % 2:
         return wrong_arity(arguments[0])
+    data = keyspace.take_tiny(arguments[1], EMPTY_HASH, now_ms)
+    if data is not None and len(arguments) <= _TINY_ARGUMENTS:
+        pairs = [*arguments[2:]]
+        if sum([len(word) for word in pairs]) <= TINY_BYTES:
+            packed, added = with_fields(data, pairs)
+            keyspace.replace(arguments[1], packed, b"hset")
+            return OK if arguments[0] == b"HMSET" else added
     fields = take_hash(keyspace, arguments[1], arguments, now_ms)
     if fields is None:
         fields = HashValue()

@@ -78,6 +78,8 @@ def set_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     if len(arguments) == 3:
         keyspace.put(key, value, b"set")
         return OK
+    if len(arguments) == 5 and arguments[3] in (b"EX", b"PX"):
+        return _set_expiring(keyspace, (b"SET", key, arguments[4], value), arguments[3], now_ms)
     options = parse_set_options(arguments, 3)
     if options is None:
         return SYNTAX_ERROR
@@ -127,7 +129,15 @@ def setnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def setex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SETEX key seconds value, and PSETEX key milliseconds value."""
     name, key, amount, value = arguments
-    deadline_ms = expiry_deadline(name, b"PX" if name == b"PSETEX" else b"EX", amount, now_ms)
+    unit = b"PX" if name == b"PSETEX" else b"EX"
+    return _set_expiring(keyspace, (name, key, amount, value), unit, now_ms)
+
+
+def _set_expiring(
+    keyspace: KeySpace, words: tuple[bytes, bytes, bytes, bytes], unit: bytes, now_ms: int
+) -> Result:
+    name, key, amount, value = words
+    deadline_ms = expiry_deadline(name, unit, amount, now_ms)
     if isinstance(deadline_ms, str):
         return deadline_ms
     _put_until(keyspace, key, value, deadline_ms, now_ms)

@@ -7,7 +7,6 @@ Nothing here looks at a clock: each method that depends on the time is told it.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable, Sized
 from typing import Final, TypeAlias
 
@@ -28,6 +27,7 @@ from rafter_kv.state.table.frozen_keys import SNAPSHOT, FrozenKeys
 from rafter_kv.state.table.hashing import BUCKET_COUNT
 from rafter_kv.state.table.key_table import KEEP, KeyTable
 from rafter_kv.state.table.records import keys_in
+from rafter_kv.state.unpacked_keys import UnpackedKeys
 from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.long_string import LONG_BYTES, LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
@@ -40,15 +40,10 @@ VALUE_BYTES_MAX: Final = 16 << 20
 
 LIVE_BYTES_MAX: Final = 16 << 20
 """What the small collections of a key space may take that are not packed, by default."""
-_SHARE: Final = 8
-"""They may take one in so many bytes of all data. Those used only once get 1/32 of the space."""
-_RESTED_AT_ONCE: Final = 16
 LARGE_BYTES: Final = 1 << 20
 """What the collections that one entry removes may take and still be freed in one step."""
 _SMALL_BYTES: Final = 8 << 10
 """A collection of this size is freed in one step in any case."""
-_TRANSIENT_BYTES: Final = 192
-"""A packed collection up to this size is decoded for each read, and stays packed."""
 
 
 class _Epoch:
@@ -138,8 +133,8 @@ class KeySpace:
     __slots__ = (
         "_draws",
         "_dropped_bytes",
-        "_live",
         "_random_reads",
+        "_unpacked",
         "awaited",
         "changes",
         "copy_cost",
@@ -185,8 +180,7 @@ class KeySpace:
         """Keys that clients wait for. This is no part of the state, and neither is `touched`."""
         self.touched: dict[bytes, None] = {}
         """Those of the awaited keys whose members have changed."""
-        # Keys of collections that are not packed, those that were used last at the end.
-        self._live: OrderedDict[bytes, None] = OrderedDict()
+        self._unpacked = UnpackedKeys()
         self.live_bytes_max = LIVE_BYTES_MAX
         self.entry = 0
         """The index of the log entry that is being applied."""
@@ -391,7 +385,7 @@ class KeySpace:
         if isinstance(value, bytes):
             return value
         if isinstance(value, PackedCollection):
-            stays_packed = not is_write and len(value.data) <= _TRANSIENT_BYTES
+            stays_packed = not is_write and self._unpacked.stays_packed(value)
             value = value.unpack()
             if not stays_packed:
                 value.epoch = -1
@@ -419,44 +413,21 @@ class KeySpace:
         return None if self.is_due(key, now_ms) else self.table.bytes_of(key) or None
 
     def _use(self, key: bytes) -> None:
-        """Take note that a collection is no longer packed, and pack old ones if there are too many.
-
-        First those that were used only once, so that they do not drive out others.
-        """
-        live = self._live
-        live.pop(key, None)
-        live[key] = None
-        for _ in range(2):  # one more than has come: these may be larger than those before
-            oldest = next(iter(live))
-            value = self.table.get_object(oldest)
-            live_bytes = len(live) * value.counted_bytes if isinstance(value, Collection) else 0
-            room = max(self.live_bytes_max, self.used_bytes // _SHARE)
-            if oldest is key or 4 * _SHARE * live_bytes <= room:
-                return
-            del live[oldest]
-            if isinstance(value, Collection) and value.is_used and live_bytes <= room:
-                value.is_used = False
-                live[oldest] = None
-            else:
-                self._pack(oldest, value)
+        """Record that a collection is unpacked, and pack others if there are too many."""
+        for other in self._unpacked.add(key, self.table, self.live_bytes_max):
+            self._pack(other)
 
     def rest(self) -> bool:
         """Pack some of the collections that are no longer used; tell whether others are left.
 
         To be called about ten times a second.
         """
-        live = self._live
-        for _ in range(min(len(live), _RESTED_AT_ONCE)):
-            key = live.popitem(last=False)[0]
-            value = self.table.get_object(key)
-            if isinstance(value, Collection) and value.is_used:
-                value.is_used = False
-                live[key] = None
-            else:
-                self._pack(key, value)
-        return bool(live)
+        for key in self._unpacked.take_idle(self.table):
+            self._pack(key)
+        return bool(self._unpacked.keys)
 
-    def _pack(self, key: bytes, value: Value | None) -> None:
+    def _pack(self, key: bytes) -> None:
+        value = self.table.get_object(key)
         if isinstance(value, Collection) and not isinstance(value, PackedCollection):
             packed = pack(value)
             if packed is not None:
@@ -489,6 +460,20 @@ class KeySpace:
         elif isinstance(value, Collection) and (value.epoch != _EPOCH.number or value.readers):
             return self._fork(key, value)
         return value
+
+    def take_tiny(self, key: bytes, empty: PackedCollection, now_ms: int) -> bytes | None:
+        """Return the data of a tiny packed collection of the type of `empty`, to `replace` it.
+
+        A key that does not exist counts as `empty`. Returns None if the caller must use `take`.
+        """
+        value = self.table.get(key)
+        if self.on_miss is not None or 0 < self.table.found_ms <= now_ms:
+            return None
+        if value is None:
+            return empty.data
+        if isinstance(value, PackedCollection) and value.number == empty.number:
+            return value.data if self._unpacked.stays_packed(value) else None
+        return None
 
     def take_string(self, key: bytes, now_ms: int) -> bytes | None:
         """Return a string as `get` does, for a write: see `take`."""
@@ -599,7 +584,7 @@ class KeySpace:
         self._store(key, value, 0 if deadline_ms is None else max(1, deadline_ms))
         self.note(CHANGED, key, event)
 
-    def replace(self, key: bytes, value: Text, event: bytes = b"") -> None:
+    def replace(self, key: bytes, value: Value, event: bytes = b"") -> None:
         """Set a key's value, and keep its deadline."""
         if self.events is not None and self.is_due(key, self.events.now_ms):
             self.notify(b"expired", key)
@@ -701,8 +686,8 @@ class KeySpace:
         """Remove all keys, in a time that does not depend on their number: see `lazy_free`."""
         # A key that is not there does not change.
         absent = {key: each for key, each in self.watched.items() if self.table.get(key) is None}
-        parts = [*self._retire(), RemovedKeys(self._live)]
-        self.table, self.field_deadlines, self._live = KeyTable(), None, OrderedDict()
+        parts = [*self._retire(), RemovedKeys(self._unpacked.keys)]
+        self.table, self.field_deadlines, self._unpacked = KeyTable(), None, UnpackedKeys()
         self.note(FLUSHED, b"")
         self.set_moving(self.moving)
         self.watched.update(absent)
@@ -737,9 +722,11 @@ class KeySpace:
         self._index_fields(key, 0)
         if self.awaited and key in self.awaited:
             self.touched[key] = None
-        self._live.pop(key, None)
+        if isinstance(value, PackedCollection):
+            return
+        self._unpacked.keys.pop(key, None)
         value.is_dropped = True
-        if value.counted_bytes > _SMALL_BYTES and not isinstance(value, PackedCollection):
+        if value.counted_bytes > _SMALL_BYTES:
             self._dropped_bytes += value.counted_bytes
             if self._dropped_bytes > LARGE_BYTES:
                 self.lazy_free(value.allocations())

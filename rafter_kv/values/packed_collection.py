@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sized
 from typing import Any, Final
 
-import msgpack
 import msgspec
 
 from rafter_kv.values.collection import Collection
+from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.kinds import EXPIRING_HASH, KINDS, NAMES, NUMBERS
 
 MEMBERS_MAX: Final = 512
@@ -21,6 +21,7 @@ BYTES_MAX: Final = 64 << 10
 _OBJECT_BYTES: Final = 130
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
 """Writes the same bytes as msgpack's own packer, in half of the time."""
+_decode: Final[Callable[[bytes], list[Any]]] = msgspec.msgpack.Decoder().decode
 
 
 class PackedCollection(Collection):
@@ -51,18 +52,18 @@ class PackedCollection(Collection):
         """See `Collection`."""
         if self.number != EXPIRING_HASH:
             return 0
-        deadlines: list[int] = msgpack.unpackb(self.data)[3::3]
+        deadlines: list[int] = _decode(self.data)[3::3]
         return min([each for each in deadlines if each], default=0)
 
     def unpack(self) -> Collection:
         """Return the collection that was packed."""
         value = KINDS[self.number]()
-        value.take_part(msgpack.unpackb(self.data))
+        value.take_part(_decode(self.data))
         return value
 
     def image_parts(self) -> Iterator[list[Any]]:
         """See `Collection`."""
-        yield msgpack.unpackb(self.data)
+        yield _decode(self.data)
 
     def allocations(self) -> list[Sized]:
         """See `Collection`."""
@@ -77,3 +78,23 @@ def pack(value: Collection) -> PackedCollection | None:
     parts = value.image_parts()
     data = _encode(next(parts))
     return None if next(parts, None) is not None else PackedCollection(number, data)
+
+
+EMPTY_HASH: Final = PackedCollection(NUMBERS[HashValue], _encode(next(HashValue().image_parts())))
+
+
+def with_fields(data: bytes, pairs: list[bytes]) -> tuple[PackedCollection, int]:
+    """Set a few short fields in a tiny packed hash; also return how many of them are new."""
+    items = _decode(data)
+    length = len(items)
+    for begin in range(0, len(pairs), 2):
+        field = pairs[begin]
+        for at in range(1, len(items), 2):
+            name: bytes = items[at]
+            if name == field:
+                items[at + 1] = pairs[begin + 1]
+                break
+        else:
+            items.append(field)
+            items.append(pairs[begin + 1])
+    return PackedCollection(EMPTY_HASH.number, _encode(items)), (len(items) - length) // 2

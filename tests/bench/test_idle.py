@@ -11,9 +11,9 @@ from bench import idle
 
 
 def test_the_time_of_a_process_is_that_of_all_its_threads() -> None:
-    began_seconds, before = time.process_time(), idle._used(os.getpid())
+    began_seconds, before = time.process_time(), idle.usage_of(os.getpid())
     while time.process_time() < began_seconds + 0.05:
         pass
-    after = idle._used(os.getpid())
+    after = idle.usage_of(os.getpid())
     passed_seconds = time.process_time() - began_seconds
     assert after[0] - before[0] == pytest.approx(passed_seconds, abs=0.02)

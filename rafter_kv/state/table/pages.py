@@ -37,7 +37,7 @@ _RECORD_LOAD: Final = 128
 
 
 def memory_of(size_bytes: int) -> int:
-    """Estimate the memory of a record, with its share of the page, the index and allocator overhead."""
+    """Estimate the memory of a record, with its share of page, index and allocator overhead."""
     return size_bytes + (size_bytes >> 3) + 8
 
 
@@ -283,11 +283,7 @@ class PageTable:
                 due.pop()
             elif self._due_ms in (old_ms, new_ms):
                 due.clear()
-        deadlines = bucket.deadlines
-        page_ms, bucket_ms = deadlines.get(self._index), deadlines.minimum
-        if 0 < new_ms < page_ms:
-            deadlines.set(self._index, new_ms)
-        elif old_ms == page_ms:
-            deadlines.set(self._index, earliest_ms(bucket.pages[self._index]))
-        if deadlines.minimum != bucket_ms:
-            self.deadlines.set(self._number, deadlines.minimum)
+        page_ms = earliest_ms(bucket.pages[self._index])  # cheaper than a cache miss in the tree
+        if new_ms == page_ms or 0 < old_ms < page_ms:
+            bucket.deadlines.set(self._index, page_ms)
+            self.deadlines.set(self._number, bucket.deadlines.minimum)

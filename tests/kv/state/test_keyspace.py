@@ -1,18 +1,21 @@
 import gc
 import sys
 from collections.abc import Callable, Sized
+from itertools import chain
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
+from rafter_kv.data_commands.hashes import hset
 from rafter_kv.results import finish
 from rafter_kv.state.key_walk import keys_of, scan_keys
 from rafter_kv.state.keyspace import KeySpace
+from rafter_kv.state.snapshots import collection_digest
 from rafter_kv.state.table.hashing import BUCKET_COUNT, BUCKET_MASK, bucket_of
 from rafter_kv.state.table.pages import memory_of
-from rafter_kv.values.collection import Value
+from rafter_kv.values.collection import Collection, Value
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.packed_collection import PackedCollection
 from tests.kv.state.kit import stored_values
@@ -289,3 +292,26 @@ def test_frozen_keys_get_nothing_that_comes_into_an_empty_bucket_after_all_were_
     keyspace.put(b"k", b"v")
     keyspace.set_deadline(b"k", 5)
     assert frozen.bucket(bucket_of(b"k")) == ({}, {})
+
+
+def test_a_tiny_collection_is_unpacked_by_many_reads_but_not_by_one() -> None:
+    keyspace = KeySpace()
+    hset(keyspace, [b"HSET", b"h", b"f", b"v"], 0)
+    keyspace.read(b"h", 0)
+    assert packed_count(keyspace) == 1
+    for _ in range(100):
+        keyspace.read(b"h", 0)
+    assert packed_count(keyspace) == 0
+
+
+@given(st.lists(st.lists(st.tuples(NAMES, NAMES | st.just(bytes(90))), min_size=1), max_size=6))
+def test_hset_changes_a_packed_hash_like_an_unpacked_one(
+    commands: list[list[tuple[bytes, bytes]]],
+) -> None:
+    keyspace, expected = KeySpace(), HashValue()
+    for pairs in commands:
+        added = sum(expected.put(*pair) for pair in pairs)
+        assert hset(keyspace, [b"HSET", b"h", *chain(*pairs)], 0) == added
+        stored = keyspace.table.get(b"h")
+        assert isinstance(stored, Collection)
+        assert collection_digest(stored, 0) == collection_digest(expected, 0)

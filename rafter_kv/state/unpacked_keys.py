@@ -1,0 +1,67 @@
+"""Decides which small collections stay unpacked, by the second-chance algorithm. Not replicated."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import Final
+
+from rafter_kv.state.table.key_table import KeyTable
+from rafter_kv.values.collection import Collection
+from rafter_kv.values.packed_collection import PackedCollection
+
+TINY_BYTES: Final = 192
+"""Commands can use a packed collection up to this size without storing it unpacked."""
+_USES_PER_UNPACKING: Final = 61
+"""One in so many does store it, so that collections in heavy use end up unpacked."""
+_SHARE: Final = 8
+"""Unpacked collections may take one in so many bytes of all data."""
+_ONCE_SHARE: Final = 32
+"""Those that were used only once get one in so many bytes of that."""
+_IDLE_CHECKS: Final = 16
+
+
+class UnpackedKeys:
+    """The keys of unpacked collections. Methods return keys for the caller to pack."""
+
+    __slots__ = ("_uses", "keys")
+
+    def __init__(self) -> None:
+        self.keys: OrderedDict[bytes, None] = OrderedDict()
+        """The oldest first."""
+        self._uses = 0
+
+    def stays_packed(self, value: PackedCollection) -> bool:
+        """Count a use of a packed collection, and return whether to leave it packed."""
+        self._uses = (self._uses + 1) % _USES_PER_UNPACKING
+        return len(value.data) <= TINY_BYTES and self._uses != 0
+
+    def add(self, key: bytes, table: KeyTable, bytes_max: int) -> list[bytes]:
+        """Add a key, and remove others if they exceed both `bytes_max` and their share."""
+        keys, limit = self.keys, max(bytes_max, table.used_bytes // _SHARE)
+        keys.pop(key, None)
+        keys[key] = None
+        removed: list[bytes] = []
+        for _ in range(2):  # one more than was added: it may be larger than the others
+            oldest = next(iter(keys))
+            value = table.get_object(oldest)
+            estimate = len(keys) * value.counted_bytes if isinstance(value, Collection) else limit
+            if oldest is key or _ONCE_SHARE * estimate <= limit:
+                break
+            self._advance(table, estimate <= limit, removed)
+        return removed
+
+    def take_idle(self, table: KeyTable) -> list[bytes]:
+        """Check a few keys, and remove those that were not used since their last check."""
+        removed: list[bytes] = []
+        for _ in range(min(len(self.keys), _IDLE_CHECKS)):
+            self._advance(table, True, removed)
+        return removed
+
+    def _advance(self, table: KeyTable, has_space: bool, removed: list[bytes]) -> None:
+        key = self.keys.popitem(last=False)[0]
+        value = table.get_object(key)
+        if has_space and isinstance(value, Collection) and value.is_used:
+            value.is_used = False
+            self.keys[key] = None
+        else:
+            removed.append(key)
