@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from rafter_kv.results import Arguments
+from rafter_kv.server_commands.migrate import LOGIN_OPTIONS
 from rafter_kv.state.databases import split_database
 
 _REDACTED: Final = b"(redacted)"
@@ -15,7 +16,7 @@ _SECRET_PARAMETER: Final = re.compile(rb"pass|auth|secret|user", re.IGNORECASE)
 """Includes the parameters of Redis and Valkey that are refused here, such as `masterauth`."""
 _LOGIN_OPTION: Final = re.compile(rb"\Aauth2?\Z", re.IGNORECASE)
 _HELLO_OPTIONS: Final = {b"AUTH": 2, b"SETNAME": 1}
-_MIGRATE_OPTIONS: Final = {b"AUTH": 1, b"AUTH2": 2, b"COPY": 0, b"REPLACE": 0, b"KEYS": 0}
+_MIGRATE_OPTIONS: Final = {**LOGIN_OPTIONS, b"COPY": 0, b"REPLACE": 0, b"KEYS": 0}
 _INNER_COMMAND: Final[dict[tuple[bytes, ...], int]] = {
     (b"ACL", b"DRYRUN"): 3,
     (b"COMMAND", b"GETKEYS"): 2,

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 ATTEMPTS_MAX: Final = 10
 _SHARD_SECONDS: Final = 120.0
 _TIMEOUT_MS_MAX: Final = 3_600_000
-_LOGINS: Final = {b"AUTH": 1, b"AUTH2": 2}
+LOGIN_OPTIONS: Final = {b"AUTH": 1, b"AUTH2": 2}
 _NOT_EMPTY: Final = (
     "-ERR When using MIGRATE KEYS option, the key argument must be set to the empty string"
 )
@@ -51,9 +51,9 @@ def _parse(command: Arguments) -> _Options:
             options.copies = True
         elif word == b"REPLACE":
             options.replaces = True
-        elif word in _LOGINS and at + _LOGINS[word] <= len(command):
-            options.login = command[at : at + _LOGINS[word]]
-            at += _LOGINS[word]
+        elif word in LOGIN_OPTIONS and at + LOGIN_OPTIONS[word] <= len(command):
+            options.login = command[at : at + LOGIN_OPTIONS[word]]
+            at += LOGIN_OPTIONS[word]
         elif word == b"KEYS" and not command[3]:
             options.key_positions = range(at, len(command))
             break
