@@ -16,6 +16,7 @@ from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
 from tests.kv.backup.test_replica_link import AT_ONCE
 from tests.kv.cli.test_commands import run
 from tests.kv.cli.test_import_follow import following
+from tests.kv.raw_client import RawClient
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.contents import LATER, LIBRARY, call, contents, play
 from tests.kv.rdb.redis_values import ask
@@ -100,6 +101,19 @@ def test_a_client_that_abandons_sync_does_not_block_the_next_export(
         "the images are released",
         30,
     )
+
+
+@pytest.mark.long
+def test_sync_stops_when_its_permission_is_revoked(rafter: RealRedis) -> None:
+    play(rafter, "SETRANGE a 7000000 x; SETRANGE b 7000000 x; SETRANGE c 7000000 x")
+    play(rafter, "ACL SETUSER leaver on >secret ~* +sync")
+    with RawClient(rafter.port, seconds=60) as client:
+        client.command(b"AUTH", b"leaver", b"secret")
+        client.send(b"SYNC\r\n")
+        assert client.exactly(5) == b"$EOF:"
+        mark = client.exactly(40)
+        play(rafter, "ACL SETUSER leaver -sync")
+        assert client.rest()[-40:] != mark
 
 
 def test_users_reach_only_their_own_keys(rafter: RealRedis, redis: RealRedis) -> None:
