@@ -33,7 +33,7 @@ from rafter_kv.machine.steps import ONLY_KEY, TOGETHER
 from rafter_kv.machine.wall_times import in_group_time, with_wall_times
 from rafter_kv.results import OK, OUT_OF_MEMORY, Arguments, CommandError, Result
 from rafter_kv.script_requests import CROSS_GROUP, RUN
-from rafter_kv.scripting.functions import Functions, is_flush_mode
+from rafter_kv.scripting.functions import Functions, check_library_level, is_flush_mode
 from rafter_kv.scripting.runtime import Program, ScriptStopped, known_script, load_script
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of, slot_of_pattern, slot_ranges
@@ -178,12 +178,15 @@ class Evaluator(ScriptData):
         if name == SOURCE:
             return Functions(trial).dump()
         result = Functions(trial).execute(command, overlay.fiber.tick)
+        added = [(each, code) for each, code in trial.libraries.items() if before.get(each) != code]
+        level = self._environment.front_end.feature_level
+        for _, source in added:
+            check_library_level(source, level, overlay.fiber.tick)
         for library in before:
             if library not in trial.libraries:
                 overlay.write(0, [SET_LIBRARY, library])
-        for library, source in trial.libraries.items():
-            if before.get(library) != source:
-                overlay.write(0, [SET_LIBRARY, library, source])
+        for library, source in added:
+            overlay.write(0, [SET_LIBRARY, library, source])
         return result
 
     # What scripts see -------------------------------------------------------------------------

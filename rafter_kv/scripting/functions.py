@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from rafter_kv.state.scripts import ScriptStore
 
 LIBRARIES_MAX: Final = 1000
+_ALIAS_LEVEL: Final = 3
 _LOAD_TICKS_MAX: Final = 5000
 _RELOAD_TICKS_MAX: Final = 20 * _LOAD_TICKS_MAX
 """Tick counts vary a little, and a library that one node has accepted must load on all."""
@@ -253,6 +254,19 @@ class Functions:
                 return f"-ERR Library {printable(library.name)} already exists"
         self._join(libraries)
         return OK
+
+
+def check_library_level(source: bytes, level: int, tick: Tick) -> None:
+    """Raise CommandError if a valid library would not load on every node of this feature level."""
+    if level < _ALIAS_LEVEL and b"server" in source:
+        limit = TickLimit(_LOAD_TICKS_MAX, _LOAD_TIMEOUT, tick)
+        try:
+            load_library(read_library(source)[1], limit.tick, hides_alias=True)
+        except CompileError as error:
+            raise CommandError(
+                f"-ERR a library that uses 'server' needs feature level {_ALIAS_LEVEL}: use "
+                "'redis', or upgrade and start all nodes"
+            ) from error
 
 
 def is_flush_mode(argument: bytes) -> bool:

@@ -57,9 +57,11 @@ class Interpreter:
         """See `run_script`."""
         return self._enter(self._run, program, keys, arguments, calls)
 
-    def functions(self, library: Program, calls: ScriptCalls) -> list[Function]:
+    def functions(
+        self, library: Program, calls: ScriptCalls, hides_alias: bool = False
+    ) -> list[Function]:
         """Run the code of a library and return its functions. Raises CompileError, or as `run`."""
-        fields = self._enter(self._register, library, [], [], calls)
+        fields = self._enter(self._register, library, [], [b""] if hides_alias else [], calls)
         if isinstance(fields, str):
             raise CompileError(b"Error registering functions: " + fields[1:].encode())
         assert isinstance(fields, list)

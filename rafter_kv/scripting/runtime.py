@@ -72,10 +72,12 @@ def run_script(
         _release(interpreter)
 
 
-def load_library(text: bytes, tick: Callable[[], None]) -> tuple[bytes, list[Function]]:
+def load_library(
+    text: bytes, tick: Callable[[], None], hides_alias: bool = False
+) -> tuple[bytes, list[Function]]:
     """Return the bytecode of a library without its shebang, and the functions that it registers.
 
-    Raises CompileError, or as `run_script`.
+    With `hides_alias` there is no global `server`. Raises CompileError, or as `run_script`.
     """
     try:
         bytecode = compile_source(text, b"@user_function", tick)
@@ -83,7 +85,9 @@ def load_library(text: bytes, tick: Callable[[], None]) -> tuple[bytes, list[Fun
         raise CompileError(b"Error compiling function: " + error.text) from error
     interpreter = _take()
     try:
-        return bytecode, interpreter.functions(Program(b"", text, None, bytecode), _Loading(tick))
+        return bytecode, interpreter.functions(
+            Program(b"", text, None, bytecode), _Loading(tick), hides_alias
+        )
     finally:
         _release(interpreter)
 

@@ -94,7 +94,10 @@ end
 for name, value in next, globals do function_globals[name] = value end
 function_globals.__redis__err__handler = nil
 function_globals.redis = protect(function_redis)
-local while_loading = protect({ redis = protect(loading_redis, missing) }, missing)
+function_globals.server = function_globals.redis
+local loading_api = protect(loading_redis, missing)
+local while_loading = protect({ redis = loading_api, server = loading_api }, missing)
+local without_alias = protect({ redis = loading_api }, missing)
 local while_running = protect(function_globals, missing)
 local function_environment = protect({})
 function_globals._G = function_environment
@@ -103,9 +106,9 @@ local see = debug.getmetatable(function_environment)
 
 -- Run the code of a library. Return whether it succeeded, its error, and a table with the functions
 -- by name, which also lists the name, the description or false, and the flags of each.
-local function register_all(code)
+local function register_all(code, hides_alias)
     setfenv(code, function_environment)
-    see.__index, registered = while_loading, {}
+    see.__index, registered = hides_alias and without_alias or while_loading, {}
     local ok, message = xpcall(code, handle)
     local result = registered
     see.__index, registered = while_running, nil

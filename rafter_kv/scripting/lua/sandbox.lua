@@ -283,6 +283,7 @@ end
 for name, value in next, host.constants do redis[name] = value end
 load_module('redis', redis)
 globals.redis = protect(redis)
+globals.server = globals.redis -- its name in Valkey
 
 -- Libraries -----------------------------------------------------------------------------------
 
@@ -357,9 +358,9 @@ function entry.run(code, keys, arguments, name)
     return finish(xpcall(function() return functions[name](keys, arguments) end, handle))
 end
 
--- Run the code of a library, and return the list of its functions.
-function entry.register(code)
-    local ok, failure, functions = register_all(code)
+-- Run the code of a library, and return the list of its functions. Any argument hides `server`.
+function entry.register(code, _, arguments)
+    local ok, failure, functions = register_all(code, #arguments > 0)
     if type(failure) == 'table' and not ok then failure.source = nil end
     return finish(ok, ok and functions or failure)
 end
