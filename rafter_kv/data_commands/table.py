@@ -22,6 +22,7 @@ from rafter_kv.data_commands import (
     keys,
     lcs,
     lists,
+    msetex,
     rename,
     scripts,
     sets,
@@ -30,6 +31,7 @@ from rafter_kv.data_commands import (
     sorted_set_encoding,
     sorted_set_ranges,
     sorted_sets,
+    stream_deletion,
     stream_groups,
     stream_info,
     stream_reading,
@@ -39,9 +41,9 @@ from rafter_kv.data_commands import (
 
 _MODULES: Final = (
     bitfields, bitmaps, blocking, conditional, counters, dump, event_scope, evict, expiry,
-    field_expiry, geo, hashes, hyperloglog, images, inspection, keys, lcs, lists, rename, scripts,
-    sets, sort, sorted_set_algebra, sorted_set_encoding, sorted_set_ranges, sorted_sets,
-    stream_groups, stream_info, stream_reading, streams, strings,
+    field_expiry, geo, hashes, hyperloglog, images, inspection, keys, lcs, lists, msetex, rename,
+    scripts, sets, sort, sorted_set_algebra, sorted_set_encoding, sorted_set_ranges, sorted_sets,
+    stream_deletion, stream_groups, stream_info, stream_reading, streams, strings,
 )  # fmt: skip
 DATA_SPECS: Final[list[CommandSpec]] = [spec for each in _MODULES for spec in each.command.specs]
 

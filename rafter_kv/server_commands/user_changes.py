@@ -5,10 +5,11 @@ Below feature level 2 they change those of one node, on all its shards.
 
 from __future__ import annotations
 
+import re
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_kv.front_end.cluster_settings import replicated_settings, reply_later
+from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL, replicated_settings, reply_later
 from rafter_kv.front_end.command_watch import LOAD_USERS, SAVE_USERS, USE_USERS
 from rafter_kv.front_end.user import DEFAULT_USER
 from rafter_kv.front_end.user_list import EditUsers
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
     from rafter_kv.server_commands.command import Commands
 
+_COMMAND_RULE: Final = re.compile(rb"(?:^|[( ])[-+](\w+)")
+
 local: Final = server_commands(group="server")
 
 
@@ -35,6 +38,14 @@ def _set_user(connection: ClientConnection, command: list[bytes]) -> Result:
         return "-ERR The 'default' user may do everything, with the password of the server"
     if not name or name.split() != [name] or b"\0" in name:
         return "-ERR Usernames can't contain spaces or null characters"
+    # Older nodes would disable a user whose rules name a command that they do not know.
+    level = max(connection.front_end.feature_level, SETTINGS_LEVEL)
+    for rule in rules:
+        for named in _COMMAND_RULE.findall(rule) if rule.startswith((b"+", b"-", b"(")) else ():
+            spec = REGISTRY.get(named.upper())
+            if spec and spec.level > level and connection.front_end.nodes_below(spec.level):
+                reason = f"it needs feature level {spec.level}: upgrade and start all nodes"
+                return _refusal(RulesError(reason, rule, reason))
 
     def edit(users: Mapping[bytes, bytes]) -> tuple[dict[bytes, bytes], Result]:
         try:

@@ -66,7 +66,7 @@ class Coordinator:
         if spec.name in RUNNING_SCRIPTS:
             if front_end.feature_level >= EFFECTS_LEVEL or not runs_in_log(command):
                 return True
-        elif spec.name == b"MSETNX":
+        elif spec.name in (b"MSETNX", b"MSETEX"):
             if len(command) > ARGUMENTS_PER_PART_MAX:
                 return True  # to look at all its keys would take long
         elif spec.routing not in (Routing.TOGETHER, Routing.WAIT):

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data_commands.event_scope import EVENTS_LEVEL, as_one_command
+from rafter_kv.data_commands.msetex import MSETEX, MsetexRequest
 from rafter_kv.data_commands.slot_scan import Round, scan_now
 from rafter_kv.data_commands.sort import has_valid_options
 from rafter_kv.data_commands.sorted_set_encoding import converting
@@ -23,7 +24,16 @@ from rafter_kv.evaluation.evaluator import slots_of
 from rafter_kv.evaluation.overlay import Overlay, size_of
 from rafter_kv.front_end.reply_slot import Combine, combine_arrays, combine_sum
 from rafter_kv.machine.steps import ONLY_KEY
-from rafter_kv.results import BY_KEY, NO_ARRAY, TYPE_NONE, WRONG_TYPE, Result, is_error, wrong_arity
+from rafter_kv.results import (
+    BY_KEY,
+    NO_ARRAY,
+    TYPE_NONE,
+    WRONG_TYPE,
+    CommandError,
+    Result,
+    is_error,
+    wrong_arity,
+)
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import with_database
@@ -80,6 +90,8 @@ class Dispatcher:
             take(self._split(database, spec, command))
         elif spec.routing is Routing.KEY:
             self.queue(self.group_of(command[spec.first_key]), database, command, take)
+        elif is_large and spec.name == MSETEX:
+            take(self._msetex(database, command))
         elif spec.is_keyless:
             take(self._on_all_keys(database, spec, command))
         else:
@@ -142,6 +154,8 @@ class Dispatcher:
     def _across(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
         if spec.routing in SPLIT_BY_KEYS:
             return self._split(database, spec, command)
+        if spec.name == MSETEX:
+            return self._msetex(database, command)
         if Trait.MULTI_POP in spec.traits:
             return self._pop(database, spec, command)
         if Trait.STREAM_READ in spec.traits:
@@ -169,6 +183,28 @@ class Dispatcher:
         parts = [(group, part) for group, parts in split.by_group.items() for part in parts]
         results = self.ask(database, parts)
         return _combined(results[1:-1] if split.is_enclosed else results, split.combine)
+
+    def _msetex(self, database: int, command: list[bytes]) -> Result:
+        """Check the condition in all groups, then set the keys with unconditional subcommands."""
+        try:
+            request = MsetexRequest(command, self._participants.now_ms)
+        except CommandError as error:
+            return error.line
+        if request.condition:
+            keys = request.pairs[::2]
+            existing = self._split(database, DATA_COMMANDS[b"EXISTS"], [b"EXISTS", *keys])
+            if existing != (0 if request.condition == b"NX" else len(keys)):
+                return existing if is_error(existing) else 0
+        mset, level = [b"MSET", *request.pairs], self._participants.front_end.feature_level
+        split = self._fiber.finish(
+            splitting(DATA_COMMANDS[b"MSET"], mset, self._group_by_slot, level)
+        )
+        subcommands = [
+            (group, [MSETEX, b"%d" % (len(part) // 2), *part[1:], *request.ttl_options])
+            for group, parts in split.by_group.items()
+            for part in parts
+        ]
+        return _combined(self.ask(database, subcommands), _first)
 
     def _pop(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
         keys, narrowed = spec.keys(command), [*command]

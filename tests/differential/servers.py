@@ -173,8 +173,10 @@ def _reply(client: _Client, command: Sequence[bytes]) -> bytes:
 
 
 @contextlib.contextmanager
-def running_servers(directory: Path, nodes: int = 1, groups: int = 1) -> Iterator[Servers]:
-    """Run two clusters and two servers of Redis for the length of the block."""
+def running_servers(
+    directory: Path, nodes: int = 1, groups: int = 1, program: str | None = None
+) -> Iterator[Servers]:
+    """Run two clusters and two servers of Redis, or of `program`, for the length of the block."""
     with contextlib.ExitStack() as stack:
         clusters: list[Cluster] = []
         ports: list[tuple[int, int]] = []
@@ -188,7 +190,8 @@ def running_servers(directory: Path, nodes: int = 1, groups: int = 1) -> Iterato
                 lambda node=node: node.metric("rafter_feature_level") == FEATURE_LEVEL,  # type: ignore[misc]
                 "the node takes all commands",
             )
-            ports.append((node.client_port, stack.enter_context(running_redis_port(directory))))
+            redis_port = stack.enter_context(running_redis_port(directory, program=program))
+            ports.append((node.client_port, redis_port))
         try:
             yield stack.enter_context(contextlib.closing(Servers(ports, groups)))
         except AssertionError as error:

@@ -20,7 +20,7 @@ TEMPLATES = {
         SUBSTR k 0 n; GETRANGE k n -1; SETRANGE k n m; INCR k; DECR k; INCRBY k n; DECRBY k n;
         INCRBYFLOAT k 1.5; DELIFEQ k m; DELEX k IFNE m; DIGEST k; LCS k j IDX; SETBIT k n 1;
         GETBIT k n; BITCOUNT k; BITPOS k 1; BITOP XOR j k j; BITFIELD k INCRBY u8 n 1;
-        BITFIELD_RO k GET u8 n""",
+        BITFIELD_RO k GET u8 n; MSETEX 2 k m j m PX ms; MSETEX 1 k m XX KEEPTTL""",
     "hyperloglog": "PFADD k members; PFADD k at; PFCOUNT k; PFCOUNT k j; PFMERGE j k; GET k",
     "list": _SORT
     + """RPUSH k members; LPUSH k m; RPUSHX k m; LPUSHX k m; RPOP k; LPOP k n; LLEN k; LINDEX k n;
@@ -58,7 +58,8 @@ TEMPLATES = {
         XREADGROUP GROUP g d COUNT n STREAMS k >; XREADGROUP GROUP g d STREAMS k 0; XPENDING k g;
         XPENDING k g - + n; XCLAIM k g d 0 members; XAUTOCLAIM k g d 0 0 COUNT n; XINFO GROUPS k;
         XGROUP CREATE k h 0; XGROUP SETID k g m; XGROUP DESTROY k h; XGROUP CREATECONSUMER k g d;
-        XGROUP DELCONSUMER k g d; XINFO STREAM k FULL; XINFO CONSUMERS k g; XACK k g members""",
+        XGROUP DELCONSUMER k g d; XINFO STREAM k FULL; XINFO CONSUMERS k g; XACK k g members;
+        XDELEX k DELREF IDS 2 m m; XACKDEL k g ACKED IDS 2 m m""",
     "script": """EVAL source 1 k; EVALSHA sha 1 k; EVAL_RO source 1 k; EVALSHA_RO sha 1 k;
         FCALL pop 1 k; FCALL_RO pick 1 k; SCRIPT LOAD source; SCRIPT EXISTS sha; SCRIPT FLUSH;
         RAFTER.SCRIPT sha; FUNCTION LOAD REPLACE library; FUNCTION DELETE sets; FUNCTION FLUSH;

@@ -503,7 +503,7 @@ def test_commands_of_streams_are_declared_as_in_redis(ports: tuple[int, int]) ->
         parts = {key: value for part in entry[9] for key, value in declared(part).items()}
         return {name: (arity, positions, words), **parts}
 
-    names = [name for name, spec in COMMANDS.items() if spec.group == "stream"]
+    names = [name for name, spec in COMMANDS.items() if spec.group == "stream" and spec.since < "8"]
     assert len(names) == 15
     found = []
     for port in ports:

@@ -82,3 +82,4 @@ def test_a_table_of_names_is_found_unless_it_is_beside_the_handlers(source: str)
 def test_no_data_command_is_added_to_a_released_feature_level() -> None:
     released = [spec for spec in DATA_COMMANDS.values() if spec.level <= 1]
     assert len(released) == 212, "older nodes cannot apply a new command: declare its `level`"
+    assert sum(spec.level == 2 for spec in DATA_COMMANDS.values()) == 14

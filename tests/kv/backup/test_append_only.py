@@ -46,6 +46,11 @@ def test_a_directory_gives_the_latest_values(server: str, preamble: str, tmp_pat
         play(source, "XADD s MAXLEN ~ 1 LIMIT 5 * c d; SELECT 2")
         redis_values.make_values(source, "")
         play(source, f"HSETEX h PXAT {LATER} FIELDS 2 a 1 b 2; HINCRBYFLOAT h a 1")
+        play(source, "MSETEX 2 e1 1 e2 2 NX EX 999; MSETEX 2 e1 3 e3 4 KEEPTTL")
+        if server == "redis-server":
+            play(source, "XADD d 1 a b; XADD d 2 a b; XADD d 3 a b; XGROUP CREATE d g 0")
+            play(source, "XREADGROUP GROUP g c STREAMS d >; XACKDEL d g ACKED IDS 1 1")
+            play(source, "XDELEX d DELREF IDS 1 2")
         ask(source, "RESTORE", "copy", 0, ask(source, "DUMP", "h"))
         ask(source, "FUNCTION", "LOAD", LIBRARY)
         where, directory = f"127.0.0.1:{target.port}", tmp_path / "appendonlydir"

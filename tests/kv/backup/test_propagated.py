@@ -14,6 +14,7 @@ from rafter_kv.backup.propagated import spec_of, translated
         ),
         (b"XTRIM s MINID 5 ACKED", b"XTRIM s MINID 5 ACKED"),
         (b"MSETEX 2 a 1 b 2 NX PXAT 7", b"SET a 1 PXAT 7;SET b 2 PXAT 7"),
+        (b"MSETEX 1 a 1 EX 5 PXAT 7", b"SET a 1 PXAT 7"),
     ],
 )
 def test_commands_keep_their_effect(written: bytes, sent: bytes) -> None:
