@@ -1,0 +1,46 @@
+"""Replays a log with this version or, as a program, with that of feature level 2."""
+
+import pickle
+import sys
+from typing import Any
+
+from rafter_core.state_machine import Update
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.results import LongResult, finish
+from rafter_kv.state.digest import StateDigest
+from rafter_kv.version import FEATURE_LEVEL
+
+
+def fingerprint(machine: KeyValueMachine) -> tuple[int, int]:
+    """Return the hash of the whole state, and the digest of integrity checks."""
+    digest = StateDigest(machine.databases, machine.timestamp_ms, 0, 1024)
+    try:
+        return machine.hash(), finish(digest.compute())
+    finally:
+        digest.close()
+
+
+def replay(payloads: list[bytes]) -> tuple[list[Any], tuple[int, int], bytes]:
+    """Return all replies, and the final state as a fingerprint and as a snapshot of level 2."""
+    machine, replies = KeyValueMachine(), []
+    for index, payload in enumerate(payloads, 1):
+        outcomes: Any = machine.update([Update(index, payload, None)])
+        results = outcomes[0][0].results
+        replies += [each.whole() if isinstance(each, LongResult) else each for each in results]
+        if index % 64 == 0:
+            machine.recover_from_snapshot([*machine.save_snapshot(machine.prepare_snapshot())])
+    machine.feature_level = lambda: 2
+    snapshot = b"".join(machine.save_snapshot(machine.prepare_snapshot()))
+    return replies, fingerprint(machine), snapshot
+
+
+def load(snapshot: bytes) -> tuple[int, int]:
+    machine = KeyValueMachine()
+    machine.recover_from_snapshot([snapshot])
+    return fingerprint(machine)
+
+
+if __name__ == "__main__":
+    assert FEATURE_LEVEL == 2, "PYTHONPATH must name the old version"
+    log, data = pickle.load(sys.stdin.buffer)
+    pickle.dump((replay(log), load(data)), sys.stdout.buffer)

@@ -1,0 +1,125 @@
+"""This version agrees with the release of feature level 2, which stores keys as objects."""
+
+import os
+import pickle
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from rafter_core.sessions.batch import Batch, pack_payload
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.machine.steps import TOGETHER
+from tests import warm
+from tests.cluster import log_replay
+from tests.cluster.kit import Cluster, Node, wait_for
+from tests.cluster.test_integrity import cli_passes
+from tests.cluster.test_upgrade import INSTALLED, packages_of
+from tests.cluster.workload import Workload, connect, missing_writes
+from tests.kv.command_templates import GENERIC, RELOCATING, TEMPLATES, Command, expand, filling
+from tests.kv.state.kit import keys_in_first_buckets
+from tests.scale import scaled
+
+LEVEL_2_COMMIT = "412615cdb4a45ab5442959fb543d0c548552ea88"
+NOW_MS = 1_000_000
+OMITTED = (b"FLUSH", b"SWAPDB", b"MEMORY", b"RAFTER.", b"BL", b"BR", b"BZ")
+
+
+@pytest.fixture(scope="module")
+def old_version(module_path: Path) -> Path:
+    return packages_of(LEVEL_2_COMMIT, module_path)
+
+
+def batches(seed: int, sizes: tuple[int, ...]) -> Iterator[list[Command]]:
+    """Yield commands of level 2 on values of all types, and on crowded buckets."""
+    draw, crowded = Random(seed), keys_in_first_buckets(2, 400)
+    for size in sizes:
+        yield [[b"SET", key, key, b"PX", b"%d00" % draw.randint(1, 3)] for key in crowded]
+        yield [[b"SCAN", b"%d" % draw.randrange(2 << 24), b"COUNT", b"%d" % n] for n in (1, 9, 300)]
+        for kind in sorted(TEMPLATES.keys() - {"script"}):
+            keys = [f"{kind}:{size}:{number}".encode() for number in range(2)]
+            for key in keys:
+                yield [expand(each, draw, [key], size, NOW_MS) for each in filling(kind, size)]
+            templates = TEMPLATES[kind].split(";")
+            templates += draw.sample(f"{GENERIC};{RELOCATING}".split(";"), 5)
+            for template in draw.sample(templates, len(templates)):
+                command = expand(template, draw, draw.sample(keys, 2), size, NOW_MS)
+                if DATA_COMMANDS[command[0]].level <= 2 and not command[0].startswith(OMITTED):
+                    yield [command, [b"DBSIZE"], [b"RANDOMKEY"]]
+
+
+@pytest.mark.parametrize("seed", range(scaled(1, 6)))
+def test_both_versions_replay_a_log_alike_and_load_each_others_snapshots(
+    old_version: Path, seed: int
+) -> None:
+    log = [
+        pack_payload(NOW_MS + index, [Batch(1, 1, index, index, [[TOGETHER], *commands])])
+        for index, commands in enumerate(batches(seed, scaled((8, 1100), (8, 140, 5000))), 1)
+    ]
+    replies, state, snapshot = log_replay.replay(log)
+    output = subprocess.check_output(
+        [sys.executable, log_replay.__file__],
+        input=pickle.dumps((log, snapshot)),
+        env={**os.environ, "PYTHONPATH": str(old_version)},
+    )
+    (old_replies, old_state, old_snapshot), loaded_by_old = pickle.loads(output)
+    assert replies == old_replies
+    assert state == old_state == loaded_by_old == log_replay.load(old_snapshot)
+
+
+def write_all_types(node: Node, seed: int) -> None:
+    with connect(node.client_port, seconds=30.0) as client:
+        pipeline = client.pipeline(transaction=False)
+        for commands in batches(seed, (8, 2600)):
+            for name, *arguments in commands:
+                pipeline.execute_command(name.partition(b"|")[0], *arguments)
+        pipeline.execute(raise_on_error=False)
+
+
+def assert_replicas_agree(cluster: Cluster) -> None:
+    def is_checked() -> bool:
+        done = warm.run("rafter_kv.cli", "--endpoints", cluster.endpoints, "check")
+        assert done.returncode != 1, done
+        return done.returncode == 0
+
+    wait_for(is_checked, "all replicas are checked", 60)
+    for node in cluster:
+        assert node.metric("rafter_checks_failed_total") == 0
+        assert "differs between" not in node.log()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_a_rolling_upgrade_under_load_raises_no_integrity_alarm(
+    tmp_path: Path, old_version: Path
+) -> None:
+    extra = {"storage": "check_interval_seconds = 3", "snapshot": "log_bytes = 262144"}
+    cluster = Cluster(tmp_path, 3, groups=1, extra=extra)
+    first, _, last = cluster
+    try:
+        for node in cluster:
+            node.start(packages=old_version)
+        wait_for(lambda: all(n.metric("rafter_feature_level") == 2 for n in cluster), "level 2")
+        write_all_types(first, 0)
+        with Workload([node.client_port for node in cluster], 3, rest_seconds=0.01) as workload:
+            for node in cluster:
+                assert node.terminate() == 0
+                if node is last:
+                    for seed in range(4, 10):
+                        write_all_types(first, seed)
+                    last.start(packages=old_version)
+                    wait_for(lambda: last.metric(INSTALLED), "the old node gets a snapshot", 60)
+                    assert_replicas_agree(cluster)
+                    assert last.terminate() == 0
+                node.start()
+                node.wait_ready()
+                write_all_types(node, node.node)
+                assert cli_passes(cluster, "reshard", str(1 + node.node % 2))
+                assert_replicas_agree(cluster)
+        assert all(node.has_all_commands() for node in cluster)
+        assert missing_writes(last.client_port, workload.acknowledged()) == []
+    finally:
+        cluster.stop()
