@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from tests.mutants.mutant import Mutant, Sim, has_followers
+from tests.mutants.mutant import Mutant, Script, Sim, has_followers
 from tests.mutants.patching import Change
 from tests.sim.plans import Plan
+
+BLOCKED = "tests/sim/test_blocked_clients.py::"
 
 
 def has_members(plan: Plan) -> bool:
@@ -22,6 +24,18 @@ SNAPSHOTS = Sim(("node crash", "snapshot storm"), takes_snapshots)
 ANY = Sim(("leader transfer",), has_members)
 
 MUTANTS = (
+    Mutant(
+        "woken-clients-race",
+        "clients that one write wakes take their elements in any order",
+        (
+            Change(
+                "rafterd.kv_service.waiting_list:WaitingList._could_overtake",
+                "return True",
+                "return False",
+            ),
+        ),
+        Script((BLOCKED + "test_clients_that_one_write_wakes_are_served_in_order",)),
+    ),
     Mutant(
         "waiters-not-told-on",
         "a new leader does not hear of the clients that wait for its keys",
