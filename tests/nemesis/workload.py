@@ -51,7 +51,7 @@ for at, key in ipairs(ARGV) do values[at] = redis.call('GET', key) end
 return values
 """
 RUN_UNDECLARED = b"""
-for _, key in ipairs(KEYS) do redis.call('GET', key) end
+for _, key in ipairs(KEYS) do redis.call('EXISTS', key) end
 return redis.call(unpack(ARGV))
 """
 """Runs the command in its arguments, after reading other keys."""
