@@ -8,7 +8,15 @@ from bench.pages import PAGES, markdown, publish, tables_of
 def test_the_table_of_the_readme_equals_that_of_the_performance_page() -> None:
     readme, page = map(tables_of, PAGES)
     assert readme == {"rates": page["rates"]}
-    assert [*page] == ["rates", "cpu", "projection", "large-group", "migration", "several-groups"]
+    assert [*page] == [
+        "rates",
+        "cpu",
+        "projection",
+        "dataset",
+        "large-group",
+        "migration",
+        "several-groups",
+    ]
     assert all("| --- |" in table for table in page.values())
 
 

@@ -126,3 +126,24 @@ def test_an_image_that_is_not_whole_is_refused() -> None:
         SnapshotCounts().take([chunks[:-1]])
     with pytest.raises(BackupError, match="the snapshot data of a group cannot be read"):
         list(snapshot_content([chunks[:-1]], 0))
+
+
+def test_packed_data_yields_the_same_entries_and_counts() -> None:
+    databases = filled()
+    run(databases.first, b"HSET medium field " + LONG * 50)
+    run(databases.first, b"HSET expiring field value")
+    run(databases.first, b"HEXPIRE expiring 100 FIELDS 1 field")
+    while databases.first.rest():
+        pass
+    packed = PreparedSnapshot(databases, Sessions(), 99, is_backup=True, is_packed=True)
+    found = []
+    for chunks in ([*write_image(packed)], image(databases)):
+        counts = SnapshotCounts()
+        counts.take(chunks)
+        entries = {
+            (entry.database, entry.key): (entry.expires_ms, joined([entry.value, *entry.more]))
+            for entry in snapshot_content(chunks, 1000)
+            if isinstance(entry, Entry)
+        }
+        found.append((entries, counts.by_type, counts.by_database))
+    assert found[0] == found[1]
