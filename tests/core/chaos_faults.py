@@ -47,6 +47,7 @@ class Faults(NamedTuple):
     response_delay_steps_max: int = 1
     crash: float = 0.0
     pause: float = 0.0
+    stall: float = 0.0  # of one write, for up to two election timeouts
     cut: float = 0.0
     transfer: float = 0.0
     unreachable: float = 0.0

@@ -22,7 +22,7 @@ from rafter_core import (
     SnapshotUnavailable,
 )
 from rafter_core.conf_change import decode
-from tests.core.chaos_faults import NO_FAULTS, TICKS_NOMINAL, Traits
+from tests.core.chaos_faults import ELECTION_TIMEOUT_TICKS, NO_FAULTS, TICKS_NOMINAL, Traits
 from tests.core.drivers import DRIVERS
 from tests.core.storage_model import NO_DIGEST, ChaosStorage, Machine
 
@@ -181,7 +181,10 @@ class Node:
         return count
 
     def storage_delay(self) -> int:
-        return self.draw.randrange(self.cluster.faults.storage_delay_steps_max)
+        faults = self.cluster.faults
+        if faults.stall and self.draw.random() < faults.stall:
+            return self.draw.randrange(2 * ELECTION_TIMEOUT_TICKS)
+        return self.draw.randrange(faults.storage_delay_steps_max)
 
     def apply_delay(self) -> int:
         return self.draw.randrange(self.cluster.faults.apply_delay_steps_max)

@@ -91,6 +91,14 @@ def test_changes_under_fire_keep_one_leader_and_lose_nothing(faults: Faults, mod
     assert applied > 5
 
 
+STALLS = Faults(stall=0.2, crash=0.02, cut=0.02, campaign=0.05, transfer=0.3, write=0.1)
+
+
+def test_any_options_stay_safe_in_elections_with_stalling_disks() -> None:
+    for seed in range(3700, 3700 + 2 * WILD_SEEDS):
+        chaos(seed, faults=STALLS, count=3, steps=150)
+
+
 # A fast network, so that a new leader has committed before the old one notices, and few writes, so
 # that a node that was cut off from the leader may still win.
 DRIFT = Faults(drop=0.02, crash=0.01, cut=0.08, pause=0.01, write=0.05)
