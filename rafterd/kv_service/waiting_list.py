@@ -124,6 +124,7 @@ class WaitingList:
         "_lines",
         "_machine",
         "_reserving",
+        "_unserved",
         "_unsure",
         "_waiters",
     )
@@ -138,8 +139,10 @@ class WaitingList:
         self._reserving: dict[WaiterId, _Waiter] = {}
         # Nodes that have let a call expire, and their shards that were heard from since.
         self._late_nodes: dict[int, set[int]] = {}
-        # By transaction, those who are told nothing before its end.
+        # By transaction, those who are told nothing before its end; 0 for a half-applied entry.
         self._unsure: dict[int, list[WaiterId]] = {}
+        # Lines to serve when the half-applied entry has ended, with their waves.
+        self._unserved: dict[_Line, int] = {}
         self._last_wave = 0
         # Called waiters whose turn to be notified may have come.
         self._candidates: deque[WaiterId] = deque()
@@ -192,7 +195,7 @@ class WaitingList:
             self._call_one(waiter, None)
             return
         holder = self._holder_of(known.awaited.keys)
-        if holder:
+        if holder or self._machine.is_mid_entry:
             self._unsure.setdefault(holder, []).append(waiter)
             return
         for line, _ in known.turns:
@@ -291,12 +294,17 @@ class WaitingList:
         self._waiters.clear()
         self._lines.clear()
         self._unsure.clear()
+        self._unserved.clear()
         self._reserving.clear()
         self._late_nodes.clear()
 
     def poll(self) -> None:
         """Call those who may try, after entries were applied."""
         wave = self._last_wave = self._last_wave + 1
+        if self._unserved:
+            for line, earlier_wave in self._unserved.items():
+                self._serve(line, earlier_wave)
+            self._unserved.clear()
         if self._unsure:
             for number in [each for each in self._unsure if each not in self._machine.holds]:
                 for waiter in self._unsure.pop(number):
@@ -318,6 +326,9 @@ class WaitingList:
         """Call waiters from the head of a line while the key has something for them."""
         machine, turns = self._machine, line.turns
         if not turns:
+            return
+        if machine.is_mid_entry:
+            self._unserved.setdefault(line, wave)
             return
         database, key = line.place
         if line.is_for_all:
@@ -361,7 +372,7 @@ class WaitingList:
 
     def _notify(self) -> None:
         """Notify the called waiters whose turn has come. They may begin or end meanwhile."""
-        if self._is_notifying:
+        if self._is_notifying or self._machine.is_mid_entry:
             return
         self._is_notifying = True
         while self._candidates:

@@ -14,6 +14,11 @@ class Sizes(KeyedMachine):
         self.held: dict[int, Hold] = {}
         self.moved: set[bytes] = set()
         self.comparisons = 0
+        self.is_applying = False
+
+    @property
+    def is_mid_entry(self) -> bool:
+        return self.is_applying
 
     @property
     def epoch(self) -> int:
@@ -267,3 +272,18 @@ def test_a_hung_node_delays_a_wave_only_once() -> None:
     line.list.expire_calls()
     line.list.expire_calls()
     assert sorted(line.called) == [0, 1, 2, 3]
+
+
+def test_waiters_are_not_called_while_an_entry_is_half_applied() -> None:
+    line = Line()
+    line.begin(1, b"k")
+    line.begin(2, b"k")
+    assert line.push(b"k", 1) == [1]
+    line.machine.is_applying = True
+    line.machine.set(b"transient", 1)
+    line.begin(3, b"transient")
+    line.end(1)
+    assert line.called == [1]
+    line.machine.is_applying = False
+    assert line.push(b"transient", 0) == [2]
+    assert line.queued == [1, 2, 3]
