@@ -9,9 +9,7 @@ AGREEMENT = Script(
     ("tests/daemon/kv_service/test_replica_agreement.py::test_leader_follower_and_snapshot_agree",)
 )
 CHAOS = Script(
-    (
-        "tests/core/test_chaos.py::test_any_options_stay_safe_in_elections_with_stalling_disks",
-    )
+    ("tests/core/test_chaos.py::test_any_options_stay_safe_in_elections_with_stalling_disks",)
 )
 OWN_EPOCH = (
     ':\n    _EPOCH = globals().setdefault("_epochs", {}).setdefault(self, _Epoch())\n    """'

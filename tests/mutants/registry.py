@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.mutants import (
+    patches_divergence,
     patches_elections,
     patches_log,
     patches_members,
@@ -19,6 +20,7 @@ from tests.mutants import (
 from tests.mutants.mutant import Mutant
 
 MODULES = (
+    patches_divergence,
     patches_elections,
     patches_log,
     patches_storage,

@@ -23,7 +23,7 @@ from rafter_kv.results import finish, is_error
 from rafter_kv.script_requests import CLOSE, CROSS_GROUP, RUN
 from rafter_kv.state.databases import with_database
 from rafter_kv.state.digest import StateDigest
-from rafter_kv.state.keyspace import BUCKET_COUNT
+from rafter_kv.state.table.hashing import BUCKET_COUNT
 from tests.daemon.interleaved_bench import InterleavedBench
 from tests.daemon.script_bench import NOW_MS, ScriptBench, script
 from tests.kv.command_templates import (
@@ -65,8 +65,9 @@ class Trial:
         self.restored = KeyValueMachine()
         self.applied = self.database = 0
         self._numbers = itertools.count(10)
-        self._own, self._generic = self._deck(TEMPLATES[kind]), self._deck(GENERIC)
-        self._relocating = self._deck(RELOCATING)
+        own = TEMPLATES[kind]
+        drawing = ";".join(each for each in own.split(";") if "RAND" in each or "SPOP" in each)
+        self._decks = [self._deck(each) for each in (own, drawing or own, GENERIC, RELOCATING)]
         self._snapshot: Iterator[bytes] = iter(())
         self._chunks: list[bytes] = []
         self._snapshot_pace = 0.0
@@ -81,7 +82,7 @@ class Trial:
         return expand(template, self.draw, keys, self.size, self.leader.service.now_ms())
 
     def _commands(self, count: int, keys: Sequence[bytes]) -> list[Command]:
-        decks = self.draw.choices((self._own, self._generic, self._relocating), (12, 3, 1), k=count)
+        decks = self.draw.choices(self._decks, (10, 4, 3, 1), k=count)
         return [self._expand(next(deck), keys) for deck in decks]
 
     def _routed(self, commands: list[Command], in_scripts: float = 0.0) -> list[Command]:
@@ -113,8 +114,8 @@ class Trial:
             machine.admit(Batch(1, 1, 1, 1, [copy, copy]), [])
 
     def _refill(self) -> None:
-        """Move on to another database with the keys that are left, and replace the others."""
-        source, self.database = self.database, self.draw.randrange(DATABASES)
+        """Move on to a database, perhaps a new one, and refill the keys that have shrunk."""
+        source, self.database = self.database, self.draw.randrange(2 * DATABASES)
         machine, target = self.leader.machine, b"%d" % self.database
         commands = []
         for key in KEYS:
