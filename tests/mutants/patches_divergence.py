@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.mutants.mutant import Mutant, Script
+from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
 
 AGREEMENT = Script(
@@ -14,6 +14,7 @@ CHAOS = Script(
 OWN_EPOCH = (
     ':\n    _EPOCH = globals().setdefault("_epochs", {}).setdefault(self, _Epoch())\n    """'
 )
+REPLICA = "rafterd.library.engine.replica:Replica."
 
 MUTANTS = (
     Mutant(
@@ -48,5 +49,17 @@ MUTANTS = (
         "a candidate gets votes for entries that a crash may take from it",
         (Change("rafter_core.election:_send_vote_requests", "if must_wait", "if False"),),
         CHAOS,
+    ),
+    Mutant(
+        "read-within-entry",
+        "a confirmed read runs while an entry is half applied",
+        (Change(REPLICA + "take_ready", "self._reads and not self.is_busy", "self._reads"),),
+        Sim(()),
+    ),
+    Mutant(
+        "rest-of-entry-skipped",
+        "a follower takes an entry for applied when the state machine has stopped within it",
+        (Change(REPLICA + "_update", "if count < len(updates):", "if False:"),),
+        Sim(()),
     ),
 )
