@@ -4,8 +4,11 @@ import pytest
 
 from rafter_core import InvariantError
 from rafter_core.slices import Work
+from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.machine.steps import TOGETHER
+from rafterd.kv_service.entry_gate import EntryGate
 from tests.daemon.interleaved_bench import InterleavedBench
+from tests.kv.evaluation.kit import Loop
 
 MEMBERS = " ".join(map(str, range(100)))
 
@@ -43,6 +46,18 @@ def test_a_transaction_proceeds_between_long_entries_that_follow_each_other() ->
     bench.acknowledge()
     bench.begin_call(7, "INCR own")
     assert [*bench.settle()][:3] == ["write 0", "write 1", "call"]  # it pauses once
+
+
+def test_a_fiber_of_a_slower_scheduler_gets_its_turn_before_the_next_entry() -> None:
+    bench, other, found = within_entry(), Loop(), []
+    bench.send("next", *["INCR k"] * 30)
+    fiber = Fiber(other.slices, EntryGate(bench.replica, bench.machine))
+    fiber.start(lambda: found.extend(bench.machine.lookup(([[b"GET", b"k"]], 0))))
+    for _ in range(12):
+        bench.step()
+    other.run()
+    assert found == [b"3"]
+    assert bench.settle() == {"write": 3, "next": 33}
 
 
 def test_a_long_read_waits_for_the_end_of_an_entry() -> None:
