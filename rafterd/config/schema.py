@@ -113,7 +113,7 @@ class NodeSection(HostNode, frozen=True):
     """Under `noeviction`, groups of up to this many keys support `OBJECT IDLETIME`, at 24 bytes
     per key on the leader. The other policies always do."""
     shard_links: Literal["auto", "ring", "socket"] = "auto"
-    """Transport between shards: shared-memory rings (preferred; x86-24 only) or Unix sockets."""
+    """Transport between shards: shared-memory rings (preferred; x86-64 only) or Unix sockets."""
     drain_seconds: Annotated[float, Meta(ge=0, le=3600)] = 10.0
     """Time to finish requests and transfer leadership at shutdown, before shards are killed."""
     watchdog_seconds: Annotated[float, Meta(ge=1, le=3600)] = 10.0

@@ -41,6 +41,6 @@ def load(snapshot: bytes) -> tuple[int, int]:
 
 
 if __name__ == "__main__":
-    assert FEATURE_LEVEL == 2, "PYTHONPATH must name the old version"
+    assert FEATURE_LEVEL < 3, "PYTHONPATH must name the old version"
     log, data = pickle.load(sys.stdin.buffer)
     pickle.dump((replay(log), load(data)), sys.stdout.buffer)
