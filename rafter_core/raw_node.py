@@ -202,6 +202,17 @@ class RawNode:
         answer_at_once(raft, context)
         self._guard.check(raft)
 
+    def learn_commit(self, index: int, term: int) -> None:
+        """As a follower: accept a commit index that the leader of `term` has sent outside Raft.
+
+        Does nothing unless the log has that leader's entry at `index`.
+        """
+        raft = self._raft
+        is_news = raft.role is FOLLOWER and raft.term == term and index > raft.log.committed
+        if is_news and raft.log.matches(term, index):
+            self._awake().log.commit_to(index)
+            self._guard.check(raft)
+
     def void_lease(self) -> None:
         """End the lease: a new one begins when heartbeats that are sent from now on are answered.
 

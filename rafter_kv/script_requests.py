@@ -30,6 +30,9 @@ LEASE number…
 RECALL attempt
     Comes under the ticket of a router's last batch. If that attempt waits for locks, it and those
     before it on its route are answered with RECALLED. It has no reply of its own.
+READ_INDEX count [database key]…
+    From level 3: a follower will answer `count` reads, which use these keys among others. Returns
+    [commit index, group time] once the leadership is confirmed.
 """
 
 from __future__ import annotations
@@ -51,7 +54,17 @@ CLOSE: Final = b"RAFTER.CLOSE"
 KILL: Final = b"RAFTER.KILL"
 LEASE: Final = b"RAFTER.LEASE"
 RECALL: Final = b"RAFTER.RECALL"
-DIRECT_REQUESTS: Final = {OPEN: 3, CALL: 5, RENEW: 2, CLOSE: 2, KILL: 1, LEASE: 1, RECALL: 1}
+READ_INDEX: Final = b"RAFTER.READINDEX"
+DIRECT_REQUESTS: Final = {
+    OPEN: 3,
+    CALL: 5,
+    RENEW: 2,
+    CLOSE: 2,
+    KILL: 1,
+    LEASE: 1,
+    RECALL: 1,
+    READ_INDEX: 1,
+}
 """The requests that bypass the queue, each with the count of numbers after its name."""
 
 SCRIPT_KIND: Final = 1

@@ -154,6 +154,7 @@ class KeySpace:
         "on_miss",
         "repeats_reads",
         "seed",
+        "seen_expiry_ms",
         "table",
         "touched",
         "usage",
@@ -172,6 +173,8 @@ class KeySpace:
         self.usage: KeyUsage | None = None
         """None unless there is an eviction policy. Not replicated."""
         self.hits = self.misses = self.expired = 0
+        self.seen_expiry_ms = 0
+        """An upper bound of the passed deadlines that lookups have met. Not replicated."""
         # Takes the parts of what was removed at once: to free a million keys takes long.
         self.lazy_free: Callable[[list[Sized]], None] = _free
         self.databases: Siblings
@@ -351,6 +354,11 @@ class KeySpace:
             self.usage.touch(self.table.bucket_of(key), key)
         return value
 
+    def touch(self, key: bytes) -> None:
+        """Record for eviction that another replica has read a key."""
+        if self.usage is not None and self.table.get(key) is not None:
+            self.usage.touch(self.table.bucket_of(key), key)
+
     def peek(self, key: bytes, now_ms: int) -> Value | None:
         """Do as `read` for commands such as TYPE, which do not protect a key from eviction."""
         value = self.look_at(key, now_ms)
@@ -381,6 +389,7 @@ class KeySpace:
             is_fetched = self.on_miss is not None and self.on_miss(self, key)
             return self._look_up(key, now_ms, is_write) if is_fetched else None
         if 0 < self.table.found_ms <= now_ms:
+            self.seen_expiry_ms = max(self.seen_expiry_ms, self.table.found_ms)
             return None
         if isinstance(value, bytes):
             return value
@@ -393,7 +402,10 @@ class KeySpace:
                 self._use(key)
         else:
             value.is_used = True
-        return None if self.field_deadlines is not None and value.is_expired(now_ms) else value
+        if self.field_deadlines is not None and 0 < value.first_deadline_ms() <= now_ms:
+            self.seen_expiry_ms = now_ms
+            return None if value.is_expired(now_ms) else value
+        return value
 
     def joined(self, key: bytes, value: Value | None) -> Value | None:
         """Return the value of a key, but a `LongString` as bytes, which the key then keeps."""

@@ -20,6 +20,7 @@ from rafter_kv.script_requests import (
     EFFECTS_LEVEL,
     LEASE,
     PREPARED,
+    READ_INDEX,
     RECALL,
     has_scripts,
 )
@@ -30,11 +31,13 @@ from rafterd.kv_service.entry_keys import EntryKeys
 from rafterd.kv_service.lock_reports import LockReports
 from rafterd.kv_service.locked_keys import LockedKeys, refuse
 from rafterd.kv_service.read_barrier import WAITING_MAX, ReadBarrier
+from rafterd.kv_service.read_index import touch_reported
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.kv_service.waiting_list import CallWaiter, WaiterId, WaitingList
-from rafterd.library.counters import Counter
+from rafterd.library.counters import Counter, GroupCounter
 from rafterd.library.engine.interfaces import Buggify, RoundScheduler, never
 from rafterd.library.engine.replica import Replica
+from rafterd.library.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.library.routing.clock import Clock
 from rafterd.library.routing.group_service import STATUS_OF_OUTCOME, GroupService, ProposedEntry
 from rafterd.library.routing.requests import ReplyStatus, ReplyWriter, Request
@@ -140,6 +143,10 @@ class KvService(GroupService):
                 self._reports().recall(request)
         elif not self.is_settled:
             self.answer(request, ReplyStatus.NOT_LEADER)
+        elif name == READ_INDEX:
+            count = min(int(request.batch.commands[0][1]), BATCH_COMMANDS_MAX)
+            self.replica.words[GroupCounter.COMMANDS_TOTAL] += count
+            self._push(request)
         elif name == LEASE:
             self._reports().renew(request)
         else:
@@ -346,10 +353,30 @@ class KvService(GroupService):
 
     def read(self, requests: list[Request]) -> None:
         """Evaluate reads, long ones incrementally, or delay them: see `ReadBarrier`."""
+        rest: list[Request] = []
+        for request in requests:
+            if request.batch.commands[0][0] == READ_INDEX:
+                self._answer_index(request)
+            elif rest or not self._try_read(request):
+                rest.append(request)
         last_writes = self.pending_writes() if self._scheduler.is_disk_full else None
-        long_answers.read(self, self.machine, self._barrier.admit(requests, last_writes))
+        long_answers.read(self, self.machine, self._barrier.admit(rest, last_writes))
         if len(self._barrier.waiting) > WAITING_MAX:
             self._refuse_delayed_reads()
+
+    def _answer_index(self, request: Request) -> None:
+        touch_reported(self.machine.databases, request.batch.commands[0])
+        self.answer(request, ReplyStatus.DONE, [[self.replica.node.commit, request.admitted_ms]])
+
+    def _try_read(self, request: Request) -> bool:
+        """Try to answer a read whose keys the barrier would otherwise look up first."""
+        if not self._barrier.is_due(request) or self.replica.slow_reads or self.machine.is_late():
+            return False
+        self.count_keys()
+        results = self._barrier.try_read(request)
+        if results:
+            self.answer(request, ReplyStatus.DONE, results)
+        return bool(results)
 
     def _refuse_delayed_reads(self) -> None:
         for request in self._barrier.take():

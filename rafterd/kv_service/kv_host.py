@@ -8,6 +8,7 @@ from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slot_table import initial_table
 from rafter_transport.payload import Channel
+from rafterd.kv_service.follower_reads import FollowerReads
 from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.key_waits import ClientKeyWaits
 from rafterd.kv_service.kv_group import KvService
@@ -50,6 +51,8 @@ class KvHost(GroupHost):
             surroundings.environment.random_bits,
             config.peer.frame_bytes_max // 2,
         )
+        self._reads = FollowerReads(self.services, self.engine, self._loop.time, self.buggify)
+        self.router.follower_reads = self._reads
         self._in_doubt = InDoubtTransactions(self.lanes, self.services)
         self.key_waits = self._make_key_waits()
         self.exchanger.serve_channel(Channel.WAITING, self.key_waits.receive)
@@ -98,11 +101,14 @@ class KvHost(GroupHost):
         self._in_doubt.tick()
         self.router.tick()
         self.key_waits.tick()
+        if self._reads.waiting:
+            self.engine.schedule()
 
     def housekeep(self) -> None:
         """Also close idle lanes, and recover in-doubt transactions."""
         super().housekeep()
         self.lanes.housekeep()
+        self._reads.housekeep()
         self._in_doubt.poll()
         self._counters[Counter.TRANSACTIONS_HOLDING] = self._in_doubt.locking_count
         self._counters[Counter.WAITING_FOR_KEYS] = self._in_doubt.waiting_count
@@ -118,6 +124,12 @@ class KvHost(GroupHost):
         """Install a new slot table before the router forms its batches."""
         self.rerouter.advance()
         GroupHost.begin_round(self)  # cheaper than super()
+
+    def end_round(self) -> None:
+        """Evaluate follower reads before the replies are sent."""
+        if self._reads.waiting:
+            self._reads.poll(self.router.end_local_read)
+        GroupHost.end_round(self)
 
     def _link_changed(self, node: int, shard: int, is_up: bool) -> None:
         super()._link_changed(node, shard, is_up)

@@ -16,8 +16,10 @@ from rafterd.kv_service.detours import (
     note_timeout,
     return_idle,
 )
+from rafterd.kv_service.follower_reads import FOLLOWER_READS_LEVEL, FollowerReads
 from rafterd.kv_service.inquiry import take_over
 from rafterd.kv_service.long_answers import take_page, whole_results
+from rafterd.library.counters import Counter
 from rafterd.library.routing.batch_forming import (
     NO_WRITES,
 )
@@ -46,6 +48,7 @@ class KvRouter(Router):
         self.newer_table: SlotTable | None = None
         self.refused: list[OutboundBatch] = []
         self.is_draining = False
+        self.follower_reads: FollowerReads | None = None
 
     def set_members(self, group: int, members: tuple[int, ...]) -> None:
         """Give all routes of a group its new members."""
@@ -175,6 +178,27 @@ class KvRouter(Router):
                 outbound.moved = [at for at, result in enumerate(results) if result == MOVED]
                 self.refused.append(outbound)
                 self.is_draining = True
+
+    def _request_in_place(self, outbound: OutboundBatch, leader: int) -> Batch | None:
+        if self.follower_reads is None or self.feature_level < FOLLOWER_READS_LEVEL:
+            return None
+        return self.follower_reads.request_for(outbound, leader)
+
+    def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
+        if not (outbound.is_local and reply.attempt == 1 and reply.results):
+            super()._take_results(outbound, reply)
+        elif self.follower_reads is not None:
+            self.follower_reads.take_index(outbound, reply)
+
+    def end_local_read(self, outbound: OutboundBatch, results: list[Any]) -> None:
+        """Deliver the results of a follower read, or forward the batch if there are none."""
+        if results:
+            self._counters[Counter.FOLLOWER_READS_TOTAL] += len(results)
+            self._finish(outbound, results)
+            return
+        self._take_back(outbound.route)
+        self._send_waiting(outbound.route)
+        self.scheduler.schedule()
 
     def _is_awaited(self, outbound: OutboundBatch) -> bool:
         return step_of(outbound.batch.commands)[0] != FINISH and not outbound.route.detour

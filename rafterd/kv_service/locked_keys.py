@@ -19,7 +19,7 @@ from rafter_kv.machine.steps import (
 )
 from rafter_kv.script_requests import LOST
 from rafter_kv.state.databases import Databases
-from rafter_kv.state.transactions import hold_seconds
+from rafter_kv.state.transactions import Hold, hold_seconds
 from rafterd.kv_service.key_locks import STALE_MILLISECONDS, Claim, KeyLocks
 from rafterd.library.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.library.routing.requests import BRIEF_LOCK, Request
@@ -274,11 +274,7 @@ class LockedKeys:
     def begin(self, now_ms: int = 0) -> None:
         """Learn from the state machine what is locked, before the first request is admitted."""
         for number, hold in self._machine.holds.items():
-            keys = keys_of([(TOGETHER, *hold.watched), *hold.commands], KEYS_MAX)
-            if hold.taken is None:
-                keys = None
-            elif keys is not None:
-                keys.update(dict.fromkeys(hold.taken))
+            keys = keys_of_hold(hold)
             self._locks.hold(None, number, keys, hold.timestamp_ms)
             self._renewed_ms[number] = max(hold.timestamp_ms, now_ms - _INHERITED_AGE_MS)
 
@@ -302,6 +298,15 @@ def refuse(request: Request, error: str) -> None:
     """Have the log record that nothing of a request is executed, nor of its retries."""
     request.refusal = error
     request.replace(refuse_all(request.batch, error))
+
+
+def keys_of_hold(hold: Hold) -> dict[bytes, None] | None:
+    """Return the keys that a prepared transaction locks, or None for all keys."""
+    keys = keys_of([(TOGETHER, *hold.watched), *hold.commands], KEYS_MAX)
+    if keys is None or hold.taken is None:
+        return None
+    keys.update(dict.fromkeys(hold.taken))
+    return keys
 
 
 def keys_of_request(request: Request) -> dict[bytes, None] | None:

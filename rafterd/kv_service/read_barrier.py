@@ -7,9 +7,10 @@ Writes that were admitted after the read have such timestamps, so they never ove
 """
 
 from collections.abc import Collection
-from typing import Final
+from typing import Any, Final
 
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.plain_reads import count_plain_words, try_reads
 from rafter_kv.script_requests import has_scripts
 from rafter_kv.state.databases import Databases
 from rafterd.kv_service.locked_keys import keys_of_request, may_touch
@@ -19,6 +20,7 @@ from rafterd.library.routing.requests import Request
 WAITING_MAX: Final = 4096
 """Batches that may wait. Only retries reach this limit, while the log makes no progress."""
 _LOOKUPS_MAX: Final = 4096
+_TRIED_WORDS_MAX: Final = 8192
 
 
 def may_expire(
@@ -58,6 +60,25 @@ class ReadBarrier:
         """The timestamp of the leader's last committed entry, which may not be applied yet."""
         self.waiting: list[Request] = []
 
+    def is_due(self, request: Request) -> bool:
+        """Return whether any stored key or field had expired when a read was admitted."""
+        first_ms = self._machine.next_deadline_ms
+        return first_ms is not None and first_ms <= request.admitted_ms
+
+    def try_read(self, request: Request) -> list[Any]:
+        """Return the results of a read if it meets no uncommitted expiration, or else none.
+
+        This saves the lookups of `admit`. A failure resets the machine's counts.
+        """
+        commands = request.batch.commands
+        if self.waiting or not 0 < count_plain_words(commands) <= _TRIED_WORDS_MAX:
+            return []
+        results = try_reads(self._machine, commands, request.admitted_ms, self._final_ms())
+        if len(results) < len(commands):
+            self._machine.take_counts()
+            return []
+        return results
+
     def admit(self, requests: list[Request], last_writes: list[Request] | None) -> list[Request]:
         """Return the reads that may run now, and keep the others.
 
@@ -83,8 +104,11 @@ class ReadBarrier:
         waiting, self.waiting = self.waiting, []
         return waiting
 
+    def _final_ms(self) -> int:
+        return max(self.committed_ms, self._machine.timestamp_ms)
+
     def _must_wait(self, request: Request, last_writes: list[Request] | None) -> bool:
-        final_ms = max(self.committed_ms, self._machine.timestamp_ms)
+        final_ms = self._final_ms()
         if request.admitted_ms <= final_ms:
             return False
         keys = keys_of_request(request)

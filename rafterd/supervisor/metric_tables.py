@@ -54,6 +54,11 @@ SHARD_COUNTERS = (
         "rafter_forwarded", Counter.FORWARDED_TOTAL, "Commands sent to another shard or node."
     ),
     ShardMetric(
+        "rafter_follower_reads",
+        Counter.FOLLOWER_READS_TOTAL,
+        "Read commands answered by a follower on this shard.",
+    ),
+    ShardMetric(
         "rafter_timeouts",
         Counter.TIMEOUTS_TOTAL,
         "Commands answered with -TIMEOUT: their outcome is unknown to the client.",

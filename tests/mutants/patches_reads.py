@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Script, Sim
 from tests.mutants.patching import Change
-from tests.sim.plans import quick_with_transactions
+from tests.sim.plans import Plan, quick_with_transactions, small_with_migrations
 
 ROUTER = "tests/daemon/library/routing/test_router.py::"
 AGAIN = "tests/daemon/library/routing/test_router_repetition.py::"
@@ -14,8 +14,52 @@ CORE_LEASES = "tests/core/test_leases.py::"
 BARRIER = "tests/daemon/kv_service/test_read_barrier.py::"
 REPEATERS = Sim(("reset", "shard crash"))
 RENEWALS = Sim((), change=quick_with_transactions)
+FOLLOWER = "rafterd.kv_service.follower_reads:FollowerReads."
+FOLLOWER_TESTS = "tests/sim/test_follower_reads.py::"
+
+
+def reads_at_followers(plan: Plan) -> bool:
+    """Take plans in which followers answer small batches too."""
+    return plan.replication > 1 and plan.buggify_chance > 0
+
 
 MUTANTS = (
+    Mutant(
+        "follower-read-too-early",
+        "a follower answers before it has applied the read index",
+        (Change(FOLLOWER + "_advance", "replica.node.applied < read.index", "False"),),
+        Sim(("drop",), reads_at_followers, quick_with_transactions),
+    ),
+    Mutant(
+        "follower-read-of-old-index",
+        "the leader gives a follower an index before its last commit",
+        (
+            Change(
+                "rafterd.kv_service.kv_group:KvService._answer_index",
+                "node.commit",
+                "node.commit - 1",
+            ),
+        ),
+        Sim((), reads_at_followers, quick_with_transactions),
+    ),
+    Mutant(
+        "follower-read-ignores-locks",
+        "a follower answers with the old value of a key that a committed transaction has locked",
+        (Change(FOLLOWER + "_are_locked", "not holds", "True"),),
+        Sim((), reads_at_followers, quick_with_transactions),
+    ),
+    Mutant(
+        "follower-read-of-moved-slot",
+        "a follower answers for a slot that its group has handed over",
+        (Change(FOLLOWER + "_advance", "read.outbound.epoch < machine.epoch", "False"),),
+        Sim((), reads_at_followers, small_with_migrations),
+    ),
+    Mutant(
+        "follower-read-expires-key",
+        "a follower finds a key expired while a renewal is in flight",
+        (Change(FOLLOWER + "_advance", "read.now_ms, 0", "read.now_ms, read.now_ms"),),
+        Sim((), reads_at_followers, quick_with_transactions),
+    ),
     Mutant(
         "expired-key-comes-back",
         "a read finds a key expired while a renewal with an earlier timestamp is in flight",

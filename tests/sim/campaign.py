@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from tests.sim.backups import RESTORED
 from tests.sim.census import COUNTED
-from tests.sim.checks import ASLEEP
+from tests.sim.checks import ASLEEP, FOLLOWER_READS
 from tests.sim.faults import KINDS
 from tests.sim.growth import JOINED, REMOVED
 from tests.sim.message_faults import REPLIES_LOST
@@ -128,6 +128,7 @@ class Summary:
         yield f"backups were restored {self.tally[RESTORED]} times"
         yield f"replicas or logs were damaged for a repair {self.tally['damage']} times"
         yield f"transactions wrote to several groups {self.tally[EXECUTED]} times"
+        yield f"followers answered {self.tally[FOLLOWER_READS]} reads"
         rare = sorted(name for name in self.tally if name.startswith("buggify"))
         if rare:
             yield "rare ways: " + ", ".join(f"{name[8:]} {self.tally[name]}" for name in rare)

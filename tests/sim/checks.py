@@ -46,6 +46,7 @@ class _Commit(NamedTuple):
     seen_term: int
 
 
+FOLLOWER_READS = "follower reads"
 ASLEEP = "replica fell asleep"
 
 
@@ -96,6 +97,10 @@ class Checks:
     def saw_rerouted(self, count: int) -> None:
         """Count commands that a group has refused for their outdated slot table."""
         self._world.tally[REROUTED] += count
+
+    def saw_follower_reads(self, count: int) -> None:
+        """Count reads that a follower has answered."""
+        self._world.tally[FOLLOWER_READS] += count
 
     def saw_message(self, group: int, message: Message) -> None:
         """Look at a message that has arrived."""

@@ -152,6 +152,12 @@ class SimHost(KvHost):
         super().__init__(surroundings, *rest, **more)
         self.rerouter.listeners.append(functools.partial(checks.ownership.routes_by, self._node))
 
+    def end_round(self) -> None:
+        before = self._counters[Counter.FOLLOWER_READS_TOTAL]
+        super().end_round()
+        if count := self._counters[Counter.FOLLOWER_READS_TOTAL] - before:
+            self._checks.saw_follower_reads(count)
+
     def _receive_replies(self, node: int, shard: int, items: list[Any]) -> None:
         if node == self._node or not self._faults.loses_reply():
             super()._receive_replies(node, shard, items)

@@ -18,6 +18,7 @@ class OutboundBatch:
         "epoch",
         "first_attempt",
         "first_page_seconds",
+        "is_local",
         "is_read",
         "is_unit",
         "locks",
@@ -56,6 +57,8 @@ class OutboundBatch:
         self.deadline_seconds = deadline_seconds
         self.is_read = batch.write_positions == []
         self.is_unit = False
+        self.is_local = False
+        """Whether attempt 1 asks only for a read index, so that a follower can answer."""
         self.epoch = route.epoch
         self.moved: Sequence[int] = ()
         """The positions of the commands that were refused with MOVED."""
@@ -129,6 +132,7 @@ class Route:
         "diverted",
         "doubt_seconds",
         "epoch",
+        "forward_until_seconds",
         "group",
         "is_busy",
         "is_dirty",
@@ -201,6 +205,8 @@ class Route:
         self.doubt_seconds = 0.0
         """Until when a batch that has timed out may still wait at the leader."""
         self.swept_seconds = 0.0
+        self.forward_until_seconds = 0.0
+        """Until when the local follower gets no reads."""
 
     def with_detours(self) -> "list[Route]":
         """Return this route and its detours."""
@@ -212,6 +218,10 @@ class Route:
             return False
         last = self.outstanding[-1]
         return last.wanted_attempt == last.attempt
+
+    def is_reading_locally(self) -> bool:
+        """Return whether no batch may follow, because a follower read could see its writes."""
+        return bool(self.outstanding) and self.outstanding[0].is_local
 
     def is_recalled(self) -> bool:
         """Return whether there are outstanding batches, and the leader has handed back all."""

@@ -232,6 +232,7 @@ class Router:
             while (
                 route.commands
                 and not route.is_being_recalled()
+                and not route.is_reading_locally()
                 and (
                     len(route.outstanding) < self._batches_outstanding_max
                     or (route.units and len(route.outstanding) < UNITS_OUTSTANDING_MAX)
@@ -339,7 +340,12 @@ class Router:
             self._leaders.pass_over(route, node)
             return
         target = (node, shard_of_group(route.group, shards))
-        request = Request(outbound.batch, outbound.ticket, outbound.attempt + 1, None)
+        batch = outbound.batch
+        if outbound.is_read and not outbound.attempt:
+            other = None if node == self._node else self._request_in_place(outbound, node)
+            outbound.is_local = other is not None
+            batch = batch if other is None else other
+        request = Request(batch, outbound.ticket, outbound.attempt + 1, None)
         request.epoch, request.detour = outbound.epoch, self._detour_of(outbound)
         if outbound.is_read and node != self._node:
             request.confirmation = self._confirmation(outbound, node)
@@ -353,7 +359,8 @@ class Router:
         elif self._links.post(*target, Channel.REQUEST, encode_request(request)):
             self._count_attempt(outbound, target)
             outbound.sent_seconds = self._now_seconds()
-            self._counters[Counter.FORWARDED_TOTAL] += len(outbound.slots)
+            if batch is outbound.batch:
+                self._counters[Counter.FORWARDED_TOTAL] += len(outbound.slots)
         else:
             self._leaders.pass_over(route, node)
 
@@ -620,6 +627,10 @@ class Router:
     def _revisit(self, route: Route) -> None:
         """Look after the batches in flight, before further ones are formed."""
         self._follow_leader(route)
+
+    def _request_in_place(self, _outbound: OutboundBatch, _leader: int, /) -> Batch | None:
+        """Return the request for a read index, if a local follower is to answer these reads."""
+        return None
 
     def _is_awaited(self, outbound: OutboundBatch) -> bool:
         """Return whether the next wave should wait for the reply."""

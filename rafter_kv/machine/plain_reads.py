@@ -1,0 +1,62 @@
+"""Plain reads: their results depend only on the keys that they name, and on the time.
+
+Any replica can evaluate them, and their results may be discarded. Discarding a lazy array makes the
+next write fork its collection, as an open snapshot does.
+"""
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.results import Arguments
+from rafter_kv.state.databases import split_database
+
+_UNTOUCHING: Final = frozenset(b"EXISTS PTTL TTL TYPE".split())
+"""These do not protect a key from eviction."""
+PLAIN_READS: Final = _UNTOUCHING | frozenset(
+    b"""
+    BITCOUNT BITFIELD_RO BITPOS GET GETBIT GETRANGE MGET PFCOUNT STRLEN SUBSTR
+    GEODIST GEOHASH GEOPOS GEORADIUS_RO GEORADIUSBYMEMBER_RO GEOSEARCH
+    HEXISTS HGET HGETALL HKEYS HLEN HMGET HPTTL HSTRLEN HTTL HVALS
+    LINDEX LLEN LPOS LRANGE
+    SCARD SDIFF SINTER SINTERCARD SISMEMBER SMEMBERS SMISMEMBER SUNION
+    XLEN XRANGE XREVRANGE
+    ZCARD ZCOUNT ZDIFF ZINTER ZINTERCARD ZLEXCOUNT ZMSCORE ZRANGE ZRANGEBYLEX ZRANGEBYSCORE ZRANK
+    ZREVRANGE ZREVRANGEBYLEX ZREVRANGEBYSCORE ZREVRANK ZSCORE ZUNION
+    """.split()
+)
+
+
+def count_plain_words(commands: Sequence[Arguments]) -> int:
+    """Return the total number of words in the commands, or 0 unless all are plain reads."""
+    count = 0
+    for command in commands:
+        if command[0] not in PLAIN_READS and split_database(command)[1][0] not in PLAIN_READS:
+            return 0
+        count += len(command)
+    return count
+
+
+def touched_keys(command: Arguments) -> list[bytes]:
+    """Return the keys that a plain read without a database prefix marks as used."""
+    return [] if command[0] in _UNTOUCHING else DATA_COMMANDS[command[0]].keys(command)
+
+
+def try_reads(
+    machine: KeyValueMachine, commands: Sequence[Arguments], now_ms: int, final_ms: int
+) -> list[Any]:
+    """Evaluate the first of some plain reads, or all if there is time.
+
+    Returns no results if one is long, or if a stored key or field that they looked up may have
+    expired after `final_ms`. The machine counts hits and misses in either case.
+    """
+    keyspaces = machine.databases.used()
+    for keyspace in keyspaces:
+        keyspace.seen_expiry_ms = 0
+    machine.has_long_results = False
+    results = machine.look_up_some(commands, now_ms)
+    is_long, machine.has_long_results = machine.has_long_results, False
+    if is_long or any(keyspace.seen_expiry_ms > final_ms for keyspace in keyspaces):
+        return []
+    return results

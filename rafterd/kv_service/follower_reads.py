@@ -1,0 +1,164 @@
+"""Linearizable reads at a follower; see docs/internals/routing.md.
+
+The first attempt of such a batch asks the leader for its commit index and time. The follower
+answers once it has applied that index. If it cannot, the second attempt forwards the reads.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+from rafter_core.sessions.batch import Batch
+from rafter_kv.machine.plain_reads import count_plain_words, try_reads
+from rafter_kv.machine.steps import keys_of
+from rafter_kv.results import Arguments
+from rafter_kv.state.transactions import Hold
+from rafter_transport.payload import PayloadError
+from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.locked_keys import keys_of_hold
+from rafterd.kv_service.read_index import IndexRequests
+from rafterd.library.engine.engine import Engine
+from rafterd.library.engine.interfaces import Buggify
+from rafterd.library.engine.replica import Replica
+from rafterd.library.routing.outbound import OutboundBatch
+from rafterd.library.routing.requests import Reply
+
+FOLLOWER_READS_LEVEL: Final = 3
+WORDS_MIN: Final = 8
+"""A smaller batch than four GETs costs the leader no more than the request for an index."""
+WORDS_MAX: Final = 16_384
+WAIT_SECONDS: Final = 0.02
+"""How long a batch waits for its replica to catch up."""
+LAG_PAUSE_SECONDS: Final = 1.0
+"""How long a route forwards all reads after that."""
+PAUSE_SECONDS: Final = 0.01
+"""The same after any other failure, since the next batch often has the same keys."""
+
+
+class _LocalRead:
+    """A batch that has its read index."""
+
+    def __init__(self, outbound: OutboundBatch, reply: Reply, until_seconds: float) -> None:
+        found = reply.results[0]
+        if type(found) is not list or [type(each) for each in found] != [int, int]:
+            raise PayloadError("a read index is an array of two integers")
+        self.outbound = outbound
+        self.index: int = found[0]
+        self.now_ms: int = found[1]
+        self.term = reply.term
+        self.until_seconds = until_seconds
+        self.results: list[Any] = []
+
+    def commit(self, replica: Replica) -> None:
+        replica.node.learn_commit(self.index, self.term)
+
+
+class FollowerReads:
+    """The batches that one shard answers from its followers: at most one for each group."""
+
+    def __init__(
+        self,
+        services: Mapping[int, KvService],
+        engine: Engine,
+        now_seconds: Callable[[], float],
+        buggify: Buggify,
+    ) -> None:
+        self._services = services
+        self._engine = engine
+        self._now_seconds = now_seconds
+        self._buggify = buggify
+        self._requests = IndexRequests()
+        self._locks: dict[int, tuple[Hold, dict[bytes, None] | None]] = {}
+        self.waiting: list[_LocalRead] = []
+
+    def request_for(self, outbound: OutboundBatch, leader: int) -> Batch | None:
+        """Return what to send in place of a new batch of reads, or None to forward it."""
+        route = outbound.route
+        if route.main is not route or len(route.outstanding) > 1 or route.doubt_seconds:
+            return None  # only the leader can order it behind other batches
+        service, now_seconds = self._service(outbound), self._now_seconds()
+        if service is None or service.replica.leader != leader:
+            return None
+        if outbound.is_unit or now_seconds < route.forward_until_seconds:
+            return None
+        words = count_plain_words(outbound.batch.commands)
+        if 0 < words <= WORDS_MAX and (words >= WORDS_MIN or self._buggify("reads.small_batch")):
+            return self._requests.build(outbound.batch, now_seconds)
+        return None
+
+    def take_index(self, outbound: OutboundBatch, reply: Reply) -> None:
+        """Accept the leader's reply. Raises PayloadError if it is malformed."""
+        read = _LocalRead(outbound, reply, self._now_seconds() + WAIT_SECONDS)
+        self.waiting.append(read)
+        self._engine.for_each_in([outbound.route.group], read.commit)
+        self._engine.schedule()
+
+    def poll(self, end: Callable[[OutboundBatch, list[Any]], None]) -> None:
+        """Evaluate the batches that are ready, and pass each to `end` with its results.
+
+        A batch that ends without results must be forwarded.
+        """
+        waiting, self.waiting = self.waiting, []
+        self._engine.slices.give_time()
+        for read in waiting:
+            outbound, route = read.outbound, read.outbound.route
+            if outbound.attempt > 1 or outbound not in route.outstanding:
+                continue
+            pause_seconds = self._advance(read)
+            if pause_seconds:
+                route.forward_until_seconds = self._now_seconds() + pause_seconds
+                end(outbound, [])
+            elif len(read.results) == len(outbound.slots):
+                end(outbound, read.results)
+            else:
+                self.waiting.append(read)
+
+    def housekeep(self) -> None:
+        """Drop the cached locks, which keep the commands of finished transactions alive."""
+        self._locks = {}
+
+    def _service(self, outbound: OutboundBatch) -> KvService | None:
+        service = self._services.get(outbound.route.group)
+        if service is None or service.replica.is_condemned or service.replica.is_installing:
+            return None
+        return service
+
+    def _advance(self, read: _LocalRead) -> float:
+        """Add results if possible. Return 0, or for how long to forward reads instead."""
+        service = self._service(read.outbound)
+        if service is None or service.replica.node.term != read.term:
+            return PAUSE_SECONDS
+        replica, machine = service.replica, service.machine
+        if replica.node.applied < read.index or machine.is_mid_entry:
+            self._engine.for_each_of([replica], read.commit)
+            return LAG_PAUSE_SECONDS if self._now_seconds() > read.until_seconds else 0.0
+        commands = read.outbound.batch.commands[len(read.results) :]
+        if read.outbound.epoch < machine.epoch or self._are_locked(commands, machine.holds):
+            return PAUSE_SECONDS
+        # No expiration is final until the key is removed: a transaction that only the leader knows
+        # may still renew it, with a timestamp before that of the log.
+        results = try_reads(machine, commands, read.now_ms, 0)
+        if not results:
+            machine.take_counts()
+            return PAUSE_SECONDS
+        service.count_keys()
+        read.results += results
+        if len(results) < len(commands):
+            read.until_seconds = self._now_seconds() + WAIT_SECONDS
+            self._engine.schedule()
+        return 0.0
+
+    def _are_locked(self, commands: Sequence[Arguments], holds: Mapping[int, Hold]) -> bool:
+        """Return whether a prepared transaction or a slot handover has one of the keys."""
+        if not holds:
+            return False
+        cached, self._locks = self._locks, {}
+        for number, hold in holds.items():
+            known = cached.get(number)
+            if known is None or known[0] is not hold:
+                known = hold, keys_of_hold(hold)
+            self._locks[number] = known
+        keys = keys_of(commands)
+        return keys is None or any(
+            locked is None or not locked.keys().isdisjoint(keys.keys())
+            for _, locked in self._locks.values()
+        )

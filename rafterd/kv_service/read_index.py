@@ -1,0 +1,50 @@
+"""The READ_INDEX request, which a follower sends in place of a batch of reads.
+
+It lists the keys that the reads use, or a sample of them, because the leader chooses what to evict.
+"""
+
+from typing import Final
+
+from rafter_core.sessions.batch import Batch
+from rafter_kv.machine.plain_reads import touched_keys
+from rafter_kv.results import Arguments
+from rafter_kv.script_requests import READ_INDEX
+from rafter_kv.state.databases import DATABASE_NUMBERS, Databases, split_database
+from rafterd.library.routing.batch_forming import NO_WRITES
+
+KEYS_PER_SECOND: Final = 10_000
+"""How many keys a shard reports. Above this rate it samples."""
+BURST_KEYS: Final = 4096
+_DATABASE_NAMES: Final = tuple(DATABASE_NUMBERS)
+
+
+class IndexRequests:
+    """Builds the requests of one shard."""
+
+    def __init__(self) -> None:
+        self._allowed_keys = float(BURST_KEYS)
+        self._last_seconds = 0.0
+        self._position = 0
+
+    def build(self, batch: Batch, now_seconds: float) -> Batch:
+        """Return the request for a batch of plain reads."""
+        commands = batch.commands
+        earned = (now_seconds - self._last_seconds) * KEYS_PER_SECOND
+        allowed = min(float(BURST_KEYS), self._allowed_keys + earned)
+        words = [READ_INDEX, b"%d" % len(commands)]
+        for _ in range(len(commands)):
+            if allowed <= 0:
+                break
+            self._position += 1  # rotates, so that no position in a batch is preferred
+            database, command = split_database(commands[self._position % len(commands)])
+            for key in touched_keys(command):
+                words += (_DATABASE_NAMES[database], key)
+                allowed -= 1
+        self._allowed_keys, self._last_seconds = allowed, now_seconds
+        return Batch(batch.group, 0, 0, 0, [words], [], NO_WRITES)
+
+
+def touch_reported(databases: Databases, request: Arguments) -> None:
+    """Mark the keys in a request as used."""
+    for at in range(3, len(request), 2):
+        databases.find(DATABASE_NUMBERS.get(request[at - 1], 0)).touch(request[at])
