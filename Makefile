@@ -77,7 +77,7 @@ test: $(STAMP) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run the test suite,
 	$(PYTEST) $(or $(ARGS),--numprocesses 3 -m 'not long')
 
 test-all: export RAFTER_TEST_ALL := 1
-test-all: EXTRA_PACKAGES := golang-go golang-etcd-server-dev
+test-all: EXTRA_PACKAGES := golang-go golang-etcd-server-dev golang-gopkg-redis.v5-dev php-cli php-predis
 test-all: $(STAMP) tools $(if $(ARGS),,programs $(REWRITTEN)) ## Run all tests, with more seeds and larger data
 	$(PYTEST) $(or $(ARGS),--numprocesses 3)
 

@@ -5,6 +5,7 @@ from typing import Final
 import msgspec
 
 SWITCH_CHANNEL: Final = b"+switch-master"
+EVENT_CHANNELS: Final = (SWITCH_CHANNEL, b"+slave", b"+sdown", b"-sdown")
 
 
 class SentinelNode(msgspec.Struct, frozen=True):
@@ -36,3 +37,19 @@ def switch_message(before: SentinelView, after: SentinelView) -> bytes | None:
     if old is None or new is None or (old.host, old.port) == (new.host, new.port):
         return None
     return f"{after.name} {old.host} {old.port} {new.host} {new.port}".encode()
+
+
+def events_between(before: SentinelView, after: SentinelView) -> dict[bytes, bytes]:
+    """Return the messages that announce a change of view, by channel."""
+    old, new = before.master, after.master
+    events: dict[bytes, bytes] = {}
+    if old is None or new is None:
+        return events
+    master = f"{after.name} {new.host} {new.port}"
+    if message := switch_message(before, after):
+        events[SWITCH_CHANNEL] = message
+        # As in Redis, the old master is demoted. node-redis listens for this, not for the switch.
+        events[b"+slave"] = f"slave {old.host}:{old.port} {old.host} {old.port} @ {master}".encode()
+    if before.is_down != after.is_down:
+        events[b"+sdown" if after.is_down else b"-sdown"] = f"master {master}".encode()
+    return events

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.results import NO_ARRAY
 from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands
 
@@ -17,8 +18,23 @@ if TYPE_CHECKING:
 local: Final = server_commands(group="server", categories=("connection",))
 
 
+def is_unanswerable(view: SentinelView, command: list[bytes]) -> bool:
+    """Return whether a command looks up the master on a node that knows no usable one.
+
+    The caller closes the connection. No reply makes all clients try the next sentinel: some take
+    nil, an error or the flag `s_down` as final.
+    """
+    return (
+        view.is_down
+        and command[2:] == [view.name.encode()]
+        and command[0].upper() == b"SENTINEL"
+        and command[1].upper()
+        in (b"GET-MASTER-ADDR-BY-NAME", b"MASTER", b"SENTINELS", b"REPLICAS", b"SLAVES")
+    )
+
+
 def sentinel_reply(view: SentinelView, command: list[bytes], *, is_dedicated: bool) -> Result:
-    """Answer a valid subcommand other than HELP.
+    """Answer a valid subcommand other than HELP, unless it `is_unanswerable`.
 
     Other sentinels are listed with the same kind of port that was asked, `is_dedicated` or not,
     because the two kinds have different passwords.
@@ -30,7 +46,7 @@ def sentinel_reply(view: SentinelView, command: list[bytes], *, is_dedicated: bo
         return [] if master is None else [_master(view, master)]
     is_known = command[2] == view.name.encode()
     if name == b"GET-MASTER-ADDR-BY-NAME":
-        if master is None or view.is_down or not is_known:
+        if master is None or not is_known:
             return [NO_ARRAY]
         return [master.host.encode(), b"%d" % master.port]
     if master is None or not is_known:
@@ -92,7 +108,11 @@ def _check_quorum(view: SentinelView) -> str:
 @local(b"SENTINEL|SENTINELS", 3, NO_SCRIPT, "2.8.4", "Returns the other nodes that are ready.")
 @local(b"SENTINEL|SLAVES", 3, NO_SCRIPT, "2.8.4", "Deprecated alias of SENTINEL REPLICAS.")
 def _answer(connection: ClientConnection, command: list[bytes]) -> Result:
-    return sentinel_reply(connection.front_end.clients.sentinel, command, is_dedicated=False)
+    view = connection.front_end.clients.sentinel
+    if is_unanswerable(view, command):
+        connection.quit()
+        return Encoded(b"")
+    return sentinel_reply(view, command, is_dedicated=False)
 
 
 HELP: Final = tuple(

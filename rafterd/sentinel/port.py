@@ -12,7 +12,7 @@ from typing import Final, cast
 
 from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.front_end.front_end import ClientRegistry
-from rafter_kv.front_end.sentinel_view import SWITCH_CHANNEL
+from rafter_kv.front_end.sentinel_view import EVENT_CHANNELS
 from rafter_kv.front_end.user import DEFAULT_USER
 from rafter_kv.password import Password
 from rafter_kv.resp.marked_values import Verbatim
@@ -26,7 +26,7 @@ from rafter_kv.server_commands.local_command import (
     unknown_command,
     unknown_subcommand,
 )
-from rafter_kv.server_commands.sentinel import HELP, sentinel_reply
+from rafter_kv.server_commands.sentinel import HELP, is_unanswerable, sentinel_reply
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.version import REDIS_VERSION
 
@@ -35,6 +35,8 @@ _LIMITS: Final = ParserLimits(1024, 1024, 16 * 1024)
 _BYTES_PER_TURN: Final = 1024
 _REFUSAL_SECONDS: Final = 0.1
 _BEFORE_LOGIN: Final = frozenset((b"AUTH", b"HELLO", b"QUIT"))
+_HANDSHAKE: Final = frozenset((b"HELLO", b"PING", b"PSUBSCRIBE", b"SUBSCRIBE"))
+"""These fail without a master too: Lettuce stays with the first sentinel that it can connect to."""
 _NO_AUTH: Final = "-NOAUTH Authentication required."
 _LOGIN_REFUSED: Final = "-WRONGPASS invalid username-password pair or user is disabled."
 
@@ -53,10 +55,10 @@ class SentinelPort:
         self._last_id += 1
         return _Connection(self, self._last_id)
 
-    def publish(self, message: bytes) -> None:
-        """Send a message to the subscribers of `+switch-master`."""
+    def publish(self, channel: bytes, message: bytes) -> None:
+        """Send a message to the subscribers of one of EVENT_CHANNELS."""
         for connection in [*self.connections]:
-            connection.notify(message)
+            connection.notify(channel, message)
 
     def close(self) -> None:
         """Close all connections."""
@@ -75,8 +77,8 @@ class _Connection(asyncio.Protocol):
         self._protocol = 2
         self._is_logged_in = port.password is None
         self._is_ending = False
-        # By whether it is a pattern, and its name: whether a subscription matches the channel.
-        self._subscriptions: dict[tuple[bool, bytes], bool] = {}
+        # By whether it is a pattern, and its name: the channels that a subscription matches.
+        self._subscriptions: dict[tuple[bool, bytes], list[bytes]] = {}
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
@@ -122,6 +124,11 @@ class _Connection(asyncio.Protocol):
 
     def _execute(self, command: list[bytes]) -> None:
         name = command[0].upper()
+        view = self._port.clients.sentinel
+        if (view.is_down and name in _HANDSHAKE) or is_unanswerable(view, command):
+            self._is_ending = True
+            self.transport.close()
+            return
         reply: Result
         if name not in _HANDLERS:
             reply = unknown_command(command)
@@ -151,12 +158,12 @@ class _Connection(asyncio.Protocol):
         self._write(encode(reply, self._protocol))
         self.transport.close()
 
-    def notify(self, message: bytes) -> None:
-        for (is_pattern, name), matches in self._subscriptions.items():
-            if matches and is_pattern:
-                self._push(b"pmessage", name, SWITCH_CHANNEL, message)
-            elif matches:
-                self._push(b"message", SWITCH_CHANNEL, message)
+    def notify(self, channel: bytes, message: bytes) -> None:
+        for (is_pattern, name), channels in self._subscriptions.items():
+            if channel in channels and is_pattern:
+                self._push(b"pmessage", name, channel, message)
+            elif channel in channels:
+                self._push(b"message", channel, message)
 
     # Commands. One that returns None has written its replies.
 
@@ -237,9 +244,8 @@ class _Connection(asyncio.Protocol):
         if len({*subscriptions, *((is_pattern, name) for name in command[1:])}) > SUBSCRIPTIONS_MAX:
             return f"-ERR too many subscriptions: the limit is {SUBSCRIPTIONS_MAX}"
         for name in command[1:]:
-            subscriptions[is_pattern, name] = (
-                compile_pattern(name)(SWITCH_CHANNEL) if is_pattern else name == SWITCH_CHANNEL
-            )
+            matches = compile_pattern(name) if is_pattern else name.__eq__
+            subscriptions[is_pattern, name] = [each for each in EVENT_CHANNELS if matches(each)]
             self._push(kind, name, len(subscriptions))
         return None
 

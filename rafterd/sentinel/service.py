@@ -1,4 +1,4 @@
-"""Keeps the Sentinel view of a node current, and publishes `+switch-master`.
+"""Keeps the Sentinel view of a node current, and publishes its changes as events.
 
 Shard 0 exchanges reports with shard 0 of the other nodes, and passes the resulting view to the
 other shards of its node. Both are ADMIN items, sent on change and repeated every second. Below
@@ -22,7 +22,7 @@ from rafter_kv.front_end.sentinel_view import (
     SWITCH_CHANNEL,
     SentinelNode,
     SentinelView,
-    switch_message,
+    events_between,
 )
 from rafter_kv.front_end.topology import shard_identity
 from rafter_transport.payload import Channel, PayloadError
@@ -109,6 +109,7 @@ class SentinelService:
             # Most clients ask for the master again only after they lose their connection.
             for connection in [*self._front.clients.connections.values()]:
                 connection.close_after_replies()
+            self.port.close()
 
     def receive(self, node: int, items: list[Any]) -> None:
         """Handle ADMIN items, whose form `StatusGatherer` has checked. Raises PayloadError."""
@@ -189,18 +190,17 @@ class SentinelService:
         clients = self._front.clients
         if view.master is None:  # shard 0 has restarted; the next switch needs the old address
             view = msgspec.structs.replace(view, master=clients.sentinel.master)
-        if view.master != clients.sentinel.master:
+        if (view.master, view.is_down) != (clients.sentinel.master, clients.sentinel.is_down):
             self._stable_polls = 0
         if view.epoch and self._announced.master is None:
             self._announced = view
         clients.sentinel = view
 
     def _announce(self, view: SentinelView) -> None:
-        message, self._announced = switch_message(self._announced, view), view
-        if message is None:
-            return
-        # Not published to the cluster: every shard tells its own subscribers.
-        self._front.messages.subscriptions.deliver(CHANNEL, SWITCH_CHANNEL, message)
-        self.port.publish(message)
-        if self._shard == 0:
+        events, self._announced = events_between(self._announced, view), view
+        for channel, text in events.items():
+            # Not published to the cluster: every shard tells its own subscribers.
+            self._front.messages.subscriptions.deliver(CHANNEL, channel, text)
+            self.port.publish(channel, text)
+        if self._shard == 0 and (message := events.get(SWITCH_CHANNEL)):
             logger.info(LogEvent("sentinel master changed", switch=message.decode()))

@@ -47,10 +47,11 @@ def test_every_port_announces_a_switch_and_a_cut_off_node_sends_clients_away(
         assert b"jobs 127.0.0.1 %d 127.0.0.1 " % master.client_port in message
         assert int(message.split()[-1]) in (second.client_port, last.client_port)
         second.kill()
-        for listener in listeners[1:]:
+        for listener in listeners:
             listener.rest()
         with RawClient(last.client_port) as client:
-            assert client.command(*FIND_MASTER) == b"*-1\r\n"
+            client.send(b" ".join(FIND_MASTER) + b"\r\n")
+            assert client.rest() == b""
 
 
 def test_a_standalone_node_serves_a_unix_socket_also_after_a_crash(tmp_path: Path) -> None:

@@ -96,7 +96,7 @@ class Drill:
         def agreed() -> Node | None:
             states = set()
             for port in self.ports.values():
-                with redis.Redis(HOST, port, password=SENTINEL_LOGIN) as client:
+                with redis.Redis(HOST, port, password=SENTINEL_LOGIN, protocol=2) as client:
                     state = client.sentinel_masters().get("mymaster", {})
                 states.add((state.get("port"), state.get("num-other-sentinels")))
             return next((node for node in self.cluster if states == {(node.client_port, 2)}), None)
@@ -128,11 +128,13 @@ def running_drill(directory: Path, groups: int) -> Iterator[Drill]:
 
 
 @contextlib.contextmanager
-def running_programs(directory: Path, ports: list[int]) -> Iterator[dict[str, Progress]]:
-    """Run all programs with these sentinels, and wait until they work."""
+def running_programs(
+    directory: Path, ports: list[int], commands: dict[str, str] | None = None
+) -> Iterator[dict[str, Progress]]:
+    """Run programs, by default COMMANDS, with these sentinels, and wait until they work."""
     programs = {}
     with contextlib.ExitStack() as stack:
-        for name, line in {**COMMANDS, "Celery worker": _WORKER}.items():
+        for name, line in (commands or {**COMMANDS, "Celery worker": _WORKER}).items():
             command, *arguments = line.split()
             command = str(shutil.which(command)) if command in _SYSTEM_PROGRAMS else command
             log = directory / f"{name}.log"
@@ -143,7 +145,7 @@ def running_programs(directory: Path, ports: list[int]) -> Iterator[dict[str, Pr
                 SENTINEL_PORTS=" ".join(map(str, ports)),
             )  # fmt: skip
             process = stack.enter_context(program)
-            if name in COMMANDS:
+            if line != _WORKER:
                 progress = programs[name] = Progress(process, log)
                 progress.start()
                 stack.callback(progress.join)

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from rafter_kv.front_end.front_end import ClientRegistry
+from rafter_kv.front_end.sentinel_view import SentinelView
 from rafterd.sentinel.port import SUBSCRIPTIONS_MAX, SentinelPort
 from tests.daemon.engine_bench import run, until
 from tests.kv.server_commands.test_sentinel import VIEW
@@ -85,10 +86,10 @@ def test_a_switch_reaches_each_matching_subscription() -> None:
     port = make_port()
     client = Client(port)
     client.ask(b"SUBSCRIBE +switch-master +sdown\r\nPSUBSCRIBE * -*")
-    port.publish(b"moved")
+    port.publish(b"+switch-master", b"moved")
     assert client.output.count(b"moved") == 2
     assert client.ask(b"PUNSUBSCRIBE").endswith(b":2\r\n")
-    port.publish(b"moved")
+    port.publish(b"+switch-master", b"moved")
     assert client.output.count(b"moved") == 1
 
 
@@ -104,3 +105,14 @@ def test_connections_subscriptions_and_the_work_of_a_turn_are_bounded() -> None:
         assert client.output == b"+PONG\r\n" * 1000
 
     run(main())
+
+
+@pytest.mark.parametrize(
+    "line", [b"HELLO 3", b"PING", b"PSUBSCRIBE *", b"SENTINEL get-master-addr-by-name mymaster"]
+)
+def test_a_node_without_a_master_drops_clients_but_answers_operators(line: bytes) -> None:
+    port = make_port()
+    port.clients.sentinel = SentinelView(master=VIEW.master, quorum=2)
+    client = Client(port)
+    assert client.ask(b"SENTINEL CKQUORUM mymaster").startswith(b"-NOQUORUM")
+    assert (client.ask(line), client.is_closed) == (b"", True)

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from rafter_kv.front_end.sentinel_view import SentinelNode, SentinelView
 from rafter_kv.results import NO_ARRAY
-from rafter_kv.server_commands.sentinel import sentinel_reply
+from rafter_kv.server_commands.sentinel import is_unanswerable, sentinel_reply
 
 VIEW = SentinelView(
     master=SentinelNode("a", "one", 7379),
@@ -29,8 +29,8 @@ def test_only_the_configured_name_has_a_master() -> None:
 
 def test_a_node_that_is_cut_off_sends_clients_to_the_next_sentinel() -> None:
     view = replace(VIEW, is_down=True, others=())
-    assert ask(b"get-master-addr-by-name mymaster", view) == [NO_ARRAY]
-    assert b"s_down" in ask(b"master mymaster", view)[b"flags"]
+    assert is_unanswerable(view, b"sentinel get-master-addr-by-name mymaster".split())
+    assert b"s_down" in ask(b"masters", view)[0][b"flags"]
     assert ask(b"ckquorum mymaster", view).startswith("-NOQUORUM 1 ")
     assert ask(b"ckquorum mymaster").startswith("+OK 3 ")
 
