@@ -25,6 +25,9 @@ func publish(client *redis.Client) error {
 
 func subscribe(client *redis.Client) error {
 	subscription, err := client.Subscribe("go-redis")
+	if err != nil {
+		return err
+	}
 	defer subscription.Close()
 	for err == nil {
 		var received interface{}
