@@ -64,6 +64,8 @@ class ChunkHeader(msgspec.Struct, frozen=True, tag="piece"):
     """Identifies the users of the restore point; empty if they are not archived."""
     users: list[bytes] | None = None
     """See `backup_users`. Only in the first log chunk after full copies, and after a change."""
+    settings: dict[str, str] | None = None
+    """The values of CONFIG SET. None in older files."""
 
 
 class GroupEnd(msgspec.Struct, frozen=True):

@@ -64,6 +64,7 @@ class RestorePoint:
         self.moment_ms = moment_ms
         self.offset = 0
         """Nothing: there is no file to compare it with."""
+        self.settings: dict[str, str] | None = None
         self.users: list[bytes] | None = None
         """See `backup_users`. None if the archive does not include them."""
         self._folder = folder
@@ -134,6 +135,7 @@ class RestorePoint:
                     self._logs.write(part)
                 sections.append((section.group, section.since, parts))
         self._header, self._ends = reader.header, reader.ends
+        self.settings = reader.header.settings
         if reader.header.users is not None or not reader.header.users_digest:
             self.users = reader.header.users
         for group, since, parts in sections:

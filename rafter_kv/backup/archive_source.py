@@ -17,6 +17,7 @@ from rafter_kv.backup.all_groups import (
     slot_owners,
 )
 from rafter_kv.backup.archive_file import GroupEnd, Position
+from rafter_kv.backup.backup_settings import settings_of
 from rafter_kv.backup.backup_users import users_for_backup
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import fetch_status, number_of
@@ -90,6 +91,8 @@ class ArchiveSource:
 
     def __init__(self, client: Client) -> None:
         self._client = client
+        self.settings: dict[str, str] | None = None
+        """The values of CONFIG SET at the last `look`."""
         # By group, the nodes that have a replica, the leader first.
         self._members: dict[int, list[int]] = {}
 
@@ -180,6 +183,7 @@ class ArchiveSource:
 
     def _look(self) -> ClusterView:
         status = fetch_status(self._client)
+        self.settings = settings_of(status)
         groups, members = {}, {}
         for record in status.groups:
             match record:

@@ -81,6 +81,7 @@ class Archiver:
         self._has_more = False
         self._must_copy = False
         self._users_digest = b""
+        self._settings: dict[str, str] | None = None
         self._warning = ""
         self._take_up()
 
@@ -94,7 +95,11 @@ class Archiver:
             self._follow(view)
             try:
                 self._copy_groups(view)
-                if self._is_quiet(view, is_last) and self._read_users()[1] == self._users_digest:
+                if (
+                    self._is_quiet(view, is_last)
+                    and self._read_users()[1] == self._users_digest
+                    and self._source.settings == self._settings
+                ):
                     return None
                 return self._write_chunk(self._mark(view))
             except LogGone as gone:
@@ -126,7 +131,7 @@ class Archiver:
         for _ in reader.sections():
             pass
         self._history, self._nodes = reader.header.history, reader.header.nodes
-        self._users_digest = reader.header.users_digest
+        self._users_digest, self._settings = reader.header.users_digest, reader.header.settings
         self._take_ends(reader.ends)
 
     def _take_copy(self, file: BinaryIO) -> None:
@@ -292,6 +297,7 @@ class Archiver:
             mark.name,
             len(mark.indexes),
             RAFTER_VERSION,
+            settings=self._source.settings,
             users_digest=digest,
             users=users if self._is_copying or digest != self._users_digest else None,
         )
@@ -306,7 +312,7 @@ class Archiver:
             self._look_again()  # requests are retried, and may have outlasted the cluster
             writer.finish(ends)
         folder.chunks[moment_ms] = name
-        self._users_digest = digest
+        self._users_digest, self._settings = digest, header.settings
         self._take_ends(ends)
         return Written(moment_ms, writer.size_bytes)
 

@@ -35,6 +35,8 @@ class Header(msgspec.Struct, frozen=True):
     """The incarnations of the nodes, which identify the cluster. Older files have none."""
     users: list[bytes] | None = None
     """See `backup_users`. None if the backup does not include them."""
+    settings: dict[str, str] | None = None
+    """The values of CONFIG SET. None in older files."""
 
 
 class GroupStart(msgspec.Struct, frozen=True):
@@ -85,6 +87,11 @@ class BackupReader:
     def users(self) -> list[bytes] | None:
         """The users, if the backup includes them."""
         return self.header.users
+
+    @property
+    def settings(self) -> dict[str, str] | None:
+        """The values of CONFIG SET, if the backup includes them."""
+        return self.header.settings
 
     @property
     def moment_ms(self) -> int:

@@ -24,6 +24,7 @@ from rafter_kv.backup.all_groups import (
     milliseconds,
     slot_owners,
 )
+from rafter_kv.backup.backup_settings import settings_of
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import ClusterStatus, fetch_status, members_of, number_of
 from rafter_kv.client.connection import (
@@ -66,6 +67,8 @@ class BackupSource:
         self._client = client
         self.nodes: list[str] = []
         """The incarnations of the cluster's nodes, after `prepare`."""
+        self.settings: dict[str, str] | None = None
+        """The values of CONFIG SET, after `prepare`."""
         self.is_packed = False
         """Whether the snapshots may contain packed data, after `prepare`."""
         self._name = ""
@@ -129,6 +132,7 @@ class BackupSource:
         status = fetch_status(self._client)
         owners, members = tuple(slot_owners(status)), _members(status)
         self.nodes = incarnations(status)
+        self.settings = settings_of(status)
         self.is_packed = number_of(status.others.get("feature_level")) >= PACKED_LEVEL
         try:
             moment_ms, count = self._keep_snapshots()

@@ -15,6 +15,7 @@ from functools import partial
 from itertools import chain, islice
 from typing import Final
 
+from rafter_kv.backup.eviction_check import KeysMissing, absent_keys, may_evict, wait_for_eviction
 from rafter_kv.backup.exact_writer import POSITION_KEY, ExactWriter, patiently
 from rafter_kv.backup.import_check import DATABASES
 from rafter_kv.backup.import_commands import (
@@ -77,6 +78,7 @@ class Follower:
         self._source = source
         self._expiry = expiry_command(source)
         self._target = target
+        self._may_evict = may_evict(target)
         self._tick = tick
         self._writer = ExactWriter(target)
         self._changed: dict[tuple[int, bytes], None] = {}  # the least recently changed first
@@ -134,14 +136,30 @@ class Follower:
         self.catch_up()
         self._writer.finish()
 
+    def check_evictions(self) -> None:
+        """After `finish`, raise KeysMissing if keys were evicted since they were compared."""
+        if not (self._may_evict or may_evict(self._target)):
+            return
+        wait_for_eviction()
+        missing = 0
+        for database in range(DATABASES):
+            for keys in self._source_keys(database):
+                absent = absent_keys(self._target, database, keys)
+                suspects = [key for key in absent if (database, key) not in self.different]
+                missing += sum(
+                    not are_equal(original, copy, int(time.time() * 1000))
+                    for _, original, copy in self._read_both(database, suspects)
+                )
+        if missing:
+            raise KeysMissing(missing)
+        self.finish()
+
     def _note(self, command: list[bytes]) -> bool:
         """Record what a command changes; return whether to send it."""
         name = command[0]
         if name == b"SELECT":
             self._database = int(command[1])
             return False
-        if self._database >= DATABASES:
-            raise RafterError(f"the source uses database {self._database}, which rafter lacks")
         self.writes += name not in _EXPIRING
         spec = spec_of(command)
         # Any argument of an unknown command may be a key.
@@ -150,7 +168,7 @@ class Follower:
             if spec
             else [each for each in command[1:] if len(each) <= _KEY_BYTES_MAX]
         )
-        for database in range(DATABASES) if name in (b"MOVE", b"COPY") else [self._database]:
+        for database in {_supported(self._database), *_destinations(command)}:
             for key in keys:
                 self._changed.pop((database, key), None)
                 self._changed[database, key] = None
@@ -162,24 +180,21 @@ class Follower:
         """Yield the keys of the source, and those that only the target has."""
         for database in range(DATABASES):
             for keys in _scan(self._target, database):
-                found = ask(
-                    self._source, [b"SELECT", database], *([b"EXISTS", key] for key in keys)
-                )
-                yield from (
-                    (database, key) for key, count in zip(keys, found[1:], strict=True) if not count
-                )
+                yield from ((database, key) for key in absent_keys(self._source, database, keys))
                 self.apply(self._history.received)
-            if b"db%d:" % database in ask(self._source, [b"INFO", b"keyspace"])[0]:
-                for keys in _scan(self._source, database):
-                    yield from ((database, key) for key in keys)
+            for keys in self._source_keys(database):
+                yield from ((database, key) for key in keys)
+
+    def _source_keys(self, database: int) -> Iterator[list[bytes]]:
+        """Yield pages of keys. The source may have fewer databases, and refuse SELECT."""
+        if b"db%d:" % database in ask(self._source, [b"INFO", b"keyspace"])[0]:
+            yield from _scan(self._source, database)
 
     def _compare(self, page: list[tuple[int, bytes]]) -> None:
         size_bytes = 1
         for database in {number for number, _ in page}:
             keys = [key for number, key in page if number == database and key != POSITION_KEY]
-            originals = self._read_and_reach(database, keys)
-            copies = read_target(self._target, database, keys)
-            for key, original, copy in zip(keys, originals, copies, strict=True):
+            for key, original, copy in self._read_both(database, keys):
                 size_bytes += len(original.payload or b"")
                 self.compared += 1
                 self._changed.pop((database, key), None)
@@ -193,8 +208,15 @@ class Follower:
             fitting = len(page) * _PAGE_BYTES // size_bytes
             self._page_keys = max(1, min(fitting, 2 * self._page_keys, _PAGE_KEYS_MAX))
 
+    def _read_both(self, database: int, keys: list[bytes]) -> Iterator[tuple[bytes, Copy, Copy]]:
+        """Yield each key with its original and its copy, at the same point of the stream."""
+        while keys:
+            originals = self._read_and_reach(database, keys[: self._page_keys])
+            read, keys = keys[: len(originals)], keys[len(originals) :]
+            yield from zip(read, originals, read_target(self._target, database, read), strict=True)
+
     def _read_and_reach(self, database: int, keys: list[bytes]) -> list[Copy]:
-        """Read keys from the source, and bring the target to the same point of the stream."""
+        """Call `read_source`, and bring the target to the same point of the stream."""
         history = self._history
         offset, copies = patiently(partial(self._read, database, keys))
         end = time.monotonic() + 2 * PATIENCE_SECONDS
@@ -234,6 +256,18 @@ class Follower:
             return "it still differs after it was copied again"
         self.repaired += 1
         return ""
+
+
+def _destinations(command: list[bytes]) -> list[int]:
+    """Return the other database that MOVE or COPY writes to, if any. Raises RafterError."""
+    start = {b"MOVE": 2, b"COPY": 3}.get(command[0], len(command))
+    return [_supported(int(word)) for word in command[start:] if word.isdigit()]
+
+
+def _supported(database: int) -> int:
+    if database >= DATABASES:
+        raise RafterError(f"the source uses database {database}, which rafter lacks")
+    return database
 
 
 def _scan(client: Client, database: int) -> Iterator[list[bytes]]:

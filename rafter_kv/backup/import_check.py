@@ -16,6 +16,8 @@ from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, Str
 DATABASES: Final = 16
 KEY_BYTES_DEFAULT: Final = 64 << 10
 VALUE_BYTES_DEFAULT: Final = 8 << 20
+BYTES_MAX: Final = 16 << 20
+"""No setting allows a longer key, string or member."""
 
 
 class Dump(Protocol):
@@ -40,24 +42,45 @@ def check_entries(entries: Iterable[tuple[Entry, int]]) -> None:
     """
     warnings = 0
     for entry, database in entries:
-        if database >= DATABASES:
-            raise RdbError(
-                f"it has keys in database {database}, and rafter has 0 to {DATABASES - 1}; "
-                "choose others with --db and --to-db"
-            )
-        longest = max(map(_longest_member, chain([entry.value], entry.more)))
+        longest = _longest_text(entry, database)
+        # A string is sent in chunks, so value_bytes_max does not limit it.
         for setting, size, default in (
             ("key_bytes_max", len(entry.key), KEY_BYTES_DEFAULT),
-            ("value_bytes_max", longest, VALUE_BYTES_DEFAULT),
+            (
+                "value_bytes_max",
+                0 if isinstance(entry.value, bytes) else longest,
+                VALUE_BYTES_DEFAULT,
+            ),
         ):
-            if size > default and warnings < NAMED_KEYS_MAX:
+            if default < size <= BYTES_MAX and warnings < NAMED_KEYS_MAX:
                 warnings += 1
                 complain(f"{escaped(entry.key[:100])}: needs client.{setting} of {size} or more")
 
 
+def refusal_of(entry: Entry, database: int) -> str:
+    """Read an entry, and return why every cluster refuses it, or "". Raises RdbError."""
+    size = max(len(entry.key), _longest_text(entry, database))
+    if size <= BYTES_MAX:
+        return ""
+    return f"a key, string or member of {size:,} bytes exceeds the maximum of {BYTES_MAX:,}"
+
+
+def _longest_text(entry: Entry, database: int) -> int:
+    """Return the length of a string, or of the longest member of a collection."""
+    if database >= DATABASES:
+        raise RdbError(
+            f"it has keys in database {database}, and rafter has 0 to {DATABASES - 1}; "
+            "choose others with --db and --to-db"
+        )
+    lengths = map(_longest_member, chain([entry.value], entry.more))
+    return sum(lengths) if isinstance(entry.value, bytes) else max(lengths)
+
+
 def _longest_member(value: Value) -> int:
-    members: Iterable[bytes] = ()  # a string is sent in chunks
+    members: Iterable[bytes]
     match value:
+        case bytes():
+            members = [value]
         case ListData(members) | SetData(members) | SortedSetData(members):
             pass
         case HashData(fields):

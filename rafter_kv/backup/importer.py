@@ -36,7 +36,7 @@ from rafter_kv.client.connection import (
     UnknownOutcome,
 )
 from rafter_kv.rdb.file_reader import Entry
-from rafter_kv.rdb.values import HashData, StreamData, Value
+from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, StreamData, Value
 
 CONNECTIONS: Final = 4
 ARGUMENT_BYTES_MAX: Final = 4 << 20
@@ -256,11 +256,22 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
     if not replace and client.call(b"EXISTS", key):
         return None
     name = name_beside(key)
+    expected = 0
+
+    def counted(part: Value) -> Value:
+        nonlocal expected
+        expected += _lasting_length(part)[1]
+        return part
+
+    parts = map(counted, parts)
     try:
         client.call(b"DEL", name)
         is_stream = isinstance(entry.value, StreamData)
         for some in [parts] if is_stream else (iter([part]) for part in parts):
             execute(client, commands_of(name, some))
+        length = client.call(_lasting_length(entry.value)[0], name, read_only=True)
+        if isinstance(length, int) and length < expected:
+            raise ServerError("ERR the value was evicted while it was written; raise maxmemory")
         if entry.expires_ms is not None:
             client.call(b"PEXPIREAT", name, entry.expires_ms)
         reply = client.call(b"RENAME" if replace else b"RENAMENX", name, key)
@@ -276,6 +287,22 @@ def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) 
             )
             return b"OK" if may_expire and error.message == "ERR no such key" else error
         raise
+
+
+def _lasting_length(value: Value) -> tuple[bytes, int]:
+    """Return the command for the length of a value, and its length without expiring fields."""
+    match value:
+        case ListData(elements):
+            return b"LLEN", len(elements)
+        case SetData(members):
+            return b"SCARD", len(members)
+        case SortedSetData(scores):
+            return b"ZCARD", len(scores)
+        case HashData(fields, deadlines):
+            return b"HLEN", len(fields) - len(deadlines)
+        case StreamData(entries):
+            return b"XLEN", len(entries)
+    return b"STRLEN", len(value)
 
 
 def execute(client: Client, commands: Iterable[Command]) -> None:

@@ -9,11 +9,13 @@ from rafter_kv.backup.all_groups import milliseconds
 from rafter_kv.backup.exact_writer import checked, patiently
 from rafter_kv.backup.import_commands import Command
 from rafter_kv.client.client import Client
+from rafter_kv.client.connection import ServerError, Unavailable
 from rafter_kv.rdb.payload import load
 from rafter_kv.rdb.values import HashData, SetData, StreamData
 
 TOLERANCE_MS: Final = 1000
 """Deadlines may differ by this much, and what expires this soon counts as gone."""
+_POSITION: Final = (b"INFO", b"replication")
 
 
 class Copy(NamedTuple):
@@ -42,13 +44,40 @@ def expiry_command(client: Client) -> bytes:
 def read_source(
     client: Client, database: int, keys: Sequence[bytes], expiry: bytes
 ) -> tuple[bytes, int, list[Copy]]:
-    """Return a replication ID, an offset, and the keys as they are at exactly that offset."""
-    reads: list[Command] = [[b"INFO", b"replication"], [b"TIME"], *_reads(keys, expiry)]
-    replies = ask(client, [b"SELECT", database], [b"MULTI"], *reads, [b"EXEC"])[-1]
+    """Return a replication ID, an offset, and the keys as they are at exactly that offset.
+
+    A source that is out of memory may return only the first keys, but at least one.
+    """
+    reads: list[Command] = [_POSITION, [b"TIME"], *_reads(keys, expiry)]
+    try:
+        replies = ask(client, [b"SELECT", database], [b"MULTI"], *reads, [b"EXEC"])[-1]
+    except ServerError as error:
+        if error.code != "OOM":
+            raise
+        replies = _read_between_writes(client, database, keys, expiry)
     checked(replies)
     fields = info_fields(replies[0])
     copies = _copies(replies[2:], milliseconds(*replies[1]) if expiry == b"PTTL" else 0)
     return fields[b"master_replid"], int(fields[b"master_repl_offset"]), copies
+
+
+def _read_between_writes(
+    client: Client, database: int, keys: Sequence[bytes], expiry: bytes
+) -> list[Any]:
+    """Read without MULTI, in which Redis refuses even reads at `maxmemory`.
+
+    A pipeline is as good if the offset is the same at both ends. Redis runs a short one at once.
+    """
+    while True:
+        reads = _reads(keys, expiry)
+        _, *replies, after = ask(
+            client, [b"SELECT", database], _POSITION, [b"TIME"], *reads, _POSITION
+        )
+        if len({info_fields(each)[b"master_repl_offset"] for each in (replies[0], after)}) == 1:
+            return replies
+        if len(keys) <= 1:
+            raise Unavailable("the source is at maxmemory, and changes during every read")
+        keys = keys[: len(keys) // 2]
 
 
 def read_target(client: Client, database: int, keys: Sequence[bytes]) -> list[Copy]:

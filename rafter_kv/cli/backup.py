@@ -46,9 +46,9 @@ class _BackupGroup(PrintingGroup):
 def backup() -> None:
     """Write a consistent backup of the cluster to FILE.
 
-    The backup holds all databases, TTLs, scripts, functions and users. The cluster keeps serving,
-    and the data is from one point in time. It is written to FILE.partial, which replaces FILE when
-    complete. Restore it with `rafter-cli restore`.
+    The backup holds all databases, TTLs, scripts, functions, users and CONFIG SET values. The
+    cluster keeps serving, and the data is from one point in time. It is written to FILE.partial,
+    which replaces FILE when complete. Restore it with `rafter-cli restore`.
 
     With --keep N, FILE is a directory of timestamped backups, and the newest N of this cluster are
     kept. Backups of other clusters are never removed.
@@ -92,6 +92,7 @@ def take(settings: Settings, name: str, keep: int | None) -> None:
                 format=FORMAT if source.is_packed else 1,
                 nodes=source.nodes,
                 users=users,
+                settings=source.settings,
             )
             writer = BackupWriter(file, header)
             try:

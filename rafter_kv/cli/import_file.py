@@ -13,7 +13,14 @@ from typing import Final, Protocol, Self
 import click
 
 from rafter_kv.algorithms.patterns import compile_pattern
-from rafter_kv.backup.import_check import Dump, check_entries, fault_text, name_omissions
+from rafter_kv.backup.eviction_check import EvictionCheck, eviction_check
+from rafter_kv.backup.import_check import (
+    Dump,
+    check_entries,
+    fault_text,
+    name_omissions,
+    refusal_of,
+)
 from rafter_kv.backup.importer import Importer, Outcome, load_libraries
 from rafter_kv.cli.import_progress import Progress, shown_progress
 from rafter_kv.cli.opened_files import Location, fail, opened_input
@@ -41,7 +48,7 @@ class _Receiver(Protocol):
 
 
 class _DryRun:
-    """Takes entries, and only reads them to their end."""
+    """Takes entries, and only checks them."""
 
     def __init__(self) -> None:
         self.outcome = Outcome()
@@ -52,10 +59,11 @@ class _DryRun:
     def __exit__(self, *_: object) -> None:
         pass
 
-    def add(self, entry: Entry, _: int) -> None:
-        for _part in entry.more:
-            pass
-        self.outcome.imported += 1
+    def add(self, entry: Entry, database: int) -> None:
+        if reason := refusal_of(entry, database):
+            self.outcome.fail(entry.key[:100], reason)
+        else:
+            self.outcome.imported += 1
 
     def finish(self) -> None:
         pass
@@ -175,9 +183,10 @@ def _import(settings: Settings, name: str, choice: _Choice, replace: bool, dry_r
             dump, size_bytes, is_checked = _open_dump(name, choice, files)
         except (RdbError, OSError) as error:
             fail(f"{report.name}: {fault_text(error)}; nothing was imported")
+        check = files.enter_context(eviction_check(connect))
         try:
             with shown_progress(report.name, size_bytes) as progress:
-                _read(dump, choice, receiver, take_libraries, progress, report)
+                _read(dump, choice, receiver, check, take_libraries, progress, report)
                 receiver.finish()
         except RafterError:
             if report.outcome.imported:
@@ -186,6 +195,7 @@ def _import(settings: Settings, name: str, choice: _Choice, replace: bool, dry_r
                     "the rest"
                 )
             raise
+        check.verify(report.outcome.failed)
     if not is_checked:
         name_omissions(dump)
     report.write(settings.output(), time.monotonic() - started, dry_run)
@@ -267,13 +277,15 @@ class _Report:
         if self.fault:
             fail(f"{self.name}: {self.fault}")
         if outcome.failed:
-            fail(f"{outcome.failed:,} keys were refused; the first reasons are above")
+            verb = "would be" if dry_run else "were"
+            fail(f"{outcome.failed:,} keys {verb} refused; the first reasons are above")
 
 
 def _read(
     file: Dump,
     choice: _Choice,
     receiver: _Receiver,
+    check: EvictionCheck,
     take_libraries: Callable[[Dump], None],
     progress: Progress,
     report: _Report,
@@ -290,6 +302,7 @@ def _read(
                 report.expired += 1
             else:
                 receiver.add(entry, database)
+                check.add(entry, database)
         if file.libraries:
             take_libraries(file)
         if file.passed_over[COMMANDS]:

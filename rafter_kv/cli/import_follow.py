@@ -10,6 +10,7 @@ from contextlib import closing
 from itertools import islice
 from typing import Final
 
+from rafter_kv.backup.eviction_check import eviction_check
 from rafter_kv.backup.exact_writer import ExactWriter
 from rafter_kv.backup.follower import Follower
 from rafter_kv.backup.import_check import DATABASES, check_entries, fault_text, name_omissions
@@ -107,12 +108,15 @@ class _Following:
         # Without replacing: a batch that was sent twice must not undo later changes.
         with (
             Importer(self._connect, replace=False) as importer,
+            eviction_check(self._connect) as check,
             shown_progress("loading", size_bytes) as progress,
         ):
             for keys, entry in enumerate(file.entries(), 1):
                 progress.show(keys, file.offset)
                 importer.add(entry, entry.database)
+                check.add(entry, entry.database)
             importer.finish()
+            check.verify(importer.outcome.failed)
         history.dump.close()
         return importer.outcome.imported, file.stream_database
 
@@ -164,6 +168,8 @@ class _Following:
         writes = follower.writes
         time.sleep(QUIET_SECONDS)
         follower.finish()
+        if follower.writes == writes:
+            follower.check_evictions()
         if follower.writes != writes:
             return False
         for (database, key), reason in islice(follower.different.items(), NAMED_KEYS_MAX):

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 import click
 
 from rafter_kv.algorithms.patterns import compile_pattern
+from rafter_kv.backup.backup_settings import restore_settings
 from rafter_kv.backup.backup_users import restore_users
+from rafter_kv.backup.eviction_check import eviction_check
 from rafter_kv.backup.file_store import file_store
 from rafter_kv.backup.importer import Importer, execute
 from rafter_kv.backup.timestamps import Timestamp, exact_text, timestamp_text
@@ -44,6 +46,10 @@ class _Backup(Protocol):
     @property
     def users(self) -> list[bytes] | None:
         """The users, if it includes them."""
+
+    @property
+    def settings(self) -> dict[str, str] | None:
+        """The values of CONFIG SET, if it includes them."""
 
     def groups(self) -> Iterator[GroupSnapshot]:
         """Yield the images of the groups."""
@@ -79,6 +85,9 @@ class _Backup(Protocol):
     help="Also create the saved users; with --replace, overwrite existing ones. Never changes "
     "`default` or your own user.",
 )
+@click.option(
+    "--settings", "with_settings", is_flag=True, help="First apply the saved values of CONFIG SET."
+)
 @common_options(top=False)
 @click.pass_obj
 def restore(
@@ -89,6 +98,7 @@ def restore(
     replace: bool,
     pattern: bytes | None,
     with_users: bool,
+    with_settings: bool,
 ) -> None:
     """Restore a backup or archive into a running cluster.
 
@@ -113,6 +123,7 @@ def restore(
             fail(f"{printable(name)} does not include users; restore it without --users")
         if not (goes_on or replace):
             _refuse_keys(connect)
+        _take_settings(connect, name, source.settings, with_settings)
         with shown_progress(printable(name), size_bytes) as progress:
             restoring = _Restoring(connect, replace, progress, source, pattern)
             try:
@@ -169,6 +180,19 @@ def _opened_archive(name: str, to_ms: int | None) -> Iterator[tuple[_Backup, int
         )
 
 
+def _take_settings(
+    connect: Callable[[int], Client], name: str, values: dict[str, str] | None, are_wanted: bool
+) -> None:
+    if are_wanted and values is None:
+        fail(f"{printable(name)} does not include settings; restore it without --settings")
+    if values and are_wanted:
+        with connect(0) as client:
+            restore_settings(client, values)
+    elif values:
+        names = printable(", ".join(values))
+        complain(f"settings are not restored ({names}); add them with --continue --settings")
+
+
 def _refuse_keys(connect: Callable[[int], Client]) -> None:
     for database in range(_DATABASES):
         with connect(database) as client:
@@ -204,7 +228,7 @@ class _Restoring:
         from rafter_kv.backup.backup_entries import snapshot_content
 
         keys = 0
-        with self._importer as importer:
+        with self._importer as importer, eviction_check(self._connect) as evictions:
             for image in self._source.groups():
                 for found in snapshot_content(image.chunks, image.ahead_ms):
                     if isinstance(found, list):
@@ -218,7 +242,9 @@ class _Restoring:
                         self._expired += 1
                     else:
                         importer.add(found, found.database)
+                        evictions.add(found, found.database)
             importer.finish()
+            evictions.verify(importer.outcome.failed)
 
     def _load(self, commands: list[tuple[bytes, ...]]) -> None:
         """Load scripts and functions; most groups of a backup have the same."""

@@ -6,7 +6,7 @@ unreachable.
 """
 
 import time
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Mapping
 from functools import partial
 from typing import Any
 
@@ -51,7 +51,9 @@ class StatusGatherer:
         cluster_map: MapView,
         places: Places,
         slices: Slices,
+        settings: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
+        self._settings = settings
         self._config = config
         self._shared = shared
         self._registry = registry
@@ -159,5 +161,8 @@ class StatusGatherer:
             reports,
             self._shared,
         )
+        reply[b"settings"] = {
+            name.encode(): text.encode() for name, text in self._settings().items()
+        }
         deliver((slot,), (position,), (dict(reply.items()),))
         self._schedule()

@@ -89,6 +89,8 @@ class ShardSettings:
             call_later=loop.call_later,
         )
         self.close = self._writer.close
+        self.overrides: Mapping[str, str] = {}
+        """The values of CONFIG SET."""
         self._settings = NO_SETTINGS
         self._files = NodeFiles()
         self._file_changes = -1
@@ -171,6 +173,7 @@ class ShardSettings:
             self._users = self._users.with_lines(lines)
             self._front.clients.use_users(self._users, keeps_changed and origin == self._origin)
         self._origin = origin
+        self.overrides = document.values
         values = self._files.values | document.values
         self._front.use_settings(values, document.values.keys())
         self._use_events(values["notify-keyspace-events"])

@@ -241,6 +241,7 @@ class ShardServices:
             self._map,
             self.places,
             slices,
+            lambda: self._settings.overrides,
         )
 
     def _make_messages(self, slices: Slices) -> MessageExchange:

@@ -150,6 +150,9 @@ class RespServer:
             return b"-ERR unknown command 'HELLO', with args beginning with: '3' \r\n"
         return b"%2\r\n$6\r\nserver\r\n$7\r\nrafterd\r\n$5\r\nproto\r\n:3\r\n"
 
+    def _do_info(self, _: list[bytes]) -> bytes:
+        return b"$27\r\nmaxmemory_policy:noeviction\r\n"
+
     def _do_get(self, arguments: list[bytes]) -> bytes:
         return self._bulk(self.values.get(arguments[0]))
 

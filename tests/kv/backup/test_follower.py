@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from rafter_kv.backup import follower as module
+from rafter_kv.backup.eviction_check import KeysMissing
 from rafter_kv.backup.follower import Follower
 from rafter_kv.backup.replica_link import ReplicaLink
 from tests.cluster.kit import wait_for
@@ -67,3 +68,12 @@ def test_keys_that_change_during_the_comparison_are_not_copied(
     assert follower.compared > 100
     follower.finish()
     assert (follower.repaired, contents(target.port)) == (0, contents(source.port))
+
+
+def test_a_key_that_is_evicted_after_its_comparison_is_missed(scene: Scene) -> None:
+    source, target, follower = scene
+    play(source, "MSET a 1 b 2")
+    follower.finish()
+    play(target, "CONFIG SET maxmemory-policy allkeys-lru; DEL a")
+    with pytest.raises(KeysMissing, match=r"^1 keys"):
+        follower.check_evictions()

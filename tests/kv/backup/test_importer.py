@@ -119,12 +119,13 @@ def large() -> Entry:
 
 
 def test_a_large_value_gets_its_name_when_it_is_whole() -> None:
-    outcome, commands = run([(1, large())], lambda command: int(command[0] != b"EXISTS"))
+    outcome, commands = run([(1, large())], lambda command: 3 * (command[0] != b"EXISTS"))
     assert outcome == Outcome(imported=1)
     assert commands == [
         [b"1", b"EXISTS", b"{k}"],
         [b"1", b"DEL", BESIDE],
         *([b"1", b"RPUSH", BESIDE, part] for part in (b"a", b"b", b"c")),
+        [b"1", b"LLEN", BESIDE],
         [b"1", b"PEXPIREAT", BESIDE, b"9"],
         [b"1", b"RENAMENX", BESIDE, b"{k}"],
     ]
@@ -140,14 +141,17 @@ def test_what_no_argument_can_hold_is_sent_in_parts(monkeypatch: pytest.MonkeyPa
         outcome, commands = run([(0, entry(b"{k}", value))], lambda _: b"OK", replace=True)
         assert outcome == Outcome(imported=1)
         names = [command[1] for command in commands]
-        assert names == [b"DEL", b"APPEND" if isinstance(value, bytes) else b"RPUSH", b"RENAME"]
+        building = [b"APPEND", b"STRLEN"] if isinstance(value, bytes) else [b"RPUSH", b"LLEN"]
+        assert names == [b"DEL", *building, b"RENAME"]
 
 
 def test_a_large_value_leaves_a_key_alone_that_exists() -> None:
     outcome, commands = run([(0, large())], lambda _: 1)
     assert outcome == Outcome(existing=1)
     assert len(commands) == 1
-    outcome, commands = run([(0, large())], lambda _: 0)  # It came meanwhile.
+    outcome, commands = run(
+        [(0, large())], lambda words: 3 * (words[0] == b"LLEN")
+    )  # It came meanwhile.
     assert outcome == Outcome(existing=1)
     assert commands[-1] == [b"0", b"DEL", BESIDE]
 
@@ -161,3 +165,9 @@ def test_parts_are_never_repeated_and_never_left(error: RafterError) -> None:
     assert (outcome.imported, outcome.failed) == (1, 1)
     assert [command[1] for command in commands].count(b"RPUSH") == 2
     assert [b"0", b"DEL", BESIDE] in commands[4:]
+
+
+def test_a_large_value_whose_first_parts_were_evicted_is_refused() -> None:
+    outcome, commands = run([(0, large())], lambda _: 2, replace=True)
+    assert (outcome.imported, outcome.failed) == (0, 1)
+    assert commands[-1] == [b"0", b"DEL", BESIDE]

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX
 from tests import warm
 from tests.kv.cli.test_commands import environment, run, run_on_terminal
 from tests.kv.rdb import redis_values
@@ -153,7 +154,7 @@ def test_a_connection_that_breaks_is_opened_again(server: RespServer, file: Path
     server.handlers[b"SET"] = set_
     done = run(server, "import", str(file), "--replace")
     assert (done.returncode, server.values) == (0, {b"a": b"1", b"b": b"2"})
-    assert server.connections == 2
+    assert server.connections == 3, "one asks for the eviction policy"
 
 
 def test_a_terminal_sees_a_bar_while_the_server_works(server: RespServer, file: Path) -> None:
@@ -177,3 +178,13 @@ def test_what_cannot_be_read_is_told_in_one_line(server: RespServer, tmp_path: P
         assert done.returncode in (1, 2)
         assert reason in done.stderr
         assert b"Traceback" not in done.stderr
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_a_dry_run_refuses_the_strings_that_a_cluster_refuses(
+    server: RespServer, file: Path, excess: int
+) -> None:
+    size = VALUE_BYTES_MAX + excess
+    file.write_bytes(rdb_file(b"\x00\x04long\x80" + size.to_bytes(4) + bytes(size)))
+    done = run(server, "import", "--dry-run", str(file))
+    assert done.returncode == done.stderr.count(b"long: a key, string or member") == excess

@@ -66,3 +66,16 @@ def test_it_survives_a_lost_history_and_a_premature_finish(tmp_path: Path) -> No
         play(target, "FLUSHALL")
         play(source, "ACL SETUSER mover -psync")
         assert b"refuses PSYNC: NOPERM" in run(where, "import", "--follow", url).stderr
+
+
+def test_it_follows_a_full_source_with_one_database(tmp_path: Path) -> None:
+    with (
+        running_redis(tmp_path, *AT_ONCE, "--databases", "1") as source,
+        running_redis(tmp_path, "--maxmemory-policy", "allkeys-lru") as target,
+    ):
+        play(source, "MSET a 1 b 2; CONFIG SET maxmemory 1")
+        url = f"redis://127.0.0.1:{source.port}"
+        with following(f"127.0.0.1:{target.port}", url, tmp_path / "log"):
+            play(source, "CONFIG SET maxmemory 0; COPY a c; CONFIG SET maxmemory 1; DEL b")
+        assert ask(target, "MGET", "a", "b", "c") == [b"1", None, b"1"]
+        assert ask(target, "DBSIZE") == 2
