@@ -29,7 +29,7 @@ services:
       <<: *settings
       RAFTERD_CLIENT__ANNOUNCE_PORT: 7379
     ports: ["127.0.0.1:7379-7381:7379-7381", "127.0.0.1:9379:9379"]
-    volumes: ["data-0:/data"]
+    volumes: ["data-0:/data", /tmp]
   rafter-1:
     <<: *node
     hostname: rafter-1
@@ -37,7 +37,7 @@ services:
       <<: *settings
       RAFTERD_CLIENT__ANNOUNCE_PORT: 7479
     ports: ["127.0.0.1:7479-7481:7379-7381", "127.0.0.1:9479:9379"]
-    volumes: ["data-1:/data"]
+    volumes: ["data-1:/data", /tmp]
   rafter-2:
     <<: *node
     hostname: rafter-2
@@ -45,7 +45,7 @@ services:
       <<: *settings
       RAFTERD_CLIENT__ANNOUNCE_PORT: 7579
     ports: ["127.0.0.1:7579-7581:7379-7381", "127.0.0.1:9579:9379"]
-    volumes: ["data-2:/data"]
+    volumes: ["data-2:/data", /tmp]
 
 volumes:
   data-0:

@@ -47,6 +47,9 @@ topologySpreadConstraints: []
 podAnnotations: {}
 clusterDomain: cluster.local
 
+# A deleted pod keeps running for up to this long while a quorum depends on it. 0: it stops at once.
+quorumWaitSeconds: 3600
+
 # Pods idle instead of running rafterd, for commands such as `rafterd recover`.
 maintenance: false
 

@@ -8,6 +8,8 @@ from typing import Final
 
 import click
 
+from rafter_kv.balancing.quorum_risks import listed
+from rafter_kv.cli.quorum import groups_that_need
 from rafter_kv.cli.settings import Settings, common_options
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import (
@@ -16,6 +18,7 @@ from rafter_kv.client.cluster_status import (
     Record,
     fetch_status,
     members_of,
+    number_of,
 )
 from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.command_line.output import cell_text
@@ -66,6 +69,35 @@ def token(settings: Settings, number: int) -> None:
     An initial member that uses them as its [cluster] section never bootstraps a new cluster.
     """
     _invite(settings, b"TOKEN", number)
+
+
+@node.command(name="wait-safe-to-stop")
+@click.argument("name", metavar="ID|HOST")
+@common_options(top=False)
+@click.pass_obj
+def wait_safe_to_stop(settings: Settings, name: str) -> None:
+    """Wait until a node can stop without costing a quorum.
+
+    HOST is the host of its peer address. Groups that have no quorum anyway, or fewer than three
+    replicas, are ignored. Nothing is reserved, so stop one node at a time.
+    """
+    with settings.client() as client:
+        earlier = fetch_status(client)
+        found = [
+            number_of(row.get("id"))
+            for row in earlier.nodes
+            if name in (cell_text(row.get("id")), cell_text(row.get("address")).rpartition(":")[0])
+        ]
+        if len(found) != 1:
+            raise click.UsageError(f"{name!r} matches {len(found)} nodes; see rafter-cli node list")
+
+        def needed(status: ClusterStatus) -> str:
+            nonlocal earlier
+            groups, earlier = groups_that_need(found[0], status, earlier), status
+            return f"group {listed(groups)} needs node {found[0]} for a quorum" if groups else ""
+
+        _wait(client, needed)
+    settings.output().fields({"id": found[0]}, plain="OK")
 
 
 def _invite(settings: Settings, action: bytes, argument: str | int) -> None:

@@ -19,6 +19,38 @@ def groups_without_quorum(status: ClusterStatus) -> list[int]:
     return [each.group for each in _all_groups(status) if each.lacks_quorum()]
 
 
+def groups_that_need(node: int, status: ClusterStatus, earlier: ClusterStatus) -> list[int]:
+    """Return the groups that have a quorum, and would stop serving without a node.
+
+    Another replica counts if it has the entries that were committed in the `earlier` status.
+    Groups with fewer than three members are left out, since they can never spare one.
+    """
+    committed = {
+        group.get("group"): max(
+            (number_of(row.get("commit")) for row in records_of(group["replicas"])), default=0
+        )
+        for group in earlier.groups
+    }
+    current = {
+        group.get("group"): {
+            number_of(row.get("node"))
+            for row in records_of(group["replicas"])
+            if cell_text(row.get("state")) == "serving"
+            and number_of(row.get("last_index")) >= committed.get(group.get("group"), 0)
+            and not group.get("moving")  # the status does not say which replicas vote
+        }
+        for group in status.groups
+    }
+    replacing = {number_of(row.get("id")) for row in status.nodes if row.get("replacing")}
+    needing = []
+    for each in _all_groups(status):
+        if len(each.members) >= 3 and node in each.healthy and not each.lacks_quorum():
+            usable = (each.healthy & current.get(each.group, each.healthy)) - replacing
+            if each._replace(healthy=usable).lacks_quorum(node):
+                needing.append(each.group)
+    return needing
+
+
 def _all_groups(status: ClusterStatus) -> list[Replicas]:
     """Return group 0, then the data groups. Nodes that were only invited are no members."""
     up = {number_of(row.get("id")) for row in status.nodes if cell_text(row.get("state")) == "up"}

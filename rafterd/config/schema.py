@@ -241,7 +241,7 @@ class HttpSection(Listener, Section, frozen=True):
     listen: Annotated[str, ADDRESS, Flag("--http-listen", "HOST:PORT")] = "127.0.0.1:9379"
     """Listen address for the status page, `/livez`, `/readyz` and `/metrics`."""
     connections_max: Annotated[int, Meta(ge=1, le=4096)] = 64
-    """Connection limit."""
+    """Connection limit. A further connection replaces the oldest idle one."""
     request_bytes_max: Annotated[int, Meta(ge=1024, le=1 << 20)] = 8192
     """Maximum request size."""
     request_seconds: Seconds = 10.0

@@ -1,8 +1,8 @@
 """A small HTTP/1.1 server for GET and HEAD, on the selectors loop of its caller.
 
 It serves the health and the metrics of a node: one request for each connection, without a body.
-Connections, the bytes of a request and the seconds of a connection are bounded, so that a slow or
-broken client cannot block the others for long.
+Connections, the bytes of a request and the seconds of a connection are bounded. At the limit, a new
+connection replaces the oldest idle one, so that slow or broken clients cannot block a probe.
 """
 
 from __future__ import annotations
@@ -118,33 +118,32 @@ class HttpServer:
         self._listener.close()
 
     def _accept_again(self) -> None:
-        has_space = len(self._connections) < self._limits.connections_max
-        if has_space and not self._is_accepting and self._listener.fileno() >= 0:
+        if not self._is_accepting and self._listener.fileno() >= 0:
             self._selector.register(self._listener, selectors.EVENT_READ, self._on_listener)
             self._is_accepting = True
 
     def _on_listener(self, _mask: int) -> None:
-        while len(self._connections) < self._limits.connections_max:
-            try:
-                accepted, _address = self._listener.accept()
-            except BlockingIOError:
-                return
-            except OSError as error:  # no free descriptor, or the client has already disconnected
-                logger.warning(LogEvent("cannot accept HTTP connection", error=error))
-                self._pause()
-                return
-            accepted.setblocking(False)
-            deadline = self._clock() + self._limits.request_seconds
-            connection = _Connection(self, accepted, deadline)
-            self._connections.add(connection)
-        self._pause()  # new connections wait in the backlog
+        """Accept one connection at a time, so that a burst does not displace unread requests."""
+        try:
+            accepted, _address = self._listener.accept()
+        except BlockingIOError:
+            return
+        except OSError as error:  # no free descriptor, or the client has already disconnected
+            logger.warning(LogEvent("cannot accept HTTP connection", error=error))
+            self._pause()
+            return
+        if len(self._connections) >= self._limits.connections_max:
+            min(self._connections, key=lambda each: (each.is_sending, each.deadline)).close()
+        accepted.setblocking(False)
+        deadline = self._clock() + self._limits.request_seconds
+        self._connections.add(_Connection(self, accepted, deadline))
 
     def _pause(self) -> None:
         self._selector.unregister(self._listener)
         self._is_accepting = False
 
     def forget(self, connection: _Connection) -> None:
-        """Remove a closed connection, and accept again if the server was full."""
+        """Remove a closed connection, and accept again if descriptors had run out."""
         self._connections.discard(connection)
         self._accept_again()
 
@@ -184,6 +183,11 @@ class _Connection:
         self._unsent = memoryview(b"")
         self._is_answered = False
         server.selector.register(accepted, selectors.EVENT_READ, self._on_event)
+
+    @property
+    def is_sending(self) -> bool:
+        """Whether a part of the answer is still unsent."""
+        return bool(self._unsent)
 
     def close(self) -> None:
         """Close now. Unsent bytes are lost."""

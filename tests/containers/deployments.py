@@ -101,6 +101,17 @@ def test_pods_start_together_and_resolve_before_they_are_ready() -> None:
     assert labels == objects["PodDisruptionBudget/rafter"]["spec"]["selector"]["matchLabels"]
 
 
+@pytest.mark.parametrize(("value", "seconds"), [("null", 3600), ("60", 60), ("0", 0)])
+def test_a_pod_has_temporary_space_and_time_to_wait_for_a_quorum(value: str, seconds: int) -> None:
+    objects = render(*REQUIRED, f"quorumWaitSeconds={value}")
+    pod = objects["StatefulSet/rafter"]["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    assert pod["volumes"] == [{"name": "tmp", "emptyDir": {}}]
+    assert [each["name"] for each in container["volumeMounts"]] == ["data", "tmp"]
+    assert pod["terminationGracePeriodSeconds"] == seconds + 30
+    assert (f"timeout {seconds} rafter-cli" in str(container.get("lifecycle"))) == bool(seconds)
+
+
 @pytest.mark.parametrize(
     "value", ["replicas=2", "auth.password=", "antiAffinity=soft", "backup.enabled=true"]
 )
@@ -222,7 +233,9 @@ def test_the_compose_services_form_a_cluster_with_their_published_ports(network:
     for name, service in services.items():
         assert not nodes or nodes[0].execute(*check).returncode == 1
         mounts = {
-            each["target"]: network.volume(each["source"], owner.st_uid, owner.st_gid)
+            each["target"]: network.volume(
+                each.get("source", f"tmp-{name}"), owner.st_uid, owner.st_gid
+            )
             for each in service["volumes"]
         }
         command = config["Entrypoint"] + service["command"]

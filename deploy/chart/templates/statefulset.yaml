@@ -8,6 +8,9 @@
 {{- end }}
 {{- $cluster := dict "name" (print $name "." .Release.Namespace | trunc 64) }}
 {{- $defaults := dict "client" $client "peer" (set $peer "announce_host" $host) "cluster" $cluster }}
+{{- $stopSeconds := add 20 (dig "node" "drain_seconds" 10 .Values.config) }}
+{{- /* With --reuse-values, a release of an older chart lacks this value. */}}
+{{- $waitSeconds := int (ternary .Values.quorumWaitSeconds 3600 (hasKey .Values "quorumWaitSeconds")) }}
 {{- if lt (int .Values.replicas) 3 }}
 {{- fail "replicas must be at least 3" }}
 {{- end }}
@@ -21,7 +24,6 @@ spec:
   serviceName: {{ $name }}-peers
   # No pod is ready without a quorum, so none may wait for another to be ready.
   podManagementPolicy: Parallel
-  # Time for a restarted pod to catch up before an update stops the next one.
   minReadySeconds: 15
   selector:
     matchLabels: {{- include "rafter.selector" . | nindent 6 }}
@@ -31,7 +33,7 @@ spec:
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       {{- include "rafter.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ add 20 (dig "node" "drain_seconds" 10 .Values.config) }}
+      terminationGracePeriodSeconds: {{ add $waitSeconds $stopSeconds }}
       topologySpreadConstraints: {{ toJson .Values.topologySpreadConstraints }}
       affinity:
         podAntiAffinity:
@@ -74,16 +76,28 @@ spec:
           command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
           {{- else }}
           command: [rafterd]
+          {{- if $waitSeconds }}
+          # With Parallel, an update deletes a pod even while a lower one is not ready.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - timeout {{ $waitSeconds }} rafter-cli node wait-safe-to-stop "$RAFTERD_PEER__ANNOUNCE_HOST"
+          {{- end }}
           # After a change of the CPU limit, a node rewrites its logs before it opens its ports.
           startupProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 2
             failureThreshold: 900
+            terminationGracePeriodSeconds: {{ $stopSeconds }}
           # /livez does not depend on other pods.
           livenessProbe:
             httpGet: {path: /livez, port: http}
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: {{ $stopSeconds }}
           {{- end }}
           readinessProbe:
             httpGet: {path: /readyz, port: http}
@@ -92,9 +106,13 @@ spec:
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - {name: data, mountPath: /data}
-      {{- with .Values.tls.existingSecret }}
+            - {name: tmp, mountPath: /tmp}
+            {{- if .Values.tls.existingSecret }}
             - {name: tls, mountPath: /tls, readOnly: true}
+            {{- end }}
       volumes:
+        - {name: tmp, emptyDir: {}}
+      {{- with .Values.tls.existingSecret }}
         - name: tls
           secret: {secretName: {{ . }}, defaultMode: 0440}
       {{- end }}

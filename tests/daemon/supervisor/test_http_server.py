@@ -155,15 +155,23 @@ def test_a_slow_request_is_closed_at_its_deadline(server: Server) -> None:
     assert server.http.next_deadline() is None
 
 
-def test_connections_over_the_limit_wait_until_another_ends(server: Server) -> None:
-    clients = [server.connect() for _ in range(5)]
-    server.turn(2)
+@pytest.mark.parametrize(
+    "sent", [b"", b"GET /", b"GET / HTTP/1.1\r\n\r\n", b"GET /big HTTP/1.1\r\n\r\n"]
+)
+def test_stalled_connections_do_not_block_a_probe(server: Server, sent: bytes) -> None:
+    for _ in range(9):
+        server.connect().sendall(sent)
+    assert server.exchange(b"GET /livez HTTP/1.1\r\n\r\n").startswith(b"HTTP/1.1 200 OK")
     assert server.http.connections == 4
-    clients[4].sendall(b"GET / HTTP/1.1\r\n\r\n")
-    clients[0].close()
-    server.turn(4)
-    wait_readable(clients[4])
-    assert clients[4].recv(100).startswith(b"HTTP/1.1 200 OK")
+
+
+def test_a_burst_of_requests_over_the_limit_is_answered(server: Server) -> None:
+    for _ in range(9):
+        server.connect().sendall(b"GET / HTTP/1.1\r\n\r\n")
+    for _ in range(11):
+        server.now += 0.01
+        server.turn()
+    assert {client.recv(12) for client in server.clients} == {b"HTTP/1.1 200"}
 
 
 def test_a_client_that_resets_is_forgotten(server: Server) -> None:

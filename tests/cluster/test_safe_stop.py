@@ -1,0 +1,47 @@
+"""`rafter-cli node wait-safe-to-stop`, which the chart runs before it stops a pod."""
+
+from pathlib import Path
+
+from rafter_kv.cli.quorum import groups_that_need
+from rafter_kv.client.cluster_status import ClusterStatus
+from tests import warm
+from tests.cluster.kit import HOST, running_cluster, wait_for
+from tests.kv.cli.test_commands import environment, run
+
+WAIT = "node", "wait-safe-to-stop"
+
+
+def test_a_node_waits_only_while_a_quorum_depends_on_it(tmp_path: Path) -> None:
+    log = tmp_path / "waiting.log"
+    with running_cluster(tmp_path, shards=1, groups=2) as cluster, log.open("wb") as file:
+        own = cluster[3].endpoint
+        assert run(own, *WAIT, "3").returncode == 0
+        assert b"matches 3 nodes" in run(own, *WAIT, HOST).stderr
+        cluster[1].kill()
+        waiting = warm.start("rafter_kv.cli", *WAIT, "3", stderr=file, environment=environment(own))
+        try:
+            wait_for(lambda: "needs node 3" in log.read_text(), "it waits")
+            assert waiting.poll() is None
+            cluster[1].start()
+            assert waiting.wait(timeout=60) == 0
+        finally:
+            if waiting.poll() is None:
+                waiting.kill()
+        cluster[1].kill()
+        cluster[2].kill()
+        assert run(own, *WAIT, "3").returncode == 0
+
+
+def test_a_replica_counts_once_it_has_caught_up() -> None:
+    def status(*indexes: int) -> ClusterStatus:
+        replicas = [
+            {"node": node, "state": "serving", "commit": index, "last_index": index}
+            for node, index in enumerate(indexes, 1)
+        ]
+        group = {"group": 1, "members": [1, 2, 3], "replicas": replicas}
+        return ClusterStatus([{"id": node, "state": "up"} for node in (1, 2, 3)], [], [group], {})
+
+    earlier = status(5, 90, 90)
+    assert groups_that_need(3, status(50, 99, 99), earlier) == [1]
+    assert groups_that_need(1, status(50, 99, 99), earlier) == []
+    assert groups_that_need(3, status(95, 99, 99), earlier) == []
