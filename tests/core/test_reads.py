@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 
 from rafter_core import (
+    Entry,
+    EntryKind,
     HardState,
     Membership,
     Message,
@@ -374,3 +376,14 @@ def test_held_reads_count_against_the_bound() -> None:
     with pytest.raises(ReadDropped, match="2 reads wait"):
         driven.node.read_index(b"c")
     assert driven.node.status().pending_reads == 2
+
+
+@pytest.mark.parametrize(("index", "term", "commit"), [(2, 2, 2), (1, 2, 0), (3, 2, 0), (2, 3, 0)])
+def test_a_follower_learns_a_commit_only_of_an_entry_from_its_leader(
+    index: int, term: int, commit: int
+) -> None:
+    node = Driven(membership=Membership((1, 2, 3))).node
+    entries = [Entry(each, each, EntryKind.NORMAL, b"") for each in (1, 2)]
+    node.step(Message(kind=MessageKind.APPEND, to=1, sender=2, term=2, entries=entries))
+    node.learn_commit(index, term)
+    assert node.commit == commit

@@ -58,7 +58,26 @@ MUTANTS = (
         "follower-read-expires-key",
         "a follower finds a key expired while a renewal is in flight",
         (Change(FOLLOWER + "_advance", "read.now_ms, 0", "read.now_ms, read.now_ms"),),
-        Sim((), reads_at_followers, quick_with_transactions),
+        Script(
+            (FOLLOWER_TESTS + "test_a_follower_reports_no_expiration_while_a_renewal_is_in_flight",)
+        ),
+    ),
+    Mutant(
+        "follower-read-overtaken",
+        "a write is sent while an earlier read of its connection waits at the follower",
+        (
+            Change(
+                "rafterd.library.routing.outbound:Route.is_reading_locally",
+                "bool(self.outstanding)",
+                "False",
+            ),
+        ),
+        Script(
+            (
+                FOLLOWER_TESTS
+                + "test_a_later_write_of_the_connection_does_not_overtake_a_follower_read",
+            )
+        ),
     ),
     Mutant(
         "expired-key-comes-back",

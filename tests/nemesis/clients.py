@@ -163,6 +163,7 @@ class Client:
     ) -> None:
         """`addresses` may change while it works; `connect` raises LostError if nobody is there."""
         self.number = number
+        self.pipeline_min = 1
         self._team = team
         self._addresses = addresses
         self._connect = connect
@@ -199,6 +200,7 @@ class Client:
             count = 1
             if self._generator.random() < PIPELINE_PART:
                 count = self._generator.randint(2, PIPELINE_MAX)
+            count = max(count, self.pipeline_min)
             outcomes = await self._exchange(connection, number, count)
             if None in outcomes:
                 return

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from rafter_kv.slot_table import initial_table
+from rafterd.kv_service.follower_reads import WORDS_MIN
 from tests.cluster.kit import HOST, STOP_SECONDS
 from tests.linear.history import History, Outcome
 from tests.nemesis import judge
@@ -27,6 +28,8 @@ from tests.nemesis.status import LeaderWatch, Led
 from tests.nemesis.workload import LEASES, SUMS, TEAM_CLIENTS, Team
 
 TEAMS = 3
+CACHED = ("register", "batch", "hash")
+"""The objects that observers read in pipelines, which followers answer."""
 THINK_SECONDS = 0.03
 """A client's pause between two operations: the servers shall have the processors."""
 BALLAST_PER_SECOND = 12.0
@@ -55,6 +58,8 @@ class Round:
     outcomes: Counter[Outcome] = field(default_factory=Counter)
     """How many operations ended how."""
     wall_seconds: float = 0.0
+    follower_reads: int = 0
+    """A lower bound, since a restart resets the metric."""
 
     @property
     def operations(self) -> int:
@@ -108,6 +113,7 @@ def run_round(plan: Plan, directory: Path) -> Round:
         problems = [f"{each.fault} {each.nodes}: {each.error}" for each in result.faults]
         failed = [text for text, each in zip(problems, result.faults, strict=True) if each.error]
         result.checks.append(Check("faults", f"{len(result.faults)} were done", failed))
+        result.checks.append(Check("follower reads", f"at least {result.follower_reads}", []))
         result.checks.append(_stop(ground))
         nodes = list(ground.cluster)
         directories = {node.node: node.data_directory for node in nodes}
@@ -130,7 +136,12 @@ async def _run_clients(
     teams.append(Team(TEAMS, random.Random(generator.random()), SUMS))  # scripts meet every fault
     leases = Team(TEAMS + 1, random.Random(generator.random()), LEASES)
     teams.append(leases)
-    clients = _clients([*teams, leases.observers()], ground.addresses, recorder, generator)
+    cached = Team(TEAMS + 2, random.Random(generator.random()), CACHED, at_a_time=1)
+    teams.append(cached)
+    observers = [leases.observers(), cached.observers()]
+    clients = _clients([*teams, *observers], ground.addresses, recorder, generator)
+    for client in clients[-TEAM_CLIENTS:]:
+        client.pipeline_min = WORDS_MIN // 2
     watch = LeaderWatch(ground.addresses, random.Random(generator.random()))
     workers = [
         *(client.run for client in clients),
@@ -147,6 +158,7 @@ async def _run_clients(
     async with asyncio.TaskGroup() as group:
         for work in workers:
             group.create_task(work(is_over))
+        group.create_task(_count_follower_reads(ground, result, is_over))
         group.create_task(backup.take(generator.uniform(0.0, plan.seconds)))
         await asyncio.sleep(plan.seconds)
         await asyncio.to_thread(nemesis.finish)
@@ -171,6 +183,15 @@ async def _run_clients(
     result.history, result.errors = recorder.history, recorder.errors
     result.leaders = watch.seen
     return final
+
+
+async def _count_follower_reads(ground: Ground, result: Round, is_over: asyncio.Event) -> None:
+    def count() -> int:
+        return int(sum(node.metric("rafter_follower_reads_total") for node in ground.cluster))
+
+    while not is_over.is_set():
+        await asyncio.sleep(0.5)
+        result.follower_reads = max(result.follower_reads, await asyncio.to_thread(count))
 
 
 def _clients(

@@ -23,6 +23,18 @@ def read_index(self, context):
 
 raw_node.RawNode.read_index = read_index
 """,
+    # A follower answers without waiting for the read index.
+    "stale-followers": """
+from rafterd.kv_service.follower_reads import FollowerReads
+
+take_index = FollowerReads.take_index
+
+def take_no_index(self, outbound, reply):
+    reply.results[0][0] = 0
+    take_index(self, outbound, reply)
+
+FollowerReads.take_index = take_no_index
+""",
     # A batch that a router sends again, not knowing that it was applied, is applied again.
     "double-writes": """
 from rafter_core.sessions.session import Session, Sessions, BatchStatus

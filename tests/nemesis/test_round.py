@@ -44,6 +44,7 @@ def test_a_kill_lost_nodes_and_a_partition_violate_nothing(done: tuple[Round, Pa
 def test_clients_worked_and_the_faults_were_done(done: tuple[Round, Path]) -> None:
     result, _ = done
     assert result.outcomes[Outcome.OK] > 100
+    assert result.follower_reads > 0
     assert [record.fault for record in result.faults] == ["kill", "lose", "partition", "replace"]
     assert "node 4 has its place" in result.faults[-1].notes
     assert {led.group for led in result.leaders} == {1, 2}

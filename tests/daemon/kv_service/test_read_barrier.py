@@ -10,6 +10,7 @@ from rafter_kv.machine.steps import HELD
 from rafter_kv.results import OK
 from rafter_kv.script_requests import CALL, CLOSE
 from rafterd.kv_service.read_barrier import WAITING_MAX
+from rafterd.library.counters import Counter
 from rafterd.library.routing.requests import ReplyStatus
 from tests.daemon.library.routing.test_group_service import DONE, B
 from tests.daemon.script_bench import NOW_MS, Command, ScriptBench, script
@@ -88,6 +89,14 @@ def test_reads_of_other_keys_need_no_entry(bench: ScriptBench) -> None:
     confirm(bench, "GET other")
     assert bench.taken() == [("read", DONE, [None])]
     assert not bench.service.in_flight
+
+
+def test_a_delayed_read_counts_its_hits_and_misses_once(bench: ScriptBench) -> None:
+    counters = bench.service._counters
+    counters[Counter.KEYSPACE_HITS_TOTAL] = counters[Counter.KEYSPACE_MISSES_TOTAL] = 0
+    bench.wait(0.2)
+    assert bench.read("GET k", "HGET h g") == [None, b"v"]
+    assert counters[Counter.KEYSPACE_HITS_TOTAL] == counters[Counter.KEYSPACE_MISSES_TOTAL] == 1
 
 
 def test_later_requests_of_a_router_do_not_overtake_a_delayed_read(bench: ScriptBench) -> None:
