@@ -28,11 +28,16 @@ PLAIN_READS: Final = _UNTOUCHING | frozenset(
 )
 
 
+def is_plain(command: Arguments) -> bool:
+    """Return whether a command, with or without a database prefix, is a plain read."""
+    return command[0] in PLAIN_READS or split_database(command)[1][0] in PLAIN_READS
+
+
 def count_plain_words(commands: Sequence[Arguments]) -> int:
     """Return the total number of words in the commands, or 0 unless all are plain reads."""
     count = 0
     for command in commands:
-        if command[0] not in PLAIN_READS and split_database(command)[1][0] not in PLAIN_READS:
+        if not is_plain(command):
             return 0
         count += len(command)
     return count

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from rafter_core.sessions.batch import Batch
-from rafter_kv.machine.plain_reads import count_plain_words, try_reads
+from rafter_kv.machine.plain_reads import count_plain_words, is_plain, try_reads
 from rafter_kv.machine.steps import keys_of
 from rafter_kv.results import Arguments
 from rafter_kv.state.transactions import Hold
@@ -19,12 +19,15 @@ from rafterd.kv_service.read_index import IndexRequests
 from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.interfaces import Buggify
 from rafterd.library.engine.replica import Replica
+from rafterd.library.routing.batch_forming import split_off_reads
 from rafterd.library.routing.outbound import OutboundBatch
 from rafterd.library.routing.requests import Reply
 
 FOLLOWER_READS_LEVEL: Final = 3
 WORDS_MIN: Final = 8
 """A smaller batch than four GETs costs the leader no more than the request for an index."""
+SPLIT_WORDS_MIN: Final = 32
+"""Reads that are split off a batch must pay for a second request."""
 WORDS_MAX: Final = 16_384
 WAIT_SECONDS: Final = 0.02
 """How long a batch waits for its replica to catch up."""
@@ -70,20 +73,36 @@ class FollowerReads:
         self._locks: dict[int, tuple[Hold, dict[bytes, None] | None]] = {}
         self.waiting: list[_LocalRead] = []
 
-    def request_for(self, outbound: OutboundBatch, leader: int) -> Batch | None:
-        """Return what to send in place of a new batch of reads, or None to forward it."""
-        route = outbound.route
+    def choose(self, outbound: OutboundBatch, ticket: int) -> OutboundBatch | None:
+        """Return the reads of a new batch that the follower should answer, if any.
+
+        That is the batch itself, or one with `ticket` that was split off it. The two then have no
+        connection in common.
+        """
+        route, commands = outbound.route, outbound.batch.commands
         if route.main is not route or len(route.outstanding) > 1 or route.doubt_seconds:
             return None  # only the leader can order it behind other batches
-        service, now_seconds = self._service(outbound), self._now_seconds()
-        if service is None or service.replica.leader != leader:
+        service = self._service(outbound)
+        if service is None or service.replica.is_leader or not service.replica.leader:
             return None
-        if outbound.is_unit or now_seconds < route.forward_until_seconds:
+        if outbound.is_unit or self._now_seconds() < route.forward_until_seconds:
             return None
-        words = count_plain_words(outbound.batch.commands)
-        if 0 < words <= WORDS_MAX and (words >= WORDS_MIN or self._buggify("reads.small_batch")):
-            return self._requests.build(outbound.batch, now_seconds)
-        return None
+        words = count_plain_words(commands)
+        if words:
+            return outbound if self._pays(words, WORDS_MIN) else None
+        slots = outbound.slots
+        others = {slots[at].source for at, each in enumerate(commands) if not is_plain(each)}
+        chosen = [slot.source not in others for slot in slots]
+        words = sum([len(each) for at, each in enumerate(commands) if chosen[at]])
+        is_split = self._pays(words, SPLIT_WORDS_MIN)
+        return split_off_reads(outbound, chosen, ticket) if is_split else None
+
+    def _pays(self, words: int, least: int) -> bool:
+        return 0 < words <= WORDS_MAX and (words >= least or self._buggify("reads.small_batch"))
+
+    def request_for(self, outbound: OutboundBatch) -> Batch:
+        """Return what to send in place of a chosen batch."""
+        return self._requests.build(outbound.batch, self._now_seconds())
 
     def take_index(self, outbound: OutboundBatch, reply: Reply) -> None:
         """Accept the leader's reply. Raises PayloadError if it is malformed."""

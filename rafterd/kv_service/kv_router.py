@@ -141,6 +141,8 @@ class KvRouter(Router):
     def _revisit(self, route: Route) -> None:
         """Recall the batches of a route that wait for locks, or divert them once all are back."""
         self._follow_leader(route)
+        if route.is_reading_locally():
+            return  # a recall names the last batch, which the leader does not have
         is_wanted, route.needs_recall = route.needs_recall, False
         if is_wanted and route.outstanding:
             self._recall(route.outstanding[-1])
@@ -179,10 +181,24 @@ class KvRouter(Router):
                 self.refused.append(outbound)
                 self.is_draining = True
 
-    def _request_in_place(self, outbound: OutboundBatch, leader: int) -> Batch | None:
-        if self.follower_reads is None or self.feature_level < FOLLOWER_READS_LEVEL:
-            return None
-        return self.follower_reads.request_for(outbound, leader)
+    def _form(self, route: Route) -> None:
+        super()._form(route)
+        outbound, reads = route.outstanding[-1], self.follower_reads
+        has_reads = outbound.batch.write_positions is not None
+        if reads is None or not has_reads or self.feature_level < FOLLOWER_READS_LEVEL:
+            return
+        local = reads.choose(outbound, self.newest_ticket + 1)
+        if local is None:
+            return
+        local.is_local = True
+        if local is not outbound:
+            self.newest_ticket = local.ticket
+            self._tickets[local.ticket] = local
+            route.outstanding.append(local)
+
+    def _request_in_place(self, outbound: OutboundBatch) -> Batch:
+        assert self.follower_reads is not None, "it has chosen the batch"
+        return self.follower_reads.request_for(outbound)
 
     def _take_results(self, outbound: OutboundBatch, reply: Reply) -> None:
         if not (outbound.is_local and reply.attempt == 1 and reply.results):
@@ -192,13 +208,16 @@ class KvRouter(Router):
 
     def end_local_read(self, outbound: OutboundBatch, results: list[Any]) -> None:
         """Deliver the results of a follower read, or forward the batch if there are none."""
+        route = outbound.route
         if results:
             self._counters[Counter.FOLLOWER_READS_TOTAL] += len(results)
             self._finish(outbound, results)
-            return
-        self._take_back(outbound.route)
-        self._send_waiting(outbound.route)
-        self.scheduler.schedule()
+        else:
+            outbound.target, outbound.first_attempt = None, outbound.attempt + 1
+            self._send_waiting(route)
+            self.scheduler.schedule()
+        if route.needs_recall and not route.is_dirty:
+            self._mark(route)
 
     def _is_awaited(self, outbound: OutboundBatch) -> bool:
         return step_of(outbound.batch.commands)[0] != FINISH and not outbound.route.detour

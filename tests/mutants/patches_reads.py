@@ -68,7 +68,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.library.routing.outbound:Route.is_reading_locally",
-                "bool(self.outstanding)",
+                "bool(batches)",
                 "False",
             ),
         ),

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from rafter_kv.slot_table import initial_table
-from rafterd.kv_service.follower_reads import WORDS_MIN
+from rafterd.kv_service.follower_reads import SPLIT_WORDS_MIN
 from tests.cluster.kit import HOST, STOP_SECONDS
 from tests.linear.history import History, Outcome
 from tests.nemesis import judge
@@ -141,7 +141,7 @@ async def _run_clients(
     observers = [leases.observers(), cached.observers()]
     clients = _clients([*teams, *observers], ground.addresses, recorder, generator)
     for client in clients[-TEAM_CLIENTS:]:
-        client.pipeline_min = WORDS_MIN // 2
+        client.pipeline_min = SPLIT_WORDS_MIN // 2
     watch = LeaderWatch(ground.addresses, random.Random(generator.random()))
     workers = [
         *(client.run for client in clients),

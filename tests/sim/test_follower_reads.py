@@ -67,6 +67,19 @@ def test_small_batches_and_other_reads_are_forwarded(group: Group) -> None:
     assert group.follower_reads == 0
 
 
+def test_reads_are_split_off_the_writes_of_other_connections(group: Group) -> None:
+    faults = group.cluster.nodes[group.leader].message_faults
+    faults.drop_chance = 1.0
+    send(group.cluster, group.follower, "SET k v")  # the next batch gathers behind this one
+    group.wait(0.02)
+    reader = send(group.cluster, group.follower, *[READ] * 4)
+    writer = send(group.cluster, group.follower, "GET n", "INCR n", "GET n")
+    group.wait(0.02)
+    faults.calm()
+    assert (reader(), writer()) == (["1"] * 4, ["None", "1", "1"])
+    assert group.follower_reads == 4
+
+
 def test_a_long_reply_comes_from_the_leader(group: Group) -> None:
     group.at_leader("SADD k " + " ".join(map(str, range(5000))))
     [members] = group.at_follower("SUNION k 2 3 4 5 6 7")
@@ -103,7 +116,7 @@ def test_a_follower_reports_no_expiration_while_a_renewal_is_in_flight(
     group: Group, expire: str, renew: str
 ) -> None:
     group.at_leader("HSET k f v", expire)
-    faults = group.cluster.nodes[1].message_faults
+    faults = group.cluster.nodes[group.leader].message_faults
     faults.drop_chance = 1.0
     renewed = send(group.cluster, group.leader, renew)
     group.wait(0.1)

@@ -101,3 +101,31 @@ def form_batch(
     outbound = OutboundBatch(route, ticket, batch, slots, positions, deadline_seconds)
     outbound.is_unit = is_unit
     return outbound
+
+
+def split_off_reads(outbound: OutboundBatch, chosen: list[bool], ticket: int) -> OutboundBatch:
+    """Move the chosen reads of an unsent batch into a new one, and return that."""
+    old, slots, positions = outbound.batch, outbound.slots, outbound.positions
+    moved = [at for at, is_moved in enumerate(chosen) if is_moved]
+    kept = [at for at, is_moved in enumerate(chosen) if not is_moved]
+    written = set(old.write_positions or [])
+    writes = [to for to, at in enumerate(kept) if at in written]
+    outbound.batch = Batch(
+        old.group,
+        old.session,
+        old.sequence,
+        old.acknowledged_below,
+        [old.commands[at] for at in kept],
+        None if len(writes) == len(kept) else writes,
+        old.blob,
+    )
+    outbound.slots, outbound.positions = [slots[at] for at in kept], [positions[at] for at in kept]
+    reads = [old.commands[at] for at in moved]
+    return OutboundBatch(
+        outbound.route,
+        ticket,
+        Batch(old.group, old.session, 0, old.acknowledged_below, reads, [], NO_WRITES),
+        [slots[at] for at in moved],
+        [positions[at] for at in moved],
+        outbound.deadline_seconds,
+    )

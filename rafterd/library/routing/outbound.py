@@ -221,7 +221,8 @@ class Route:
 
     def is_reading_locally(self) -> bool:
         """Return whether no batch may follow, because a follower read could see its writes."""
-        return bool(self.outstanding) and self.outstanding[0].is_local
+        batches = self.outstanding
+        return bool(batches) and batches[-1].is_local and batches[-1].attempt <= 1
 
     def is_recalled(self) -> bool:
         """Return whether there are outstanding batches, and the leader has handed back all."""

@@ -340,11 +340,8 @@ class Router:
             self._leaders.pass_over(route, node)
             return
         target = (node, shard_of_group(route.group, shards))
-        batch = outbound.batch
-        if outbound.is_read and not outbound.attempt:
-            other = None if node == self._node else self._request_in_place(outbound, node)
-            outbound.is_local = other is not None
-            batch = batch if other is None else other
+        asks_index = outbound.is_local and not outbound.attempt
+        batch = self._request_in_place(outbound) if asks_index else outbound.batch
         request = Request(batch, outbound.ticket, outbound.attempt + 1, None)
         request.epoch, request.detour = outbound.epoch, self._detour_of(outbound)
         if outbound.is_read and node != self._node:
@@ -359,7 +356,7 @@ class Router:
         elif self._links.post(*target, Channel.REQUEST, encode_request(request)):
             self._count_attempt(outbound, target)
             outbound.sent_seconds = self._now_seconds()
-            if batch is outbound.batch:
+            if not asks_index:
                 self._counters[Counter.FORWARDED_TOTAL] += len(outbound.slots)
         else:
             self._leaders.pass_over(route, node)
@@ -628,9 +625,9 @@ class Router:
         """Look after the batches in flight, before further ones are formed."""
         self._follow_leader(route)
 
-    def _request_in_place(self, _outbound: OutboundBatch, _leader: int, /) -> Batch | None:
-        """Return the request for a read index, if a local follower is to answer these reads."""
-        return None
+    def _request_in_place(self, outbound: OutboundBatch) -> Batch:
+        """Return the first attempt of a batch that `is_local`."""
+        return outbound.batch
 
     def _is_awaited(self, outbound: OutboundBatch) -> bool:
         """Return whether the next wave should wait for the reply."""
