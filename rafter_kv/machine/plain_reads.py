@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.machine.steps import ONLY_KEY
 from rafter_kv.results import Arguments
 from rafter_kv.state.databases import split_database
 
@@ -45,7 +46,11 @@ def count_plain_words(commands: Sequence[Arguments]) -> int:
 
 def touched_keys(command: Arguments) -> list[bytes]:
     """Return the keys that a plain read without a database prefix marks as used."""
-    return [] if command[0] in _UNTOUCHING else DATA_COMMANDS[command[0]].keys(command)
+    name = command[0]
+    if name in _UNTOUCHING:
+        return []
+    position = ONLY_KEY.get(name)
+    return [command[position]] if position else DATA_COMMANDS[name].keys(command)
 
 
 def try_reads(

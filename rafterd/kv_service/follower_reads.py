@@ -24,8 +24,8 @@ from rafterd.library.routing.outbound import OutboundBatch
 from rafterd.library.routing.requests import Reply
 
 FOLLOWER_READS_LEVEL: Final = 3
-WORDS_MIN: Final = 8
-"""A smaller batch than four GETs costs the leader no more than the request for an index."""
+WORDS_MIN: Final = 16
+"""A smaller batch than eight GETs costs the leader little more than the request for an index."""
 SPLIT_WORDS_MIN: Final = 32
 """Reads that are split off a batch must pay for a second request."""
 WORDS_MAX: Final = 16_384
@@ -102,7 +102,10 @@ class FollowerReads:
 
     def request_for(self, outbound: OutboundBatch) -> Batch:
         """Return what to send in place of a chosen batch."""
-        return self._requests.build(outbound.batch, self._now_seconds())
+        service = self._service(outbound)
+        # Followers track the use of keys only under an eviction policy.
+        has_eviction = service is not None and service.machine.databases.first.usage is not None
+        return self._requests.build(outbound.batch, self._now_seconds(), has_eviction)
 
     def take_index(self, outbound: OutboundBatch, reply: Reply) -> None:
         """Accept the leader's reply. Raises PayloadError if it is malformed."""

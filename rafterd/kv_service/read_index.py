@@ -12,8 +12,9 @@ from rafter_kv.script_requests import READ_INDEX
 from rafter_kv.state.databases import DATABASE_NUMBERS, Databases, split_database
 from rafterd.library.routing.batch_forming import NO_WRITES
 
-KEYS_PER_SECOND: Final = 10_000
-"""How many keys a shard reports. Above this rate it samples."""
+KEYS_PER_SECOND: Final = 1000
+"""How many keys a shard reports. Above this rate it samples, since a report costs nearly a read."""
+EVICTION_KEYS_PER_SECOND: Final = 10_000
 BURST_KEYS: Final = 4096
 _DATABASE_NAMES: Final = tuple(DATABASE_NUMBERS)
 
@@ -26,10 +27,11 @@ class IndexRequests:
         self._last_seconds = 0.0
         self._position = 0
 
-    def build(self, batch: Batch, now_seconds: float) -> Batch:
+    def build(self, batch: Batch, now_seconds: float, has_eviction: bool = False) -> Batch:
         """Return the request for a batch of plain reads."""
         commands = batch.commands
-        earned = (now_seconds - self._last_seconds) * KEYS_PER_SECOND
+        rate = EVICTION_KEYS_PER_SECOND if has_eviction else KEYS_PER_SECOND
+        earned = (now_seconds - self._last_seconds) * rate
         allowed = min(float(BURST_KEYS), self._allowed_keys + earned)
         words = [READ_INDEX, b"%d" % len(commands)]
         for _ in range(len(commands)):

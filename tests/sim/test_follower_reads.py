@@ -9,6 +9,7 @@ import pytest
 from rafter_core.sessions.batch import Batch
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.plain_reads import PLAIN_READS
+from rafterd.kv_service.follower_reads import WORDS_MIN
 from rafterd.kv_service.read_index import BURST_KEYS, KEYS_PER_SECOND, IndexRequests
 from rafterd.library.routing.batch_forming import NO_WRITES
 from tests.sim.campaign import run_seed
@@ -17,7 +18,8 @@ from tests.sim.plans import quick_with_transactions
 from tests.sim.scripted import ask, scripted, send
 from tests.sim.simulation import Cluster
 
-READ = "EXISTS k 2 3 4 5 6 7"
+ABSENT = " ".join(map(str, range(WORDS_MIN)))
+READ = f"EXISTS k {ABSENT}"
 """One command that is large enough for a follower. The network may divide a pipeline."""
 
 
@@ -63,7 +65,7 @@ def test_a_follower_sees_each_write_without_waiting_for_a_heartbeat(nodes: int) 
 def test_small_batches_and_other_reads_are_forwarded(group: Group) -> None:
     group.at_leader("SET k v")
     assert group.at_follower("GET k") == ["v"]
-    assert group.at_follower("TOUCH k 2 3 4 5 6 7") == ["1"]
+    assert group.at_follower(f"TOUCH k {ABSENT}") == ["1"]
     assert group.follower_reads == 0
 
 
@@ -82,7 +84,7 @@ def test_reads_are_split_off_the_writes_of_other_connections(group: Group) -> No
 
 def test_a_long_reply_comes_from_the_leader(group: Group) -> None:
     group.at_leader("SADD k " + " ".join(map(str, range(5000))))
-    [members] = group.at_follower("SUNION k 2 3 4 5 6 7")
+    [members] = group.at_follower(f"SUNION k {ABSENT}")
     assert (members.count(","), group.follower_reads) == (4999, 0)
 
 
@@ -132,7 +134,7 @@ def test_the_leader_learns_which_keys_a_follower_has_used(group: Group, database
     select = f"SELECT {database}"
     group.at_leader(select, "MSET k v used v")
     group.wait(3.5)
-    group.at_follower(select, READ, "MGET used 2 3 4 5 6 7")
+    group.at_follower(select, READ, f"MGET used {ABSENT}")
     assert group.follower_reads == 2
     assert group.at_leader(select, "OBJECT IDLETIME k", "OBJECT IDLETIME used")[1:] == ["3", "0"]
 
@@ -143,7 +145,7 @@ def test_under_load_keys_are_sampled_from_all_positions() -> None:
     requests = IndexRequests()
     samples = [requests.build(batch, number / 1000).commands[0][3::2] for number in range(1000)]
     assert sum(map(len, samples)) <= BURST_KEYS + KEYS_PER_SECOND
-    assert {key for sample in samples[-20:] for key in sample} == {*keys}
+    assert {key for sample in samples[-200:] for key in sample} == {*keys}
 
 
 def test_plain_reads_neither_write_nor_return_wall_clock_times() -> None:
