@@ -10,6 +10,14 @@ groups:
         annotations:
           summary: Prometheus cannot reach a node
           runbook: docs/guides/monitoring.md#rafternodedown
+      - alert: RafterNodeSick
+        expr: rafter_node_condition > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A node is stalled or much slower than its peers
+          runbook: docs/guides/monitoring.md#rafternodesick
       - alert: RafterNoLeader
         expr: rafter_raft_has_leader == 0
         for: 1m

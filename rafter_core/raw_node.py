@@ -274,6 +274,11 @@ class RawNode:
         """
         return wake_up_messages(self._raft)
 
+    def drop_messages(self) -> None:
+        """As a follower or candidate: lose the unsent messages, while the driver takes no Ready."""
+        self._raft.messages.clear()
+        self._raft.messages_after_sync.clear()
+
     def set_priority(self, priority: int) -> None:
         """Change `Config.priority`, from the next vote on."""
         self._raft.priority = priority

@@ -57,10 +57,11 @@ class LogAppender:
         """Return job `number`, which writes these records.
 
         `first_sequence` is the oldest segment that is needed, 0 if that cannot be said now. The job
-        also writes a MARK if no other has said so yet. Raises `InvalidWrite` if the records do not
-        fit any segment.
+        also writes a MARK if no other has said so yet, or if it must sync and has no records.
+        Raises `InvalidWrite` if the records do not fit any segment.
         """
-        is_marking = first_sequence > self._space.begun_first_sequence
+        is_marking = first_sequence > self._space.begun_first_sequence or (must_sync and not drafts)
+        first_sequence = max(first_sequence, self._space.begun_first_sequence)
         position = self.position
         bytes_total = position.padding_bytes_max + PREFIX_BYTES * is_marking
         for draft in drafts:

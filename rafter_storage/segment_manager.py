@@ -296,6 +296,8 @@ class SegmentManager:
         writes: Sequence[GroupWrite],
         changes: Sequence[GroupChange] = (),
         founded: Sequence[FoundedGroup] = (),
+        *,
+        is_probe: bool = False,
     ) -> WriteJob:
         """Encode writes and changes, and give them their place in the log. Writes nothing yet.
 
@@ -304,6 +306,7 @@ class SegmentManager:
         group keep their order, and its changes take effect after them. The entries must not be
         changed afterwards. A job with changes alone is written and not synced: the changes are
         durable with the next job that is synced, and only after that their garbage is removed.
+        With `is_probe`, the job syncs a record even if there is nothing to store.
 
         Raises `CorruptionError`, without any effect, if a group is damaged. Raises `InvalidWrite`
         if a write breaks a rule of the log, and `Poisoned` after that and after any failure: then
@@ -319,7 +322,7 @@ class SegmentManager:
             drafts = self._cleaning_drafts() if is_idle else []
             # Copies are read from their new place as soon as the job is complete, so they must be
             # durable: on a full disk, what was only written may have to be written again.
-            must_sync = bool(founded or drafts)
+            must_sync = is_probe or bool(founded or drafts)
             for founding in founded:
                 drafts.append(self._state(founding.group).begin_founding(founding))
             for write in writes:

@@ -39,7 +39,7 @@ _ALARMS: Final = {
 def health(settings: Settings, backup_age_max: float | None) -> None:
     """Check the health of the cluster.
 
-    Exits with code 1 if a node is down or has an alarm, or a group lacks a leader or replica.
+    Exits with code 1 if a node is down, sick or has an alarm, or a group lacks a leader or replica.
     """
     with settings.client() as client:
         status = fetch_status(client)
@@ -80,6 +80,8 @@ def _node_problems(status: ClusterStatus) -> Iterator[str]:
     for row in status.nodes:
         if cell_text(row.get("state")) != "up":
             yield f"node {cell_text(row.get('id'))} is down"
+        elif row.get("sick"):
+            yield f"node {cell_text(row.get('id'))} is {cell_text(row.get('sick'))}"
         elif row.get("replacing"):
             yield f"node {cell_text(row.get('id'))} is being replaced"
     for field, text in _ALARMS.items():

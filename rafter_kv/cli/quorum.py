@@ -56,7 +56,9 @@ def _all_groups(status: ClusterStatus) -> list[Replicas]:
     up = {number_of(row.get("id")) for row in status.nodes if cell_text(row.get("state")) == "up"}
     joined = {number_of(row.get("id")) for row in status.nodes if row.get("incarnation")}
     damaged = {number_of(row.get("node")) for row in status.shards if row.get("map_damaged")}
-    found = [Replicas(0, up | joined, up - damaged)]
+    joined |= up
+    up -= {number_of(row.get("id")) for row in status.nodes if row.get("sick")}
+    found = [Replicas(0, joined, up - damaged)]
     for group in status.groups:
         damaged = {
             number_of(row.get("node"))

@@ -33,6 +33,7 @@ STYLES: Final = {
     "serving": "green",
     "unreachable": "bold red",
     "damaged": "bold red",
+    "sick": "bold red",
     NO_LEADER_TEXT: "bold red",
 }
 
@@ -113,6 +114,8 @@ def _troubles(status: ClusterStatus) -> Iterator[str]:
         )
     for node in dict.fromkeys(row.get("node") for row in status.shards if row.get("disk_full")):
         yield f"Node {cell_text(node)}: its disk is full. It refuses writes until space is freed."
+    for node, sickness in (_cells(row, ("id", "sick")) for row in status.nodes if row.get("sick")):
+        yield f"Node {node} is {sickness}. Check its disk and CPU."
     # Group 0, the cluster's map, is not among those of clients.
     damaged = {cell_text(row.get("node")): ["0"] for row in status.shards if row.get("map_damaged")}
     for group in status.groups:

@@ -1,8 +1,9 @@
 """The status reports of nodes, and the reply to RAFTER.STATUS that is made of them.
 
 A report is an array of the node's version, a row for each of its shards, a row for each of its
-groups, and the highest feature level that the version knows. It travels between nodes of different
-versions: a later version may add fields at the end of rows, and elements at the end of the report.
+groups, the highest feature level that the version knows, and the node's `Condition`. It travels
+between nodes of different versions: a later version may add fields at the end of rows, and elements
+at the end of the report.
 """
 
 from collections import Counter as Counts
@@ -22,7 +23,8 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
-from rafterd.library.counters import Counter, GroupCounter, GroupState, ShardState
+from rafterd.library.counters import Condition, Counter, GroupCounter, GroupState, ShardState
+from rafterd.library.leaders.progress_watch import condition_of
 from rafterd.library.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
 from rafterd.library.shared import TERM_BITS, TERM_MASK, SharedState
 
@@ -104,7 +106,11 @@ def local_report(shared: SharedState) -> list[Any]:
         )
         if state and group != SYSTEM_GROUP
     ]
-    return [__version__, shards, groups, FEATURE_LEVEL]
+    condition, state_at = condition_of(shared), _GROUP_FIELDS.index("state")
+    for row in groups if condition else ():
+        if row[state_at] == GroupState.SERVING:
+            row[state_at] = int(GroupState.SICK)
+    return [__version__, shards, groups, FEATURE_LEVEL, int(condition)]
 
 
 def is_valid_report(report: list[Any]) -> bool:
@@ -186,11 +192,11 @@ def redundancy_of(
             if row[_GROUP_FIELDS.index("state")] == GroupState.DAMAGED:
                 damaged.setdefault(row[0], set()).add(node)
             yield 1
-    up = {*reports}
+    up = {node for node, report in reports.items() if not _sickness(report)}
     joined = {node for node in registry.nodes() if registry.node_info(node).incarnation}
     groups = []
     for group in range(places.count + 1):
-        members = up | joined if group == SYSTEM_GROUP else {*places.members(group)}
+        members = {*reports} | joined if group == SYSTEM_GROUP else {*places.members(group)}
         groups.append(Replicas(group, members, (members & up).difference(damaged.get(group, ()))))
         yield STEPS_OF_ROW
     leaving = {plan.node for plan in cluster_map.layout.plans if plan.stage is not Stage.SERVING}
@@ -240,6 +246,7 @@ def _node_row(info: NodeInfo, report: list[Any] | None) -> dict[bytes, Any]:
         b"shards": info.shards or 0,
         b"incarnation": b"" if info.incarnation is None else b"%016x" % info.incarnation,
         b"feature_level": b"" if report is None else _known_level(report),
+        b"sick": b"" if report is None else _sickness(report),
     }
 
 
@@ -279,6 +286,11 @@ def _known_level(report: list[Any]) -> int:
     """Return the feature level in a report; versions of level 0 do not report it."""
     level = report[3] if len(report) > 3 else 0
     return level if type(level) is int else 0
+
+
+def _sickness(report: list[Any]) -> bytes:
+    """Return "slow" or "stalled"; nothing for a healthy node, or a version that does not say."""
+    return _name(Condition, report[4]) if len(report) > 4 and report[4] else b""
 
 
 def _progress_text(replacement: Replacement | None) -> bytes:
@@ -333,7 +345,7 @@ def _group_row(
     }
 
 
-def _name(kind: type[ShardState] | type[GroupState], value: int) -> bytes:
+def _name(kind: type[ShardState | GroupState | Condition], value: int) -> bytes:
     try:
         return kind(value).name.lower().encode()
     except ValueError:

@@ -98,6 +98,9 @@ class Counter(IntEnum):
     REPAIRS_TOTAL = 81
     REPAIRS_PENDING = 82
     REPAIRS_BLOCKED = 83
+    CONDITION = 90
+    IS_UNRESPONSIVE = 91
+    """Written by the supervisor: 1 from when the event loop blocks until the shard serves again."""
     EVICTED_KEYS_TOTAL = 97
     FOLLOWER_READS_TOTAL = 98
     CHECKS_TOTAL = 100
@@ -180,6 +183,14 @@ class ShardState(IntEnum):
     DRAINING = 2
 
 
+class Condition(IntEnum):
+    """The values of Counter.CONDITION: see `rafterd.library.leaders.progress_watch`."""
+
+    HEALTHY = 0
+    SLOW = 1
+    STALLED = 2
+
+
 class GroupState(IntEnum):
     """The values of GroupCounter.STATE. A group without a replica on this node is ABSENT."""
 
@@ -187,3 +198,5 @@ class GroupState(IntEnum):
     STARTING = 1
     SERVING = 2
     DAMAGED = 3
+    SICK = 4
+    """Only in status reports: it serves, on a node that is slow or stalled."""

@@ -293,7 +293,8 @@ class SharedState:
         """
         base = self._counter_at(shard, Counter.HEARTBEAT)
         for at in range(base, base + COUNTER_WORDS):
-            self._words[at] = 0
+            if at != base + Counter.IS_UNRESPONSIVE:  # the supervisor's own word
+                self._words[at] = 0
         for group in range(self.groups + 1):
             if shard_of_group(group, self.shards) == shard:
                 base = self._group_at(group, GroupCounter.ROUTE)

@@ -30,6 +30,7 @@ from rafterd.boot import ShardBoot
 from rafterd.clients.front import ClientFront
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.counters import Counter, ShardState
+from rafterd.library.leaders.progress_watch import condition_of
 from rafterd.sentinel.choice import MasterChoice, Vote
 from rafterd.sentinel.port import SentinelPort
 
@@ -133,7 +134,10 @@ class SentinelService:
         is_cut_off = len(heard) + 1 < quorum and self._loads().keys().isdisjoint(
             (self._node, *heard)
         )
-        own = _Report(self._address, self._serves() and not is_cut_off, self._choice.vote)
+        is_sick = len(heard) >= quorum and bool(condition_of(self._shared))
+        own = _Report(
+            self._address, self._serves() and not (is_cut_off or is_sick), self._choice.vote
+        )
         reports = {self._node: own, **{node: self._peers[node].report for node in heard}}
         ready = {node: report for node, report in reports.items() if report and report.is_ready}
         votes = {node: report.vote for node, report in ready.items()}

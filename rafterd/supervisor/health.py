@@ -2,9 +2,9 @@
 
 - Live (/livez): every shard process answers, or is still within its time to start. Restart a node
   that is not live.
-- Ready (/readyz): every shard serves, and every group with a replica on this node serves and knows
-  its leader. Send no traffic to a node that is not ready. It may be waiting for other nodes. One
-  that was removed from the cluster is live, as a restart changes nothing, and never ready again.
+- Ready (/readyz): the node is not sick, every shard serves, and every local replica serves and
+  knows its leader. Send no traffic to a node that is not ready. It may be waiting for other nodes.
+  One that was removed from the cluster is live, as a restart changes nothing, and never ready.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from http import HTTPStatus
 from typing import NamedTuple, Protocol
 
 from rafterd.library.counters import GroupCounter, GroupState
+from rafterd.library.leaders.progress_watch import condition_of
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.http_server import HttpRequest, HttpResponse
 
@@ -102,6 +103,8 @@ def _node_problem(shared: SharedState, is_stopping: bool) -> str:
         return "it is stopping"
     if shared.is_removed:
         return "it was removed from the cluster: stop it, its data is no longer needed"
+    if condition := condition_of(shared):
+        return f"it is {condition.name.lower()}: check its disk and CPU"
     return ""
 
 

@@ -24,6 +24,7 @@ from rafterd import __version__
 from rafterd.clients.counts import CountReader
 from rafterd.config.schema import Config
 from rafterd.library.counters import Counter
+from rafterd.library.leaders.progress_watch import condition_of
 from rafterd.library.placement import SYSTEM_GROUP
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.client_metrics import collect_client_metrics
@@ -78,6 +79,11 @@ class NodeCollector(Collector):
         yield from self._collect_peers()
 
     def _collect_cluster_health(self) -> Iterator[Metric]:
+        yield GaugeMetricFamily(
+            "rafter_node_condition",
+            "0 if this node is healthy, 1 if it is much slower than its peers, 2 if it is stalled.",
+            value=int(condition_of(self._shared)),
+        )
         yield GaugeMetricFamily(
             "rafter_nodes_down",
             "Nodes of the cluster that are not connected to this one.",

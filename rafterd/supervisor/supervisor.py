@@ -26,6 +26,8 @@ from rafter_transport.ring_pair import ShardEnd
 from rafterd.boot import EXIT_CONFIG, EXIT_FAILURE, EXIT_OK, ShardBoot
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
+from rafterd.library.counters import Counter
+from rafterd.library.leaders.progress_watch import STALLED_SECONDS
 from rafterd.library.shared import SharedState
 from rafterd.mailboxes import Mailboxes
 from rafterd.shard.control import ControlError
@@ -401,12 +403,16 @@ class Supervisor:
 
     def _check_heartbeats(self, now: float) -> None:
         was_paused = now - self._checked_at >= PAUSED_SECONDS
+        tick = self._config.raft.tick_milliseconds / 1000
         for process in self._processes:
             if not process.is_running:
                 continue
             if was_paused:
                 process.moved_at = now
             process.read_heartbeat(self._shared, now)
+            if process.has_served:
+                is_blocked = process.silent_seconds(now) > STALLED_SECONDS + tick
+                self._shared.set_counter(process.shard, Counter.IS_UNRESPONSIVE, int(is_blocked))
             is_hung = not self.is_stopping and not self._is_alive(process, now)
             if is_hung and not process.is_being_killed:
                 process.is_being_killed = True

@@ -14,6 +14,7 @@ from rafterd.testing.loops import SimLoop
 from rafterd.testing.world import World
 
 PIECES_MAX = 8
+_HUNG_POLL_SECONDS = 0.1
 
 
 class ProcessFiles:
@@ -56,6 +57,8 @@ class Disk:
         self._world = world
         self.files = FakeFileSystem(is_journaled=False)
         self.sync_seconds = sync_seconds
+        self.is_hung = False
+        """Whether writes to the log wait, until this is reset."""
         self.is_faulty = False
         """Whether calls have been made to fail, or bits to rot, since the last start."""
 
@@ -91,6 +94,7 @@ class SimFlusher:
         self._on_done = on_done
         self._is_busy = False
         self._is_closed = False
+        self.job_seconds = 0.0
 
     @property
     def is_busy(self) -> bool:
@@ -101,8 +105,15 @@ class SimFlusher:
         """Run a job some time later, as another thread would."""
         assert not self._is_busy, "the flusher runs one job at a time"
         self._is_busy = True
+        self._begin(job, self._world.now)
+
+    def _begin(self, job: Job, submitted: float) -> None:
+        if self._disk.is_hung:
+            self._loop.call_later(_HUNG_POLL_SECONDS, self._begin, job, submitted)
+            return
 
         def run() -> None:
+            self.job_seconds = self._world.now - submitted
             error = _run(job)
             if not self._is_closed:
                 self._loop.call_soon(self._announce, job, error)

@@ -120,9 +120,11 @@ class WatchedStore(SegmentManager):
         writes: Sequence[GroupWrite],
         changes: Sequence[GroupChange] = (),
         founded: Sequence[FoundedGroup] = (),
+        *,
+        is_probe: bool = False,
     ) -> WriteJob:
         self.written += writes
-        return super().begin(writes, changes, founded)
+        return super().begin(writes, changes, founded, is_probe=is_probe)
 
 
 class ForgetfulEngine(Engine):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Script, Sim, has_followers
 from tests.mutants.patching import Change
-from tests.sim.plans import Plan
+from tests.sim.plans import Plan, quick
 
 POWER = Sim(("power loss", "slow disk"))
 SUFFIX_KEPT = "tests/core/test_snapshots.py::test_a_snapshot_of_what_the_log_holds_only_commits_it"
@@ -26,6 +26,18 @@ SNAPSHOTS = Sim(("power loss", "snapshot storm"), keeps_one_snapshot)
 LATE_SNAPSHOTS = Sim(("drop", "reorder", "snapshot storm"), sends_snapshots)
 
 MUTANTS = (
+    Mutant(
+        "sick-leader-stays",
+        "a leader whose disk hangs or is slow keeps leading",
+        (
+            Change(
+                "rafterd.library.leaders.leadership:Leadership._is_unwilling",
+                " or self._is_sick()",
+                "",
+            ),
+        ),
+        Sim(("slow disk",), change=quick),
+    ),
     Mutant(
         "snapshot-name-not-synced",
         "the log is cut before the name of the snapshot is durable",

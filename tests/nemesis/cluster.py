@@ -271,11 +271,12 @@ SYNCS = "fdatasync,fsync,pwritev,pwritev2"
 
 
 @contextlib.contextmanager
-def failing_syncs(pid: int) -> Iterator[None]:
-    """Let all syncs of a process fail with EIO. Raises OSError if strace cannot be attached."""
+def failing_syncs(pid: int, delay_seconds: float = 0.0) -> Iterator[None]:
+    """Delay all syncs of a process, or else fail them. Raises OSError if strace cannot attach."""
+    fault = f"delay_enter={round(delay_seconds * 1e6)}" if delay_seconds else "error=EIO"
     process = subprocess.Popen(
         ["strace", "-f", "-o", "/dev/null", "-p", str(pid), "-e", f"trace={SYNCS}",
-         "-e", f"inject={SYNCS}:error=EIO"],
+         "-e", f"inject={SYNCS}:{fault}"],
         stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True,
     )  # fmt: skip
     assert process.stderr is not None

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Self
 
 from tests.cluster.kit import Node
+from tests.cluster.workload import connect
 from tests.nemesis.cluster import (
     Ground,
     failing_syncs,
@@ -29,6 +30,7 @@ from tests.nemesis.resharding import resharding
 
 READY_SECONDS = 15.0
 """How long a rolling restart waits for a node before it goes on to the next one."""
+PROBE_KEYS = 32
 END_SECONDS = 120.0
 """How long a fault may take to be over, restarts included."""
 
@@ -54,7 +56,7 @@ Fault = Callable[[Ground, Event, FaultRecord], contextlib.AbstractContextManager
 
 def why_impossible(fault: str) -> str:
     """Return why a fault cannot be done on this machine, or an empty string."""
-    if fault == "sync":
+    if fault in ("sync", "sick"):
         return why_no_failing_syncs()
     return why_no_small_disk() if fault == "disk" else ""
 
@@ -125,6 +127,24 @@ def _syncs_fail(ground: Ground, event: Event, record: FaultRecord) -> Iterator[N
                     record.notes.append(f"node {node.node}: {error}")  # it ended just now
         yield
     _restart_ended(nodes, record)
+
+
+@contextlib.contextmanager
+def _disk_sick(ground: Ground, event: Event, record: FaultRecord) -> Iterator[None]:
+    """Let one node's disk hang or be slow. The others must serve all groups before it recovers."""
+    sick, *others = nodes = _nodes(ground, event)
+    for node in nodes:
+        node.wait_ready(END_SECONDS)
+    record.nodes, delay_seconds = event.nodes[:1], (0.3, 600.0)[event.choice % 2]
+    record.notes.append(f"syncs take {delay_seconds} s")
+    with contextlib.ExitStack() as stack:
+        for pid in sick.shard_pids():
+            stack.enter_context(failing_syncs(pid, delay_seconds))
+        yield
+        for node in others if len(others) > 1 else ():
+            with connect(node.client_port) as client:
+                for number in range(PROBE_KEYS):
+                    assert client.set(f"liveness:{number}", "alive")
 
 
 @contextlib.contextmanager
@@ -300,6 +320,7 @@ FAULT_OF_NAME: dict[str, Fault] = {
     "pause-shard": _shard_paused,
     "wake-alone": _waking_alone,
     "sync": _syncs_fail,
+    "sick": _disk_sick,
     "move": _leader_moved,
     "roll": _rolling,
     "lose": _data_lost,

@@ -23,6 +23,7 @@ NODE_FAULTS = (
     "remove",
     "replace",
     "damage",
+    "sick",
 )
 """What is done to the processes of nodes; a node suffers one of these at a time."""
 NETWORK_FAULTS = ("partition", "one-way")
@@ -52,6 +53,7 @@ SECONDS_OF_FAULT = {
     "roll": (0.1, 0.5),
     "lose": (0.2, 4.0),
     "damage": (0.1, 2.0),
+    "sick": (10.0, 12.0),
     "partition": (2.0, 9.0),
     "one-way": (2.0, 9.0),
     "disk": (4.0, 14.0),
@@ -66,7 +68,7 @@ ALONE_SECONDS = 1.5
 """How long a node that wakes alone remains so."""
 RESTART_SECONDS = {
     "kill": 2.0, "move": 5.0, "roll": 3.0, "lose": 8.0, "wake-alone": ALONE_SECONDS,
-    "join": 8.0, "remove": 10.0, "replace": 10.0, "damage": 8.0,
+    "join": 8.0, "remove": 10.0, "replace": 10.0, "damage": 8.0, "sick": 15.0,
 }  # fmt: skip
 """What comes on top until a node, or for a roll each node, is back."""
 
@@ -219,7 +221,7 @@ class _Draft:
             return (self._small_disk,)
         if fault in {"lose", "damage", *GROWTH_FAULTS}:
             return (generator.choice(nodes),)
-        if fault in {"move", "roll", "reshard"}:
+        if fault in {"move", "roll", "reshard", "sick"}:
             return tuple(generator.sample(nodes, len(nodes)))
         if fault == "one-way":
             return tuple(generator.sample(nodes, generator.randint(2, len(nodes))))
@@ -239,6 +241,8 @@ def _end(event: Event) -> float:
 def _clash(one: Event, other: Event) -> bool:
     """Tell whether two events strike the same thing at the same time."""
     is_beside = one.at_seconds < _end(other) and other.at_seconds < _end(one)
+    if "sick" in (one.fault, other.fault):
+        return is_beside  # its liveness check needs a healthy, connected majority
     return is_beside and _sort(one) == _sort(other) and bool({*one.nodes} & {*other.nodes})
 
 

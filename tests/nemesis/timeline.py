@@ -33,6 +33,7 @@ FAULT_COLOURS = {
     "pause-shard": "#a5a5d8",
     "wake-alone": "#6b4ea0",
     "sync": "#8c564b",
+    "sick": "#b5651d",
     "disk": "#c49c94",
     "move": "#17becf",
     "roll": "#2ca02c",

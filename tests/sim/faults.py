@@ -6,7 +6,7 @@
 - A host loses power: bytes that no sync has covered are lost, wholly or partly, in any order, in
   pieces of 512 bytes; names are, until their directory is synced. What was synced stays.
 - The monotonic clocks of two hosts differ by a fifth at most; wall clocks jump by hours.
-- Disks are slow, or full, or fail to sync; after that nobody knows what they hold of it.
+- Disks are slow, hung or full, or fail to sync; after that nobody knows what they hold of it.
 - On one node at most, bits rot and reads go astray, anywhere but in the newest segment of a log:
   damage of its very last record cannot be told from a write that was torn
   (docs/internals/storage.md).
@@ -338,6 +338,9 @@ class Faults:
 
     def slow_disk(self) -> End | None:
         disk, before = self._node().disk, self._plan.sync_seconds
+        if self._world.chance(0.3):
+            disk.is_hung = True
+            return lambda: setattr(disk, "is_hung", False)
         disk.sync_seconds = (5e-3, 0.5)
         return lambda: setattr(disk, "sync_seconds", before)
 

@@ -52,6 +52,7 @@ SETTLE_SECONDS = 3.0
 """How long processes and links may take to be up again: each may just have failed to, and rests for
 a second before its next attempt."""
 DRAIN_SECONDS = 30.0
+SICK_SECONDS = 10.0
 READ_BACK_DEPTH = 16
 TAKERS = 3
 CENSUS_CHANCE = 0.4
@@ -201,6 +202,7 @@ class Cluster:
         self._read_back()
         self._await_transactions()
         self._compare_replicas()
+        self._outlive_sick_disk()
         if plan.ends_alone:
             self._lose_all_but_one()
             self._read_back()
@@ -305,6 +307,33 @@ class Cluster:
         )
         if not self._has_committed(prober):
             world.violated("a group has a leader and commits nothing, long after the last fault")
+
+    def _outlive_sick_disk(self) -> None:
+        """Check that commands succeed on a healthy majority while a leader's disk is sick."""
+        if "slow disk" not in self.plan.fault_kinds:
+            return
+        world, groups = self.world, self._groups()
+        is_whole = not any(node.is_damaged or node.is_lost for node in self.nodes.values())
+        leaders = self._leader(self._group_of(self.workload.tags[0]))
+        if not (is_whole and leaders) or min(len(self.live_replicas(each)) for each in groups) < 3:
+            return
+        sick, prober = leaders[0][0], self._make_idle_client()
+        disk, end = self.nodes[sick].disk, world.now + SICK_SECONDS
+        disk.is_hung, disk.sync_seconds = world.chance(0.5), (0.8, 0.9)
+        world.note(f"the disk of node {sick} {'hangs' if disk.is_hung else 'is slow'}")
+        world.tally["sick leader"] += 1
+        while world.now < end:
+            if prober.is_idle:
+                prober.ask(self.workload.probes()[:1])
+            world.run_until(world.now + 0.2)
+        prober.succeeded.clear()
+        world.wait(2 * SETTLE_SECONDS, lambda: self._has_committed(prober))
+        if not self._has_committed(prober):
+            world.violated(f"commands fail although only node {sick} has a sick disk")
+        if any(sick in dict(self._leader(group)) for group in groups):
+            world.violated(f"node {sick} keeps leading with a sick disk")
+        disk.is_hung, disk.sync_seconds = False, self.plan.sync_seconds
+        self._compare_replicas()
 
     def live_replicas(self, group: int) -> dict[int, Replica]:
         """Return the replicas of a group that are there, by their nodes."""

@@ -17,6 +17,7 @@ METRICS = {
     "log_sync_microseconds_total": Counter.WAL_SYNC_MICROSECONDS_TOTAL,
     "log_disk_bytes": Counter.WAL_DISK_BYTES,
     "disk_full": Counter.WAL_IS_DISK_FULL,
+    "condition": Counter.CONDITION,
     "snapshots_taken_total": Counter.SNAPSHOTS_TAKEN_TOTAL,
     "snapshots_failed_total": Counter.SNAPSHOTS_FAILED_TOTAL,
     "snapshots_sent_total": Counter.SNAPSHOTS_SENT_TOTAL,

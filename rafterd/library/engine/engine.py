@@ -432,6 +432,10 @@ class Engine(RoundScheduler):
         node = replica.node
         if not node.has_ready():
             return
+        if replica.readies_in_storage and self._is_overrun(replica):
+            node.drop_messages()
+            replica.publish_route()
+            return
         ready = replica.take_ready()
         if ready.messages:
             self._sender.send(replica.group, ready.messages)
@@ -463,6 +467,9 @@ class Engine(RoundScheduler):
                 self.slices.begin(work)
         if node.has_ready():
             self.mark(replica)
+
+    def _is_overrun(self, replica: Replica) -> bool:
+        return not replica.is_leader and self._log.is_overrun(len(self.replicas))
 
     def _wait_for_rest(self, replica: Replica) -> None:
         """Have the next round wait a little for what this round has left of a replica's work."""
@@ -503,6 +510,15 @@ class Engine(RoundScheduler):
         """Try again what found the disk full, or failed. Called about once a second."""
         self._send_farewells()
         self._log.housekeep()
+
+    def take_sync_times(self) -> tuple[list[float], int]:
+        """See `LogWriter.take_sync_times`."""
+        return self._log.take_sync_times()
+
+    def probe_disk(self) -> None:
+        """See `LogWriter.probe`."""
+        if not self._is_stopped:
+            self._log.probe()
 
     def share_disk(self, work: "asyncio.Future[Any]") -> None:
         """Expect slow syncs until a thread's work on other files has ended."""

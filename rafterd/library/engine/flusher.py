@@ -33,6 +33,9 @@ class Job(Protocol):
 class Flusher(Protocol):
     """Runs one job at a time, and then calls an `OnDone` on the loop. Called by `LogWriter`."""
 
+    job_seconds: float
+    """What the last job took."""
+
     @property
     def is_busy(self) -> bool:
         """Whether a job was submitted whose end has not been announced."""
@@ -156,7 +159,7 @@ class AutoFlusher:
         self._inline = InlineFlusher(loop, self._ended)
         self._thread = ThreadFlusher(loop, self._ended)
         self._flusher: InlineFlusher | ThreadFlusher = self._inline
-        self._slow_until_seconds = 0.0
+        self._slow_until_seconds = self.job_seconds = 0.0
 
     @property
     def is_busy(self) -> bool:
@@ -172,7 +175,8 @@ class AutoFlusher:
         self._flusher.submit(job)
 
     def _ended(self, job: Job, error: Exception | None) -> None:
-        if job.is_short and self._flusher.job_seconds > INLINE_SECONDS_MAX:
+        self.job_seconds = self._flusher.job_seconds
+        if job.is_short and self.job_seconds > INLINE_SECONDS_MAX:
             self._slow_until_seconds = self._loop.time() + SLOW_DISK_SECONDS
         self._on_done(job, error)
 

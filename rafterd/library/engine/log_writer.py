@@ -28,6 +28,10 @@ logger: Final = logging.getLogger(f"rafter.{__name__}")
 IDLE_SECONDS: Final = 0.02
 """How long nothing is written before housekeeping has the disk: a write that came meanwhile would
 wait for it, and a client that has just written is likely to go on."""
+WAITING_MAX: Final = 16_384
+WAITING_PER_GROUP: Final = 64
+"""Together they limit the Readys of followers that wait behind a hung disk."""
+_SAMPLES_MAX: Final = 32
 
 
 class PendingReady:
@@ -82,6 +86,8 @@ class LogWriter:
         self._written_seconds = 0.0
         self._is_idle_timed = False
         self._is_disk_full_logged = False
+        self._sync_seconds: list[float] = []
+        self._job_checks = 0
         self.other_disk_users = 0
         """Threads of the shard that work on other files, such as snapshots."""
 
@@ -89,6 +95,21 @@ class LogWriter:
     def is_busy(self) -> bool:
         """Whether a job runs."""
         return self._flusher.is_busy
+
+    def is_overrun(self, groups: int) -> bool:
+        """Return whether too many Readys wait for the job that runs."""
+        return len(self._waiting) >= WAITING_MAX + WAITING_PER_GROUP * groups and self.is_busy
+
+    def take_sync_times(self) -> tuple[list[float], int]:
+        """Return some sync durations since the last call, and the age of the job in calls."""
+        samples, self._sync_seconds = self._sync_seconds, []
+        self._job_checks += self.is_busy
+        return samples, max(0, self._job_checks - 1)
+
+    def probe(self) -> None:
+        """Sync a record to measure an idle disk."""
+        if not (self.is_busy or self._store.is_disk_full) and self._stalled is None:
+            self._flusher.submit(self._store.begin([], is_probe=True))
 
     # What waits -------------------------------------------------------------------------------
 
@@ -170,6 +191,7 @@ class LogWriter:
         Raises the error of a write that failed, unless the disk was full: then the write is tried
         again.
         """
+        self._job_checks = 0
         if not isinstance(job, WriteJob):
             self._store.complete_chore(job, error)
             return []
@@ -180,6 +202,8 @@ class LogWriter:
         if error is not None:
             raise error
         self._store.complete(job)
+        if job.must_sync and len(self._sync_seconds) < _SAMPLES_MAX:
+            self._sync_seconds.append(self._flusher.job_seconds)
         durable, self._in_job = self._in_job, []
         changed, self._changes_in_job = self._changes_in_job, []
         for _, on_end in changed:

@@ -28,6 +28,7 @@ from rafterd.library.host.settings import link_limits
 from rafterd.library.leaders.first_election import FirstElection
 from rafterd.library.leaders.leadership import Leadership
 from rafterd.library.leaders.peer_watch import PeerWatch
+from rafterd.library.leaders.progress_watch import DELAYS_LEVEL, ProgressWatch, condition_of
 from rafterd.library.routing.clock import Clock
 from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.inbound import InboundRequests
@@ -99,6 +100,9 @@ class GroupHost(EngineOwner):
         self.router = self._make_router(members)
         self._reply_sender = ReplySender(self.exchanger, self.router, self.engine)
         self._watch = self._make_watch(neighbours)
+        self._progress = ProgressWatch(
+            self.engine, self.registry, self._counters, self._tell_delays
+        )
         self.first_election = self._make_first_election()
         self._waves = Waves(self.router, self.engine, loop.time)
         self.groups = self._make_groups()
@@ -152,6 +156,7 @@ class GroupHost(EngineOwner):
             counters=self._counters,
             now_seconds=self._loop.time,
             is_replayed=lambda: self.groups.is_replayed(),  # noqa: PLW0108 - it is made later
+            is_sick=lambda: bool(condition_of(self._shared)),
         )
 
     def _make_snapshots(self, groups_max: int) -> SnapshotService:
@@ -296,8 +301,16 @@ class GroupHost(EngineOwner):
         self.engine.publish_storage()
         self.engine.housekeep()
         self._times.send_time()
+        self._progress.check(self.groups.is_replayed())
         self.leadership.housekeep()
         self.engine.schedule()
+
+    def _tell_delays(self, item: list[Any]) -> None:
+        # Library nodes have no feature levels. Their older versions ignore the item.
+        if self._shared.feature_level >= min(DELAYS_LEVEL, self._surroundings.hello.feature_level):
+            for node, shard in self._watch.neighbours():
+                if self.exchanger.is_up(node, shard):
+                    self.exchanger.post(node, shard, Channel.ADMIN, item)
 
     def publish(self) -> None:
         """Store counters, and see what has changed and which snapshots are due. Every 0.1 s."""
@@ -363,6 +376,7 @@ class GroupHost(EngineOwner):
         others = self._times.receive(node, items)
         self._owner.receive_admin(node, shard, others)
         self.leadership.receive(node, shard, others)
+        self._progress.receive(node, shard, others)
 
     def _link_changed(self, node: int, shard: int, is_up: bool) -> None:
         self.leadership.link_changed(node, shard, is_up)

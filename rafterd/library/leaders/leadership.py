@@ -1,9 +1,9 @@
 """Transfers the leadership of a shard's groups: away from this node, and to preferred leaders.
 
-A shard is unwilling to lead while its node stops, while its disk is full, and while it applies its
-log after a start. It then says so every second to all shards that share a group with it. Nobody
-transfers leadership to an unwilling shard. So when all nodes stop together, they do not pass the
-groups round.
+A shard is unwilling to lead while its node stops or is sick, while its disk is full, and while it
+applies its log after a start. It then says so every second to all shards that share a group with
+it. Nobody transfers leadership to an unwilling shard. So when all nodes stop or stall together,
+they do not pass the groups round.
 
 With `raft.first_leader = "spread"` each group has a preferred leader. If another node leads, it
 transfers the leadership once the preferred leader has been connected for a while and has caught up.
@@ -38,6 +38,8 @@ ENTRIES_BEHIND_MAX: Final = 8
 
 Under load a follower always lacks a few. The leader waits for them during the transfer.
 """
+RECOVERY_SECONDS: Final = 5.0
+"""How long a shard stays unwilling after its node was sick."""
 MANUAL_SECONDS: Final = 5.0
 """A change of leader counts as manual for this long after the request of an operator."""
 
@@ -74,6 +76,7 @@ class Leadership:
         counters: memoryview,
         now_seconds: Callable[[], float],
         is_replayed: Callable[[], bool],
+        is_sick: Callable[[], bool],
     ) -> None:
         self._node = node
         self._shard = shard
@@ -84,6 +87,8 @@ class Leadership:
         self._counters = counters
         self._now_seconds = now_seconds
         self._is_replayed = is_replayed
+        self._is_sick = is_sick
+        self._recovered_seconds = 0.0
         self._is_stopping = False
         self._unwilling_until: dict[tuple[int, int], float] = {}
         self._connected_since: dict[tuple[int, int], float] = {}
@@ -169,10 +174,14 @@ class Leadership:
 
     def housekeep(self) -> None:
         """Transfer the groups that another node should lead. Call it once a second."""
+        was_sick = self._now_seconds() < self._recovered_seconds
+        if self._is_sick():
+            self._recovered_seconds = self._now_seconds() + RECOVERY_SECONDS
         if self._is_unwilling():
             self._send_unwilling()
-            self.hand_over()
-        elif not self._is_replayed():
+            if was_sick or not self._is_sick():  # peers that fall sick too get a second to say so
+                self.hand_over()
+        elif was_sick or not self._is_replayed():
             # A new leader would keep commands waiting until it has applied its log.
             self._send_unwilling()
         else:
@@ -199,7 +208,7 @@ class Leadership:
 
     def _is_unwilling(self) -> bool:
         # With a full disk here, other nodes may still have space.
-        return self._is_stopping or self._engine.is_disk_full
+        return self._is_stopping or self._engine.is_disk_full or self._is_sick()
 
     def _send_unwilling(self) -> None:
         neighbours = set()

@@ -102,6 +102,10 @@ class PeerWatch:
                     exchanger.pulse(node, shard)
                 self._check_shard(node, shard, peer)
 
+    def neighbours(self) -> list[tuple[int, int]]:
+        """Return the watched shards, as (node, shard)."""
+        return [(node, shard) for node in self._groups for shard in self._peers(node)]
+
     def _peers(self, node: int) -> dict[int, _Peer]:
         """Return the shards of a node that share groups with this shard."""
         count = self._shard_counts.shard_count(node)

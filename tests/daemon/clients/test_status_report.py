@@ -79,7 +79,7 @@ def test_a_node_reports_what_is_in_its_shared_words(config: Config, shared: Shar
     shared.set_group(2, GroupCounter.STATE, GroupState.DAMAGED)
     shared.set_group(2, GroupCounter.KEYS, 11)
     shared.set_group(1, GroupCounter.STATE, GroupState.STARTING)
-    version, shards, groups, _ = local_report(shared)
+    version, shards, groups, *_ = local_report(shared)
     assert isinstance(version, str)
     assert shards == [[0, ShardState.DRAINING, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]]
     assert groups == [
