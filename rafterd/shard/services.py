@@ -461,6 +461,9 @@ class ShardServices:
         self._status.link_changed(node, shard, is_up)
         self._messages.link_changed(node, shard, is_up)
         self.front.watch.link_changed(node, shard, is_up)
+        if not is_up and shard == 0 and node != self._config.node.id:
+            # The clients of a crashed master ask at once, and some retry a stale answer forever.
+            self._sentinel.poll()
 
     def tell(self, event: GroupEvent) -> None:
         """Forget a group that is out of service. Its other replicas still serve it.
