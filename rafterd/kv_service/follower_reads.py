@@ -69,6 +69,7 @@ class FollowerReads:
         self._engine = engine
         self._now_seconds = now_seconds
         self._buggify = buggify
+        self._is_sick = False
         self._requests = IndexRequests()
         self._locks: dict[int, tuple[Hold, dict[bytes, None] | None]] = {}
         self.waiting: list[_LocalRead] = []
@@ -85,7 +86,7 @@ class FollowerReads:
         service = self._service(outbound)
         if service is None or service.replica.is_leader or not service.replica.leader:
             return None
-        if outbound.is_unit or self._now_seconds() < route.forward_until_seconds:
+        if self._is_sick or outbound.is_unit or self._now_seconds() < route.forward_until_seconds:
             return None
         words = count_plain_words(commands)
         if words:
@@ -134,9 +135,10 @@ class FollowerReads:
             else:
                 self.waiting.append(read)
 
-    def housekeep(self) -> None:
-        """Drop the cached locks, which keep the commands of finished transactions alive."""
-        self._locks = {}
+    def housekeep(self, *, is_sick: bool) -> None:
+        """Record the node's condition: a sick node forwards all reads. Call it once a second."""
+        self._is_sick = is_sick
+        self._locks = {}  # they keep the commands of finished transactions alive
 
     def _service(self, outbound: OutboundBatch) -> KvService | None:
         service = self._services.get(outbound.route.group)

@@ -21,6 +21,7 @@ from rafterd.library.counters import Counter
 from rafterd.library.engine.replica import Replica
 from rafterd.library.host.group_host import GroupHost
 from rafterd.library.host.interfaces import HostOwner, Surroundings
+from rafterd.library.leaders.progress_watch import condition_of
 from rafterd.library.routing.router import Router
 
 
@@ -108,7 +109,7 @@ class KvHost(GroupHost):
         """Also close idle lanes, and recover in-doubt transactions."""
         super().housekeep()
         self.lanes.housekeep()
-        self._reads.housekeep()
+        self._reads.housekeep(is_sick=bool(condition_of(self._shared)))
         self._in_doubt.poll()
         self._counters[Counter.TRANSACTIONS_HOLDING] = self._in_doubt.locking_count
         self._counters[Counter.WAITING_FOR_KEYS] = self._in_doubt.waiting_count

@@ -11,6 +11,7 @@ from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.plain_reads import PLAIN_READS
 from rafterd.kv_service.follower_reads import WORDS_MIN
 from rafterd.kv_service.read_index import BURST_KEYS, KEYS_PER_SECOND, IndexRequests
+from rafterd.library.counters import Counter
 from rafterd.library.routing.batch_forming import NO_WRITES
 from tests.sim.campaign import run_seed
 from tests.sim.checks import FOLLOWER_READS
@@ -103,6 +104,13 @@ def test_a_later_write_of_the_connection_does_not_overtake_a_follower_read(group
     group.at_leader("SET other v")
     replies = group.at_follower(READ, "MULTI", "SET k v", "RANDOMKEY", "EXEC", READ)
     assert (replies[0], replies[-1]) == ("0", "1")
+
+
+def test_a_sick_node_forwards(group: Group) -> None:
+    shard = group.cluster.nodes[group.follower].shards[0]
+    shard.boot.shared.set_counter(0, Counter.IS_UNRESPONSIVE, 1)
+    group.wait(1.5)
+    assert (group.at_follower(READ), group.follower_reads) == (["0"], 0)
 
 
 def test_a_follower_that_installs_a_snapshot_forwards(group: Group) -> None:
