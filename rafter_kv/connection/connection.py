@@ -39,7 +39,7 @@ from rafter_kv.connection.routes import (
     find_route_before_login,
     find_route_while_subscribed,
 )
-from rafter_kv.connection.sampled_commands import sample_command
+from rafter_kv.connection.sampled_commands import note_keys, sample_command
 from rafter_kv.connection.script_pipelines import submit_scripts
 from rafter_kv.connection.shown_commands import show_commands, show_waiting
 from rafter_kv.connection.slot_rules import is_barrier, needs_own_slot, refuse_writes
@@ -561,6 +561,8 @@ class RespConnection(FlowControl):
         self.last_name = commands[-1][0]
         if self.tracking is not None:
             track(self, commands)
+        if self.answers_for_shard:
+            note_keys(self, commands)
         self._choose_order()
         while True:
             order = self._order
@@ -629,7 +631,7 @@ class RespConnection(FlowControl):
                 continue
             command[0] = name
             if key_position and (len(command) <= ARGUMENTS_PER_PART_MAX or spec.division is None):
-                sample_command(self._statistics.sampler, command)
+                sample_command(self._statistics.command_sampler, self, command, commands)
                 if name is not slot.command:
                     slot.note(position, name)
                 key = command[key_position]
@@ -645,7 +647,7 @@ class RespConnection(FlowControl):
                 self._is_barrier(command) or needs_own_slot(groups, spec, command, ahead)
             ):
                 return position, answered
-            sample_command(self._statistics.sampler, command)
+            sample_command(self._statistics.command_sampler, self, command, commands)
             if spec.handler is None:
                 if name in RUNNING_SCRIPTS and groups.coordinator.is_needed(command):
                     return submit_scripts(self, slot, position), answered

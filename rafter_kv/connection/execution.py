@@ -145,6 +145,7 @@ class Execution(CommandSource):
         self.protocol = connection.protocol
         self.is_transaction = True
         self.listed_slots = connection.listed_slots
+        self.expected_slots = connection.expected_slots
         self._connection = connection
         self._is_alone = is_alone
         self._commands = commands

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import CommandSpec, Routing, Trait
-from rafter_kv.dispatch.scanning import KeysWalk, scan
+from rafter_kv.dispatch.scanning import KeysWalk, expected_slots, scan
 from rafter_kv.front_end.reply_slot import (
     Combine,
     RepeatedGather,
@@ -28,7 +28,7 @@ from rafter_kv.front_end.reply_slot import (
     joined_error,
 )
 from rafter_kv.front_end.scan_walks import ALL_SLOTS
-from rafter_kv.front_end.topology import ClusterView, groups_in_doubt, own_groups
+from rafter_kv.front_end.topology import groups_in_doubt, own_groups
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.slot_table import MOVED
 
@@ -56,10 +56,9 @@ def ask_groups(
     is_further_page = spec.routing is Routing.CURSOR and command[1].strip(b"0")
     if is_further_page or not slot.connection.answers_for_shard:
         return _ask(front_end, spec, command, slot, position, front_end.groups)
-    view = front_end.cluster_view()
-    in_doubt = groups_in_doubt(view)
+    in_doubt = groups_in_doubt(front_end.cluster_view())
     if not in_doubt or slot.connection.is_transaction:
-        return _ask(front_end, spec, command, slot, position, _of_shard(view, spec, slot))
+        return _ask(front_end, spec, command, slot, position, _of_shard(front_end, spec, slot))
     slot.connection.hold()
     election = _WaitForLeaders(front_end, spec, command, slot, position, len(in_doubt))
     for part, group in enumerate(in_doubt):
@@ -67,17 +66,22 @@ def ask_groups(
     return 0
 
 
-def _of_shard(view: ClusterView, spec: CommandSpec, slot: ReplySlot) -> list[int]:
+def _of_shard(front_end: Groups, spec: CommandSpec, slot: ReplySlot) -> list[int]:
     """Return the groups that a shard's port answers for.
 
     A client that takes this shard for the only primary asks no other, even after a leader change.
-    After a split it may learn of others on another connection: then a flush is only repeated,
-    but keys would be counted twice.
+    After a migration, all slots that the client may still expect here are covered. If it knows
+    better, it gets a key or a flush twice. Counts leave those slots out, since sums would be wrong.
     """
-    is_flush = Trait.FLUSHES in spec.traits
-    if (is_flush or len(view.groups) == 1) and slot.connection.listed_slots == ALL_SLOTS:
+    view, table = front_end.cluster_view(), front_end.table
+    source, is_flush = slot.connection, Trait.FLUSHES in spec.traits
+    if (is_flush or len(view.groups) == 1) and source.listed_slots == ALL_SLOTS:
         return sorted({each.group for each in view.groups})
-    return own_groups(view)
+    groups = {*own_groups(view)}
+    if table.epoch and (is_flush or spec.name == b"KEYS"):  # SCAN adds the slots itself
+        for first, last in expected_slots(source):
+            groups.update(table.group_by_slot[first : last + 1])
+    return sorted(groups)
 
 
 class _WaitForLeaders(Replies):
@@ -115,7 +119,7 @@ class _WaitForLeaders(Replies):
         if error is not None:
             deliver((slot,), (position,), (error,))
         else:
-            groups = _of_shard(front_end.cluster_view(), self._spec, slot)
+            groups = _of_shard(front_end, self._spec, slot)
             if _ask(front_end, self._spec, self._command, slot, position, groups):
                 deliver((slot,), (position,), (slot.replies[position],))
             elif _is_transaction(self._spec, slot) or self._spec.name == b"KEYS":
@@ -131,7 +135,7 @@ def _ask_again(
     front_end: Groups, spec: CommandSpec, command: list[bytes], slot: ReplySlot, position: int
 ) -> None:
     is_own = slot.connection.answers_for_shard
-    groups = _of_shard(front_end.cluster_view(), spec, slot) if is_own else front_end.groups
+    groups = _of_shard(front_end, spec, slot) if is_own else front_end.groups
     if groups:
         _gather(front_end, spec, command, slot, position, groups)
     else:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data_commands.slot_scan import Round, ScanCall, parse_scan
-from rafter_kv.front_end.scan_walks import slots_of_groups
+from rafter_kv.front_end.scan_walks import Slots, joined, slots_of_groups
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.reply_encoding import Encoder, encode
 from rafter_kv.results import Result
@@ -16,7 +16,7 @@ from rafter_kv.server_commands.slot_walk import Rounds, SlotWalk
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.front_end.reply_slot import ReplySlot
+    from rafter_kv.front_end.reply_slot import CommandSource, ReplySlot
 
 GROUPS_A_CALL_MAX: Final = 64
 """Passes that one SCAN completes, one after the other; all of them may be empty."""
@@ -48,6 +48,11 @@ class _ClientScan(Rounds):
         deliver((self._slot,), (self._position,), (page,))
 
 
+def expected_slots(source: CommandSource) -> Slots:
+    """Return the slots that a cluster client may expect at a shard's port."""
+    return joined(source.listed_slots + (source.expected_slots() if source.expected_slots else ()))
+
+
 def scan(
     front_end: Groups,
     command: list[bytes],
@@ -62,7 +67,7 @@ def scan(
     """
     walks, table, source = front_end.scan_walks, front_end.table, slot.connection
     if source.answers_for_shard:
-        begin = partial(walks.begin_for_shard, table, groups, source.listed_slots)
+        begin = partial(walks.begin_for_shard, table, groups, expected_slots(source))
         call = parse_scan(command, begin, walks.resume_for_shard)
     else:
         call = parse_scan(command, partial(walks.begin, table), walks.resume)

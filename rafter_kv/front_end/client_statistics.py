@@ -9,6 +9,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from rafter_kv.front_end.expected_slots import ExpectedSlots
 from rafter_kv.front_end.key_sampler import KeySampler
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.results import is_error
@@ -69,8 +70,10 @@ class ClientStatistics:
         "_last",
         "_last_command",
         "changes",
+        "command_sampler",
         "commands",
         "errors",
+        "expected_slots",
         "reads",
         "reply_bytes",
         "sampler",
@@ -85,6 +88,9 @@ class ClientStatistics:
         self.reply_bytes: i64 = 0
         self.watched_microseconds: i64 = NEVER
         self.sampler = KeySampler()
+        """Samples scripts and transactions, apart from the commands that may outnumber them."""
+        self.command_sampler = KeySampler()
+        self.expected_slots = ExpectedSlots()
         self.commands: dict[bytes, CommandCount] = {}
         """By name, that of a subcommand with its container's: CLIENT|ID."""
         self.errors: dict[str, int] = {}

@@ -24,12 +24,13 @@ _KEY_BYTES_MAX: Final = 64 << 10
 class Sample:
     """One operation, which stands for `count` like it and consists of `commands` commands."""
 
-    __slots__ = ("_keys_left", "commands", "count", "is_write", "slots")
+    __slots__ = ("_keys_left", "commands", "count", "is_pipeline", "is_write", "slots")
 
     def __init__(self) -> None:
         self.count = 1
         self.commands = 0
         self.is_write = False
+        self.is_pipeline = False
         self.slots: list[int] = []
         self._keys_left = KEYS_MAX
 

@@ -42,7 +42,14 @@ class CommandSource:
     stands for a transaction: each command asks its groups once, whatever they answer.
     """
 
-    __slots__ = ("answers_for_shard", "is_checked", "is_transaction", "listed_slots", "protocol")
+    __slots__ = (
+        "answers_for_shard",
+        "expected_slots",
+        "is_checked",
+        "is_transaction",
+        "listed_slots",
+        "protocol",
+    )
 
     def __init__(self, answers_for_shard: bool) -> None:
         self.answers_for_shard = answers_for_shard
@@ -50,6 +57,8 @@ class CommandSource:
         self.is_transaction = False
         self.listed_slots: Slots = ()
         """On a shard's port: the slots that a cluster client probably expects there."""
+        self.expected_slots: Callable[[], Slots] | None = None
+        """On a shard's port: returns the slots that the client's host has used there."""
         self.protocol = 2
 
     def slot_completed(self, slot: ReplySlot) -> None:

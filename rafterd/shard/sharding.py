@@ -30,7 +30,7 @@ class ShardSharding:
             shard=boot.shard,
             shared=boot.shared,
             environment=environment,
-            sampler=front_end.clients.statistics.sampler,
+            statistics=front_end.clients.statistics,
             replicas=host.engine.replicas,
             table=lambda: front_end.table,
         )

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
-from rafter_kv.front_end.key_sampler import KeySampler
+from rafter_kv.front_end.client_statistics import ClientStatistics
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slot_table import SlotTable
 from rafterd.config.schema import Config
@@ -41,7 +41,7 @@ class Meter:
         shard: int,
         shared: SharedState,
         environment: Environment,
-        sampler: KeySampler,
+        statistics: ClientStatistics,
         replicas: Mapping[int, Replica],
         table: Callable[[], SlotTable],
     ) -> None:
@@ -49,7 +49,7 @@ class Meter:
         self._shared = shared
         self._counters = shared.counter_words(shard)
         self._environment = environment
-        self._sampler = sampler
+        self._statistics = statistics
         self._replicas = replicas
         self._table = table
         self._taken_seconds = self._reported_seconds = environment.elapsed_seconds()
@@ -65,7 +65,8 @@ class Meter:
         self._taken_seconds = now_seconds
         uses = [
             Use(sample.count * sample.commands / seconds, sample.is_write, tuple(sample.slots))
-            for sample in self._sampler.take()
+            for sampler in (self._statistics.sampler, self._statistics.command_sampler)
+            for sample in sampler.take()
         ]
         owners = self._table().group_by_slot
         crossing = [use for use in uses if len({owners[slot] for slot in use.slots}) > 1]

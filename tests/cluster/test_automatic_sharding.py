@@ -46,9 +46,8 @@ class Counters:
 
 
 def test_independent_keys_split_a_group_and_a_job_queue_merges_it(tmp_path: Path) -> None:
-    with running_cluster(
-        tmp_path, 3, shards=2, groups=1, extra={"sharding": THRESHOLDS}
-    ) as cluster:
+    extra = {"sharding": THRESHOLDS, "client": 'pipeline_order = "group"'}
+    with running_cluster(tmp_path, 3, shards=2, groups=1, extra=extra) as cluster:
         load = Counters(cluster)
         with load.client as client:
             client.execute_command("RAFTER.RESHARD", "AUTO")

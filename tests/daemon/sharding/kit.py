@@ -5,8 +5,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from rafter_kv.connection.sampled_commands import sample_command
-from rafter_kv.front_end.key_sampler import KeySampler
+from rafter_kv.connection.sampled_commands import sample_transaction
+from rafter_kv.front_end.client_statistics import ClientStatistics
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slot_table import initial_table
 from rafter_transport.payload import Channel, pack_item, unpack
@@ -31,11 +31,11 @@ class Node:
         self.shared = SharedState(1, 2)
         self.shared.set_feature_level(2)
         self.shared.set_route(0, 1, 1)
-        self.sampler = KeySampler()
+        self.statistics = ClientStatistics()
         self.machine = KeyValueMachine()
         self.cpu_seconds = 0.0
         self.is_up = True
-        self.front = Fake(table=world.table, clients=Fake(statistics=Fake(sampler=self.sampler)))
+        self.front = Fake(table=world.table, clients=Fake(statistics=self.statistics))
         self.replicas = {1: Fake(machine=self.machine, is_leader=number == 1)}
         config = Config(
             node=NodeSection(id=number, shards=1, maxmemory=100 * MIB),
@@ -66,7 +66,8 @@ class Node:
         """Spend a second of CPU time on 100 commands."""
         self.cpu_seconds += 1
         for number in range(100):
-            sample_command(self.sampler, [name, b"%d:%d" % (self.world.seconds, number), *more])
+            command = [name, b"%d:%d" % (self.world.seconds, number), *more]
+            sample_transaction(self.statistics.sampler, [command], ())
 
 
 class World:

@@ -13,7 +13,8 @@ UNDECLARED = "redis.call('GET', 'b') return redis.call('INCR', 'c')"
 @pytest.mark.parametrize(
     ("lines", "expected"),
     [
-        (["get a", "PING", "GET", "SET b 1", "DBSIZE"], [("a", 1, False), ("b", 1, True)]),
+        (["get a", "PING", "GET", "SET b 1", "DBSIZE"], [("ab", 1, False), ("ab", 1, True)]),
+        (["get a", "PING"], [("a", 1, False)]),
         (["MSET a 1 b 2", "ZUNION 9 a", "XREAD STREAMS a b c"], [("ab", 1, True)]),
         (["MULTI", "INCR a", "GET b", "EXEC"], [("ab", 2, True)]),
         (["WATCH c", "MULTI", "INCR a", "EXEC"], [("ac", 1, True)]),
@@ -25,7 +26,8 @@ def test_each_operation_is_one_sample_with_all_its_keys(
 ) -> None:
     with serving(FakeFrontEnd(groups)) as server, Client(server) as client:
         client.pipeline(*lines)
-        samples = server.call(server.front_end.clients.statistics.sampler.take)
+        statistics = server.front_end.clients.statistics
+        samples = server.call(lambda: statistics.command_sampler.take() + statistics.sampler.take())
     assert [({*each.slots}, each.commands, each.is_write) for each in samples] == [
         ({slot_of(key.encode()) for key in keys}, *rest) for keys, *rest in expected
     ]

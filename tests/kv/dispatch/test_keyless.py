@@ -136,3 +136,32 @@ def test_a_cluster_client_that_has_missed_the_first_split_still_flushes_all_keys
         assert client.dbsize() < GROUPS
         assert client.flushall()
     assert front_end.keyspaces[1].key_count == front_end.keyspaces[2].key_count == 0
+
+
+@pytest.mark.parametrize("reads_after_the_split", [False, True])
+def test_new_connections_of_a_client_with_the_old_layout_cover_all_keys(
+    front_end: FakeFrontEnd, shard: FakeServer, reads_after_the_split: bool
+) -> None:
+    keys = keys_of([*front_end.groups])
+    front_end.move(range(16384), 2)
+    with redis.Redis(port=shard.port) as client:
+        assert client.get(keys[0])
+    front_end.move(range(8192), 1)
+    if reads_after_the_split:
+        with redis.Redis(port=shard.port) as client:
+            assert all(map(client.get, keys))
+    with redis.Redis(port=shard.port) as client:
+        assert sorted(client.keys()) == sorted(client.scan_iter()) == keys
+        assert client.flushall()
+    assert front_end.keyspaces[1].key_count == front_end.keyspaces[2].key_count == 0
+
+
+def test_a_client_with_the_new_layout_gets_only_the_keys_of_the_shard(
+    front_end: FakeFrontEnd, shard: FakeServer
+) -> None:
+    own = [key for key in keys_of([*front_end.groups]) if slot_of(key) >= 8192]
+    front_end.move(range(16384), 2)
+    front_end.move(range(8192), 1)
+    with redis.Redis(port=shard.port) as client:
+        assert all(map(client.get, own))
+        assert sorted(client.keys()) == sorted(client.scan_iter()) == own
