@@ -79,6 +79,8 @@ def _sharding(fields: Record) -> Iterator[str]:
         return
     progress = ", slots are moving" if fields.get("resharding") else ""
     yield f"Sharding: {cell_text(fields['sharding'])}{progress}"
+    if isinstance(decisions := fields.get("sharding_decisions"), list):
+        yield from map(cell_text, decisions)
     keyed = number_of(fields.get("keyed_per_second"))
     share = number_of(fields.get("cross_group_per_second")) / max(1, keyed)
     yield f"Cross-group commands: {share:.0%} of {keyed} commands with keys a second"

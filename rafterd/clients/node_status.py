@@ -62,6 +62,7 @@ class StatusGatherer:
         self._cluster_map = cluster_map
         self._places = places
         self._slices = slices
+        self.sharding_decisions: Callable[[], list[str]] = list
         self._requests = RpcTracker(self._finish, WAIT_SECONDS, call_later)
         self._is_publishing = False
         # By shard: requests that wait for a link to it. The first try to answer starts to dial it.
@@ -97,6 +98,7 @@ class StatusGatherer:
         reply = yield from status_reply(
             self._config, registry, cluster_map, places, reports, self._shared
         )
+        reply[b"sharding_decisions"] = self.sharding_decisions()
         tolerance = (yield from self._redundancy(reports)).failures_tolerated()
         if (migration := cluster_map.sharding.migration) is not None:
             reply[b"migration"] = {"source": migration.source, "target": migration.target}
@@ -161,6 +163,7 @@ class StatusGatherer:
             reports,
             self._shared,
         )
+        reply[b"sharding_decisions"] = [*map(str.encode, self.sharding_decisions())]
         reply[b"settings"] = {
             name.encode(): text.encode() for name, text in self._settings().items()
         }

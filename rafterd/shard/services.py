@@ -231,7 +231,7 @@ class ShardServices:
         )
 
     def _make_status(self, slices: Slices) -> StatusGatherer:
-        return StatusGatherer(
+        status = StatusGatherer(
             self._config,
             self._shared,
             self.host.registry,
@@ -243,6 +243,11 @@ class ShardServices:
             slices,
             lambda: self._settings.overrides,
         )
+        status.sharding_decisions = self._sharding_decisions
+        return status
+
+    def _sharding_decisions(self) -> list[str]:
+        return self._sharding.decisions()  # which is built after the status
 
     def _make_messages(self, slices: Slices) -> MessageExchange:
         messages = MessageExchange(

@@ -25,7 +25,7 @@ class ShardSharding:
     ) -> None:
         config = self._config = boot.config
         self._registry = host.registry
-        meter = Meter(
+        meter = self._meter = Meter(
             config=config,
             shard=boot.shard,
             shared=boot.shared,
@@ -45,6 +45,11 @@ class ShardSharding:
             period_seconds=config.sharding.split_seconds / SPLIT_ROUNDS,
         )
         self.advisor = Advisor(config.sharding, self.survey, now_seconds)
+
+    def decisions(self) -> list[str]:
+        """Return why the last automatic move was made, and why a later one was declined."""
+        history = self._meter.history
+        return [text for text in (history.moved, history.declined) if text]
 
     def _shards(self) -> dict[int, int]:
         registry, own = self._registry, self._config.node

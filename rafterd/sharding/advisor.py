@@ -51,6 +51,7 @@ class Advisor:
 
     def fit(self, table: SlotTable, move: Move, members: Members) -> Move | None:
         """Return the first step of a move that fits on the target's nodes. Raises NoSpaceError."""
+        self._policy.forget_move()
         figures = self._gather(table, FRESH_SECONDS)
         if figures is None or move.source not in figures.sizes:
             return None
@@ -127,6 +128,7 @@ class Advisor:
         if isinstance(outcome, Move):
             facts |= {"source": outcome.source, "target": outcome.target}
             facts |= {"slots": len(outcome.slots), "moved_bytes": outcome.size_bytes}
+            facts["summary"] = self._policy.history(self._now_seconds()).moved
             logger.info(LogEvent("resharding decided", **facts))
         elif self._now_seconds() >= self._logged_seconds.get((group, reason), -math.inf):
             self._logged_seconds[group, reason] = self._now_seconds() + OBSTACLE_SECONDS

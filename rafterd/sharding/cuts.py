@@ -7,7 +7,7 @@ one by one would fit the sample rather than the workload, and would fragment the
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from rafter_kv.slot_table import SlotTable
@@ -53,7 +53,11 @@ def slot_loads(slots: Sequence[int], uses: Sequence[Use]) -> list[float]:
 
 
 def best_cut(
-    slots: Sequence[int], weights: Sequence[float], part: float, uses: Sequence[Use]
+    slots: Sequence[int],
+    weights: Sequence[float],
+    part: float,
+    uses: Sequence[Use],
+    pinned: Iterable[int] = (),
 ) -> Cut | None:
     """Return about `part` of a group's `slots` by weight, or None if it cannot be divided."""
     owned = {*slots}
@@ -61,7 +65,7 @@ def best_cut(
     total = sum(weights[slot] for slot in slots)
     if not total or linked_share(uses) > LINKED_SHARE_MAX:
         return None
-    staying = _hubs([use for use in uses if len(use.slots) > 1])
+    staying = _hubs([use for use in uses if len(use.slots) > 1]).union(pinned)
     heaviest = max(slots, key=weights.__getitem__)
     if weights[heaviest] >= HEAVY_SHARE * total:
         staying.add(heaviest)

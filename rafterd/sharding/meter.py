@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
+from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.client_statistics import ClientStatistics
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slot_table import SlotTable
@@ -18,6 +19,7 @@ from rafterd.library.shared import SharedState
 from rafterd.sharding.large_slots import large_slots
 from rafterd.sharding.reports import (
     LARGE_SLOTS_MAX,
+    TIMES_MAX,
     History,
     Question,
     Report,
@@ -54,7 +56,8 @@ class Meter:
         self._table = table
         self._taken_seconds = self._reported_seconds = environment.elapsed_seconds()
         self._resources = Resources()
-        self._history = History()
+        self.history = History()
+        self._counted: dict[bytes, tuple[int, int]] = {}
         # By group: its size at the last search, and the large slots found.
         self._large: dict[int, tuple[int, dict[int, int]]] = {}
 
@@ -64,7 +67,12 @@ class Meter:
         seconds = max(now_seconds - self._taken_seconds, _SECONDS_MIN)
         self._taken_seconds = now_seconds
         uses = [
-            Use(sample.count * sample.commands / seconds, sample.is_write, tuple(sample.slots))
+            Use(
+                sample.count * sample.commands / seconds,
+                sample.is_write,
+                tuple(sample.slots),
+                sample.is_pipeline,
+            )
             for sampler in (self._statistics.sampler, self._statistics.command_sampler)
             for sample in sampler.take()
         ]
@@ -80,7 +88,7 @@ class Meter:
         seconds = max(now_seconds - self._reported_seconds, _SECONDS_MIN)
         before, now = self._resources, self._environment.resources()
         self._reported_seconds, self._resources = now_seconds, now
-        self._history = newest([question.history, self._history.aged(seconds)])
+        self.history = newest([question.history, self.history.aged(seconds)])
         machines = {
             group: replica.machine
             for group in self._table().groups
@@ -100,8 +108,22 @@ class Meter:
             machine=now.machine,
             machine_memory_bytes=now.memory_bytes,
             disk_bytes=self._free_disk_bytes(),
-            history=self._history,
+            history=self.history,
+            times=self._take_times(seconds),
         )
+
+    def _take_times(self, seconds: float) -> list[tuple[str, float, float]]:
+        """Return `Report.times`. Blocking commands are left out: they wait for other clients."""
+        times = []
+        for name, count in self._statistics.commands.items():
+            spec = DATA_COMMANDS.get(name)
+            calls, microseconds = self._counted.get(name, (0, 0))
+            self._counted[name] = count.calls, count.microseconds
+            if count.calls > calls and (name == b"EXEC" or (spec and spec.blocking is None)):
+                wait_seconds = max(0, int(count.microseconds) - microseconds) / 1e6
+                rate = (int(count.calls) - calls) / seconds
+                times.append((name.decode(), rate, wait_seconds / seconds))
+        return sorted(times, key=lambda each: -each[1])[:TIMES_MAX]
 
     def _large_slots(self, led: Mapping[int, KeyValueMachine]) -> list[tuple[int, int]]:
         """Search the groups whose size has changed most, and return the largest known slots."""

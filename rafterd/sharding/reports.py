@@ -17,12 +17,17 @@ from rafterd.sharding.free_space import FreeSpace
 LARGE_SLOTS_MAX: Final = 128
 """Slots whose size one report states."""
 REVERSALS_MAX: Final = 7
+LINKS_MAX: Final = 128
+TIMES_MAX: Final = 32
+"""Commands whose latency one report states."""
+NOTE_LENGTH_MAX: Final = 400
 
 Place = tuple[int, int]
 """A node and one of its shards."""
 _Slot = Annotated[int, Meta(ge=0, lt=SLOT_COUNT)]
 _Count = Annotated[int, Meta(ge=0)]
 _Amount = Annotated[float, Meta(ge=0, le=1e18)]
+_Note = Annotated[str, Meta(max_length=NOTE_LENGTH_MAX)]
 
 
 class Use(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -31,13 +36,23 @@ class Use(msgspec.Struct, frozen=True, array_like=True, gc=False):
     load: Annotated[float, Meta(ge=1e-12, le=1e18)]
     is_write: bool
     slots: Annotated[tuple[_Slot, ...], Meta(min_length=1, max_length=SLOTS_MAX)]
+    is_pipeline: bool = False
+    """Whether only the order of a pipeline ties the first slot to the others."""
+
+
+class Link(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A remembered write on `slots`, of which `hub` recurs. The time is that of a `History`."""
+
+    hub: _Slot
+    slots: Annotated[tuple[_Slot, ...], Meta(max_length=SLOTS_MAX)]
+    seen_seconds: _Amount
 
 
 class History(msgspec.Struct, frozen=True, array_like=True):
-    """The last automatic decision. All shards keep a copy, so it survives a change of leader.
+    """What the policy remembers. All shards keep a copy, so it survives a change of leader.
 
     `reversals` counts how often splits and merges have undone each other in quick succession.
-    `failures` counts the decisions before it that were made for the same table `epoch`.
+    `failures` counts the decisions before the last that were made for the same table `epoch`.
     """
 
     epoch: int = -1
@@ -45,10 +60,23 @@ class History(msgspec.Struct, frozen=True, array_like=True):
     reason: Annotated[str, Meta(max_length=32)] = ""
     reversals: Annotated[int, Meta(ge=0, le=REVERSALS_MAX)] = 0
     age_seconds: _Amount = 0.0
+    # Nodes below feature level 3 ignore the other fields.
+    rounds: _Count = 0
+    clock_seconds: _Amount = 0.0
+    links: Annotated[tuple[Link, ...], Meta(max_length=LINKS_MAX)] = ()
+    undone: Annotated[int, Meta(ge=0, le=REVERSALS_MAX)] = 0
+    """How many splits in a row were undone. The next waits until the clock has `retry_seconds`."""
+    retry_seconds: _Amount = 0.0
+    is_periodic: bool = False
+    """Whether the load has returned after a merge for low load."""
+    moved: _Note = ""
+    declined: _Note = ""
 
     def aged(self, seconds: float) -> History:
         """Return it as it is that much later."""
-        return msgspec.structs.replace(self, age_seconds=self.age_seconds + seconds)
+        return msgspec.structs.replace(
+            self, age_seconds=self.age_seconds + seconds, clock_seconds=self.clock_seconds + seconds
+        )
 
 
 class Question(msgspec.Struct, frozen=True, array_like=True):
@@ -72,6 +100,8 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
     machine_memory_bytes: int | None = None
     disk_bytes: int | None = None
     history: History = History()
+    times: Annotated[list[tuple[_Note, _Amount, _Amount]], Meta(max_length=TIMES_MAX)] = []
+    """Of the most frequent commands: the name, and the calls and summed latency per second."""
 
 
 class Figures:
@@ -96,6 +126,10 @@ class Figures:
         sharing = Counter(report.machine for report in by_node.values() if report.machine)
         self.rooms = {node: _room(each, sharing[each.machine]) for node, each in by_node.items()}
 
+    def uses(self) -> list[Use]:
+        """Return the samples of all shards."""
+        return [use for report in self.reports.values() for use in report.uses]
+
     def cpu(self, place: Place) -> float:
         """Return the share of a core that a shard uses."""
         return self.reports[place].cpu_cores
@@ -112,7 +146,19 @@ def _room(report: Report, nodes: int) -> FreeSpace:
 
 
 def thinned(uses: Sequence[Use], count: int) -> list[Use]:
-    """Return at most `count` samples with the same total load, chosen in proportion to load."""
+    """Return at most `count` samples with the same total load, chosen in proportion to load.
+
+    Atomic operations on several slots get up to half of them, however light they are.
+    """
+    linked = [use for use in uses if len(use.slots) > 1 and not use.is_pipeline]
+    others = [use for use in uses if len(use.slots) == 1 or use.is_pipeline]
+    if count == 1:
+        return _thinned(uses, count)
+    kept = _thinned(linked, max(count // 2, count - len(others)))
+    return _thinned(others, count - len(kept)) + kept
+
+
+def _thinned(uses: Sequence[Use], count: int) -> list[Use]:
     if len(uses) <= count:
         return [*uses]
     step = sum(use.load for use in uses) / count
@@ -121,10 +167,10 @@ def thinned(uses: Sequence[Use], count: int) -> list[Use]:
     for use in sorted(uses, key=lambda use: (len(use.slots), use.slots[0])):
         steps, load = divmod(load + use.load, step)
         if steps:
-            kept.append(Use(steps * step, use.is_write, use.slots))
+            kept.append(Use(steps * step, use.is_write, use.slots, use.is_pipeline))
     return kept
 
 
 def newest(histories: Iterable[History]) -> History:
     """Return the first history that describes the latest decision."""
-    return max(histories, key=lambda history: (history.epoch, history.failures))
+    return max(histories, key=lambda history: (history.epoch, history.failures, history.rounds))

@@ -7,6 +7,7 @@ from typing import Final
 
 from rafter_kv.slot_table import SlotTable
 from rafterd.config.schema import ShardingSection
+from rafterd.sharding.links import contended, divided_share
 from rafterd.sharding.reports import REVERSALS_MAX, Figures, Place, Use
 
 SPLIT_ROUNDS: Final = 6
@@ -35,6 +36,7 @@ class Trend:
         self.peak_cpu = 0.0
         """The slowly decaying maximum of `cpu` since that has been low."""
         self.rounds = 0
+        self.idle_rounds = 0
         self.hot_rounds = 0
         self.cross_rounds = 0
         self.low_seconds = 0.0
@@ -75,8 +77,15 @@ def follow(
         trend = trends.setdefault(group, Trend())
         trend.load, trend.partners = 0.0, defaultdict(float)
     work = _add_loads(trends, table, figures)
+    owner = table.group_by_slot.__getitem__
+    divided = {
+        owner(hub)
+        for hub, uses in contended(figures.uses()).items()
+        if divided_share(uses, owner) > settings.cross_group_share
+    }
     for group, trend in trends.items():
         trend.rounds += 1
+        trend.idle_rounds = 0 if trend.load else trend.idle_rounds + 1
         leader = figures.leaders[group]
         share = trend.load / work[leader] if trend.load else 0.0
         trend.cpu = share * figures.cpu(leader)
@@ -84,7 +93,8 @@ def follow(
         is_hot = figures.cpu(leader) >= settings.split_cpu and share >= WORK_SHARE_MIN
         trend.hot_rounds = _counted(trend.hot_rounds, is_hot)
         least = max(CROSS_LOAD_MIN, settings.cross_group_share * trend.load)
-        trend.cross_rounds = _counted(trend.cross_rounds, sum(trend.partners.values()) > least)
+        is_crossed = group in divided or sum(trend.partners.values()) > least
+        trend.cross_rounds = _counted(trend.cross_rounds, is_crossed)
         if trend.cpu < settings.merge_cpu and not is_hot:
             trend.low_seconds += seconds
             decay = 0.5 ** (seconds / settings.merge_seconds)

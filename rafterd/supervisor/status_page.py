@@ -73,6 +73,7 @@ def _judge(packed: bytes) -> dict[str, Any]:
         "shards": status.shards,
         "groups": status.groups,
         "resharding": status.others.get("resharding"),
+        "sharding_decisions": status.others.get("sharding_decisions"),
         "migration": status.others.get("migration"),
         # The text of an error is not for readers without a password.
         "resharding_failed": bool(status.others.get("resharding_error")),

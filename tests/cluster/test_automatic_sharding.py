@@ -1,5 +1,6 @@
 """Automatic splits and merges on real nodes, with thresholds that a busy machine can reach."""
 
+import re
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -24,6 +25,10 @@ class Counters:
     def state(self) -> dict[bytes, int]:
         reply = self.client.execute_command("RAFTER.RESHARD", "STATE")  # type: ignore[no-untyped-call]
         return dict(zip(reply[::2], reply[1::2], strict=True))
+
+    def status(self) -> str:
+        with self.client as client:
+            return str(client.execute_command("RAFTER.STATUS"))
 
     def log(self) -> str:
         lines = [line for node in self.cluster for line in node.log().splitlines()]
@@ -51,12 +56,13 @@ def test_independent_keys_split_a_group_and_a_job_queue_merges_it(tmp_path: Path
         load = Counters(cluster)
         with load.client as client:
             client.execute_command("RAFTER.RESHARD", "AUTO")
-            load.run_until(lambda: "used together" in load.log(), as_jobs=True)
-            assert "decided" not in load.log()
-
             load.run_until(lambda: load.state()[b"active_groups"] > 1, as_jobs=False)
             load.run_until(lambda: load.state()[b"active_groups"] == 1, as_jobs=True)
 
-            assert 'reason="cross-group commands"' in load.log()
+            assert re.search('decided.*reason="(cross-group commands|harmful split)"', load.log())
+
+            load.run_until(lambda: "job queue" in load.status(), as_jobs=True)
+            load.run_until(lambda: "job queue" in cluster[2].http("/status.json")[1], as_jobs=False)
+            assert load.state()[b"active_groups"] == 1
             assert client.mget(KEYS) == [b"%d" % load.rounds] * len(KEYS)
             assert (client.get("queue"), client.dbsize()) == (b"%d" % load.jobs, len(KEYS) + 1)

@@ -64,6 +64,9 @@ class Model:
         self.data_bytes = 1 << 20
         self.maxmemory = 1 << 40
         self.aborts = False
+        self.split_slowdown = 1.0
+        """How much longer clients wait with several groups, for reasons that no sample shows."""
+        self.is_pipelined = False
         self.random = Random(1)
         self.seconds = self.served = 0.0
         self.history = History()
@@ -139,8 +142,12 @@ class Model:
         by_node = {n: sum(costs[n, at] for at in range(self.shards[n])) for n in self.shards}
         limits = [self.cores[node] / cost for node, cost in by_node.items()]
         served = self.served = min(demand, 1 / max(costs.values()), *limits)
+        slowdown = self.split_slowdown if len(self.table.groups) > 1 else 1
+        times = [("SET", served * COMMANDS_PER_CORE / count / slowdown, served / count)]
         load = served * COMMANDS_PER_CORE / max(1, len(samples))
-        uses = [Use(load, self.random.random() < 0.5, slots) for slots in samples]
+        uses = [
+            Use(load, self.random.random() < 0.5, slots, self.is_pipelined) for slots in samples
+        ]
         groups, free_bytes = defaultdict(list), self.free_bytes()
         for group, size in self.sizes().items():
             for at, place in enumerate(self.replicas(group)):
@@ -153,6 +160,7 @@ class Model:
                 groups=groups[place],
                 below_maxmemory_bytes=free_bytes[place[0]],
                 history=self.history,
+                times=times,
             )
             for at, place in enumerate(self.places)
         }

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from rafterd.sharding.cuts import slots_of
-from rafterd.sharding.policy import CROSS, LOAD, LOW, SIZE
+from rafterd.sharding.policy import CROSS, LOAD, LOW, SIZE, UNDO
 from tests.daemon.sharding.model import (
     CLIENT_COST,
     FOLLOWER_COST,
@@ -27,7 +27,7 @@ OVERLOAD = 1000
 
 
 @pytest.mark.parametrize(
-    ("nodes", "cores", "minutes"), [(1, 4, 5), (1, 16, 15), (3, 4, 15), (3, 16, 20), (9, 4, 20)]
+    ("nodes", "cores", "minutes"), [(1, 4, 5), (1, 16, 15), (3, 4, 15), (3, 16, 25), (9, 4, 20)]
 )
 def test_independent_keys_come_to_use_all_shards(nodes: int, cores: int, minutes: int) -> None:
     model = Model(nodes, cores)
@@ -113,13 +113,18 @@ def test_a_load_near_the_threshold_splits_once() -> None:
     assert len(model.moves) == 1
 
 
-def test_a_daily_wave_splits_in_the_morning_and_merges_at_night() -> None:
+def test_a_daily_wave_keeps_its_groups_from_the_second_day_until_it_ends() -> None:
     model = Model(3, 4, split_seconds=1200)
-    for hour in range(48):
+    for hour in range(72):
         demand = max(0.05, 4 * math.sin(hour * math.pi / 12))
         model.run(60, demand)
         assert model.served == demand
-    assert [reason for reason, _ in groupby(move.reason for move in model.moves)] == [LOAD, LOW] * 2
+    assert [reason for reason, _ in groupby(move.reason for move in model.moves)] == [
+        LOAD,
+        LOW,
+        LOAD,
+    ]
+    model.run(3 * 24 * 60, 0)
     assert len(model.table.ranges) == 1
 
 
@@ -129,7 +134,7 @@ def test_alternating_loads_back_off_across_leader_changes(demand: int, merge_sec
     for _ in range(20):
         model.run(1, OVERLOAD)
         model.change_leader()
-        model.run(3, demand, bullmq)
+        model.run(3, demand, lambda random: tuple(random.sample(range(16384), 4)))
         model.change_leader()
     assert 3 <= len(model.moves) <= 8
 
@@ -173,3 +178,47 @@ def test_full_nodes_get_no_migration() -> None:
     model.data_bytes = model.maxmemory = GIB
     assert model.run(2, OVERLOAD) == []
     assert "free memory" in model.obstacles.pop()
+
+
+def test_a_split_that_slows_clients_is_undone_and_retried_ever_more_rarely() -> None:
+    model = Model(1, 2)
+    model.split_slowdown = 2.5
+    assert [move.reason for move in model.run(3, OVERLOAD)] == [LOAD, UNDO]
+    assert model.table.groups == [1]
+    assert model.history.moved.startswith("Undid the split of group 1: SET went from")
+    model.change_leader()
+    assert model.run(3, OVERLOAD) == []
+    assert "was undone" in model.history.declined
+    for expected in ([LOAD, UNDO], []):
+        model.seconds += 3600
+        assert [move.reason for move in model.run(3, OVERLOAD)] == expected
+
+
+def test_a_split_is_kept_when_only_the_demand_falls() -> None:
+    model = Model(1, 2)
+    assert [move.reason for move in model.run(0.5, OVERLOAD) + model.run(3, 0.3)] == [LOAD]
+
+
+def test_pipelines_keep_a_group_whole_until_the_bulk_load_ends() -> None:
+    model = Model(3, 2)
+    model.data_bytes, model.is_pipelined = 5 * GIB, True
+    assert model.run(2, OVERLOAD, lambda random: tuple(random.sample(range(16384), 16))) == []
+    assert "pipelines" in model.history.declined
+    (move,) = model.run(2, 0)
+    assert (move.reason, move.nodes[0]) == (SIZE, 1)
+
+
+def test_an_idle_queue_is_remembered_for_days_across_leader_changes() -> None:
+    model = Model(3, 2)
+    model.run(1, 0.1, bullmq)
+    model.change_leader()
+    for is_remembered in (True, True, False):
+        assert (model.run(2, OVERLOAD) == []) == is_remembered
+        model.seconds += 2 * 24 * 3600
+
+
+def test_a_nearly_full_cache_splits_in_steps_into_two_equal_groups() -> None:
+    model = Model(3, 4)
+    model.data_bytes, model.maxmemory = 7 * GIB, 7 * GIB + GIB // 3
+    assert len(model.run(10, 0.1)) > 16
+    assert [*model.sizes().values()] == pytest.approx([3.5 * GIB] * 2, rel=0.01)

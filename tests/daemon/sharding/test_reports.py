@@ -1,5 +1,6 @@
 """What a round of reports says."""
 
+import msgspec
 import pytest
 
 from rafterd.sharding.reports import Figures, Report, Use, thinned
@@ -22,3 +23,14 @@ def test_thinning_keeps_the_shares_of_a_periodic_load() -> None:
     assert len(kept) == 20
     assert sum(use.load for use in kept) == pytest.approx(2000)
     assert sum(use.load for use in kept if use.is_write) == pytest.approx(500)
+
+
+def test_thinning_keeps_a_light_queue_beside_a_busy_cache() -> None:
+    jobs = [Use(1, True, (1, slot)) for slot in range(2, 10)]
+    assert {*jobs} < {*thinned([Use(1000, False, (1,))] * 200 + jobs, 20)}
+
+
+def test_a_report_of_feature_level_2_is_understood() -> None:
+    old = [0.5, 1.0, [[2.0, True, [7]]], [], [], None, 0, None, None, [3, 0, "size", 0, 9.0]]
+    report = msgspec.convert(old, Report)
+    assert (report.uses, report.history.reason, report.times) == ([Use(2, True, (7,))], "size", [])
