@@ -119,5 +119,16 @@ class Collection:
         raise NotImplementedError
 
 
+def packed_memory(payload_bytes: int, overhead_bytes: int) -> int:
+    """Estimate the memory of members in columns, which grow in steps and have gaps."""
+    total = payload_bytes + overhead_bytes
+    return total + (total >> 3)
+
+
+def is_packed_part(part: list[Any]) -> bool:
+    """Return whether one of `packed_parts` differs from those of `image_parts`."""
+    return len(part) > 0 and isinstance(part[0], str)
+
+
 Value: TypeAlias = bytes | Collection
 """What a key holds."""

@@ -1,7 +1,6 @@
 """A sorted list with positions and copy-on-write clones, in chunks of bounded length.
 
-Entries are distinct tuples such as (score, member). They are typed `Any` because mypyc would unpack
-and repack a typed tuple at each call.
+Entries are distinct tuples (score, member). An integer score may come back as a float.
 """
 
 from __future__ import annotations
@@ -10,31 +9,38 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sized
 from typing import Any, Final
 
-from rafter_kv.values.untracked import untracked
+from rafter_kv.values.columns import dump_array, load_array, load_strings
+from rafter_kv.values.order_chunks import ColumnChunk, OrderChunk, TupleChunk
 
-_CHUNK_MAX: Final = 2048
+ORDER_PART: Final = "order"
+_TUPLES_MAX: Final = 2048
+_CHUNK_MAX: Final = 1024
+_CACHED_MAX: Final = 128
 _CHUNK_MIN: Final = 128
 
 
 class EntryOrder:
     """Entries at the positions 0 to len - 1."""
 
-    __slots__ = ("_chunks", "_count", "_index", "_lasts", "_shared")
+    __slots__ = ("_cached", "_cached_start", "_chunks", "_count", "_index", "_lasts", "_shared")
 
     def __init__(self, entries: Iterable[Any] = ()) -> None:
         first = sorted(entries)
-        self._chunks: list[list[Any]] = [first] if first else []  # none is empty
+        self._chunks: list[OrderChunk] = [TupleChunk(first)] if first else []  # none is empty
         self._lasts = first[-1:]  # the last entry of each chunk
         self._shared = [False] if first else []  # whether a clone has the chunk too
         self._count = len(first)
         self._index: list[int] = []  # a Fenwick tree of the chunk lengths, or empty until needed
+        # The last short range that was read from columns, as the top of a ranking is repeatedly.
+        self._cached: list[Any] | None = None
+        self._cached_start = 0
 
     def __len__(self) -> int:
         return self._count
 
     def __iter__(self) -> Iterator[Any]:
         for chunk in self._chunks:
-            yield from chunk
+            yield from chunk.between(0, chunk.count)
 
     def add(self, entry: Any) -> None:  # noqa: ANN401
         """Insert an entry that is not present."""
@@ -43,30 +49,33 @@ class EntryOrder:
             self.append_sorted([entry])
         else:
             chunk = self._own(number)
-            chunk.insert(bisect_left(chunk, entry), entry)
-            self._resized(number, 1)
+            chunk.insert(chunk.position(entry), entry)
+            self._resized(number, 1, False)
 
     def append_sorted(self, page: list[Any]) -> None:
         """Append a short, sorted list of entries that are above all present ones."""
         if not self._chunks:
-            self._chunks, self._lasts, self._shared = [[]], [None], [False]
+            self._chunks, self._lasts, self._shared = [TupleChunk([])], [None], [False]
         last = len(self._chunks) - 1
-        self._own(last).extend(page)
-        self._resized(last, len(page))
+        chunk = self._own(last)
+        for entry in page:
+            chunk.insert(chunk.count, entry)
+        self._resized(last, len(page), True)
 
     def remove(self, entry: Any) -> None:  # noqa: ANN401
         """Remove an entry that is present."""
         number = bisect_left(self._lasts, entry)
         chunk = self._own(number)
-        chunk.pop(bisect_left(chunk, entry))
-        self._resized(number, -1)
+        index = chunk.position(entry)
+        chunk.delete(index, index + 1)
+        self._resized(number, -1, index == chunk.count)
 
     def position(self, entry: Any) -> int:  # noqa: ANN401
         """Return how many entries are below one, which need not be present."""
         number = bisect_left(self._lasts, entry)
         if number == len(self._chunks):
             return self._count
-        position = bisect_left(self._chunks[number], entry)
+        position = self._chunks[number].position(entry)
         while number:
             position += self._tree()[number - 1]
             number &= number - 1
@@ -75,18 +84,22 @@ class EntryOrder:
     def at(self, position: int) -> Any:  # noqa: ANN401
         """Return the entry at a position; a negative one counts from the end."""
         number, offset = self._locate(position % self._count)
-        return self._chunks[number][offset]
+        return self._chunks[number].at(offset)
 
     def between(self, start: int, stop: int) -> list[Any]:
         """Return the entries from position `start` to before `stop`, as far as there are any."""
         count = min(stop, self._count) - start
         if count <= 0:
             return []
+        if self._cached is not None and start == self._cached_start and count == len(self._cached):
+            return self._cached.copy()
         number, offset = self._locate(start)
-        found = self._chunks[number][offset : offset + count]
+        found = self._chunks[number].between(offset, offset + count)
         while len(found) < count:
             number += 1
-            found += self._chunks[number][: count - len(found)]
+            found += self._chunks[number].between(0, count - len(found))
+        if count <= _CACHED_MAX and len(self._chunks) > 1:
+            self._cached, self._cached_start = found.copy(), start
         return found
 
     def cut(self, start: int, stop: int) -> list[Any]:
@@ -97,8 +110,8 @@ class EntryOrder:
             number, offset = self._locate(start)
             chunk = self._own(number)
             count = min(left, len(chunk) - offset)
-            del chunk[offset : offset + count]
-            self._resized(number, -count)
+            chunk.delete(offset, offset + count)
+            self._resized(number, -count, True)
             left -= count
         return found
 
@@ -114,33 +127,51 @@ class EntryOrder:
         """Return the chunks, so that they can be freed one by one."""
         return [*self._chunks]
 
-    def _own(self, number: int) -> list[Any]:
+    def packed_parts(self) -> Iterator[list[Any]]:
+        """Yield each chunk after its long members."""
+        for each in self._chunks:
+            chunk = each if isinstance(each, ColumnChunk) else each.packed(0, each.count)
+            yield from chunk.members.long_parts()
+            yield [ORDER_PART, dump_array(chunk.scores), chunk.members.dump()]
+
+    def take_packed_part(self, part: list[Any], long: list[bytes]) -> None:
+        """Append a chunk of `packed_parts`. Raises ValueError or TypeError."""
+        _, scores, members = part
+        chunk = ColumnChunk(load_array("d", scores), load_strings(members, long))
+        if not 0 < chunk.count == len(chunk.scores):
+            raise ValueError("the columns of a sorted set differ in length")
+        self._replace(len(self._chunks), len(self._chunks), [chunk])
+        self._count += chunk.count
+
+    def _own(self, number: int) -> OrderChunk:
         if self._shared[number]:
-            self._chunks[number] = untracked(self._chunks[number].copy())
+            self._chunks[number] = self._chunks[number].copy()
             self._shared[number] = False
         return self._chunks[number]
 
-    def _resized(self, number: int, growth: int) -> None:
+    def _resized(self, number: int, growth: int, has_new_last: bool) -> None:
         """Account for a change of a chunk; split or merge it if its length requires that."""
         self._count += growth
-        chunks, chunk = self._chunks, self._chunks[number]
-        if len(chunk) > _CHUNK_MAX:
-            half = len(chunk) // 2
-            self._replace(number, number + 1, [chunk[:half], chunk[half:]])
-        elif not chunk:
+        self._cached = None
+        chunk = self._chunks[number]
+        if chunk.count > (_TUPLES_MAX if isinstance(chunk, TupleChunk) else _CHUNK_MAX):
+            self._replace(number, number + 1, _divided(chunk))
+        elif not chunk.count:
             self._replace(number, number + 1, [])
-        elif len(chunk) < _CHUNK_MIN and number:
-            self._replace(number - 1, number + 1, [chunks[number - 1] + chunk])
-            self._resized(number - 1, 0)
+        elif chunk.count < _CHUNK_MIN and number:
+            before = self._chunks[number - 1]
+            entries = before.between(0, before.count) + chunk.between(0, chunk.count)
+            self._replace(number - 1, number + 1, _divided(TupleChunk(entries)))
         else:
-            self._lasts[number] = chunk[-1]
+            if has_new_last:
+                self._lasts[number] = chunk.at(chunk.count - 1)
             while number < len(self._index):
                 self._index[number] += growth
                 number |= number + 1
 
-    def _replace(self, begin: int, end: int, chunks: list[list[Any]]) -> None:
-        self._chunks[begin:end] = [untracked(chunk) for chunk in chunks]
-        self._lasts[begin:end] = [chunk[-1] for chunk in chunks]
+    def _replace(self, begin: int, end: int, chunks: list[OrderChunk]) -> None:
+        self._chunks[begin:end] = chunks
+        self._lasts[begin:end] = [chunk.at(chunk.count - 1) for chunk in chunks]
         self._shared[begin:end] = [False] * len(chunks)
         self._index = []
 
@@ -164,3 +195,10 @@ class EntryOrder:
                 position -= index[number - 1]
             width >>= 1
         return number, position
+
+
+def _divided(chunk: OrderChunk) -> list[OrderChunk]:
+    """Return the fewest chunks of equal length that hold the entries of one."""
+    count = chunk.count // _CHUNK_MAX + 1
+    size = -(-chunk.count // count)
+    return [chunk.packed(start, start + size) for start in range(0, chunk.count, size)]

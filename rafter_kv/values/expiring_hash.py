@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sized
 from typing import Any, Final
 
 from rafter_kv.costs import CHANGES_PER_PAGE, Incremental
+from rafter_kv.values.collection import packed_memory
 from rafter_kv.values.entry_order import EntryOrder
 from rafter_kv.values.hash_value import EMPTY_BYTES, FIELD_BYTES, HashValue
 from rafter_kv.values.table import Table
@@ -40,10 +41,16 @@ class ExpiringHash(HashValue):
         plain_bytes = EMPTY_BYTES + FIELD_BYTES * len(self.table) + self._bytes
         return plain_bytes + _INDEX_BYTES + _DEADLINE_BYTES * len(self._deadlines)
 
+    @property
+    def memory_bytes(self) -> int:
+        """See `Collection`."""
+        if not self.table.is_packed:
+            return self.size_bytes
+        return packed_memory(self._bytes, 16 * len(self) + _DEADLINE_BYTES * len(self._deadlines))
+
     def first_deadline_ms(self) -> int:
         """See `Collection`."""
-        deadline_ms: int = self._order.at(0)[0] if len(self._deadlines) else 0
-        return deadline_ms
+        return int(self._order.at(0)[0]) if len(self._deadlines) else 0
 
     def is_expired(self, now_ms: int) -> bool:
         """See `Collection`."""
@@ -51,7 +58,8 @@ class ExpiringHash(HashValue):
 
     def expired_count(self, now_ms: int) -> int:
         """See `HashValue`."""
-        return self._order.position((now_ms + 1,)) if 0 < self.first_deadline_ms() <= now_ms else 0
+        is_due = 0 < self.first_deadline_ms() <= now_ms
+        return self._order.position((now_ms + 1, b"")) if is_due else 0
 
     def deadline_ms(self, field: bytes) -> int:
         """See `HashValue`."""
@@ -108,6 +116,10 @@ class ExpiringHash(HashValue):
     def image_parts(self) -> Iterator[list[Any]]:
         """Yield `[buckets, field, value, deadline, …]`, and then `[field, value, deadline, …]`."""
         return self.table.image_parts(self.table.bucket_count, 0, self._deadlines)
+
+    def packed_parts(self) -> Iterator[list[Any]]:
+        """See `Collection`. The index of deadlines is rebuilt, so these are `image_parts`."""
+        return self.image_parts()
 
     def take_part(self, part: list[Any]) -> None:
         """See `Collection`."""

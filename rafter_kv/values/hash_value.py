@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sized
 from typing import Any, Final
 
-from rafter_kv.values.collection import Collection
+from rafter_kv.values.collection import Collection, is_packed_part, packed_memory
 from rafter_kv.values.table import Table
 
+_COLUMN_BYTES: Final = 13
+"""What a member takes besides its bytes when the table is packed."""
 EMPTY_BYTES: Final = 500
 FIELD_BYTES: Final = 170
 """What a field takes besides its bytes and those of its value."""
@@ -35,6 +37,13 @@ class HashValue(Collection):
     def size_bytes(self) -> int:
         """See `Collection`."""
         return EMPTY_BYTES + FIELD_BYTES * len(self.table) + self._bytes
+
+    @property
+    def memory_bytes(self) -> int:
+        """See `Collection`."""
+        if not self.table.is_packed:
+            return self.size_bytes
+        return packed_memory(self._bytes, _COLUMN_BYTES * len(self.table))
 
     def get(self, field: bytes) -> bytes | None:
         """Return the value of a field, None if it is not there."""
@@ -93,6 +102,17 @@ class HashValue(Collection):
                 raise TypeError("fields and their values are bytes")
             self.table.restore(field, value)
             self._bytes += len(field) + len(value)
+
+    def packed_parts(self) -> Iterator[list[Any]]:
+        """See `Collection`."""
+        return self.table.packed_parts(self._bytes) if self.table.is_packed else self.image_parts()
+
+    def take_packed_part(self, part: list[Any]) -> None:
+        """See `Collection`."""
+        if is_packed_part(part):
+            self._bytes += self.table.take_packed_part(part)
+        else:
+            self.take_part(part)
 
     def allocations(self) -> list[Sized]:
         """See `Collection`."""

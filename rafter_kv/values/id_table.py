@@ -4,13 +4,20 @@ An ID is one integer: the milliseconds, and in the lowest 64 bits the sequence. 
 in chunks of about a hundred, so that nothing takes long because there are a million: a chunk is
 found by halving, and what changes in it is moved within it. A fork shares the chunks, and copies
 one before its first change.
+
+Older chunks of short `bytes` are *sealed*: compressed into one object, which also removes the
+repeated field names of entries. A change opens the chunk again.
 """
 
 from __future__ import annotations
 
+import zlib
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sized
+from functools import lru_cache
 from typing import Any, Final
+
+import msgspec
 
 from rafter_kv.values.untracked import untracked
 
@@ -22,35 +29,119 @@ SEQUENCE_BITS: Final = 64
 SEQUENCE_MAX: Final = (1 << SEQUENCE_BITS) - 1
 ID_MAX: Final = (1 << 2 * SEQUENCE_BITS) - 1
 
+ENTRY_BYTES: Final = 110
+"""What an entry of an open chunk takes besides its value."""
+_OPEN_AT_END: Final = 6
+_REOPENED_MAX: Final = 4
+_SEALED_BYTES_MAX: Final = 64 << 10
+_COMPRESSED_BYTES_MAX: Final = 16 << 10
+"""Larger chunks are sealed without compression, which would take too long."""
+_SEALED_CHUNK_BYTES: Final = 250
+_NOTHING: Final[list[Any]] = []
+
 
 class Chunk:
     """Some IDs with their values, never without any. Only the table of `generation` changes it."""
 
-    __slots__ = ("generation", "ids", "popped_id", "removed", "size_bytes", "values")
+    __slots__ = ("_ids", "_values", "generation", "popped_id", "removed", "size_bytes")
 
     def __init__(
         self, generation: int, ids: list[int], values: list[Any], removed: int, size_bytes: int
     ) -> None:
         self.generation = generation
-        self.ids = untracked(ids)
-        self.values = untracked(values)
+        self._ids = untracked(ids)
+        self._values = untracked(values)
         self.removed = removed
         self.popped_id = 0
         """The highest ID that was popped. A node of Redis keeps it, which XTRIM with ~ shows."""
         self.size_bytes = size_bytes
 
     def __len__(self) -> int:
-        return len(self.ids)
+        return len(self._ids)
+
+    @property
+    def ids(self) -> list[int]:
+        """The IDs in their order."""
+        return self._ids
+
+    @property
+    def values(self) -> list[Any]:
+        """The value of each ID."""
+        return self._values
+
+    @property
+    def last_id(self) -> int:
+        """The highest ID."""
+        return self._ids[-1]
+
+    @property
+    def saved_bytes(self) -> int:
+        """The memory that sealing has saved."""
+        return 0
 
     def copy(self, generation: int) -> Chunk:
-        """Return an equal chunk for the table of another generation."""
+        """Return an equal, open chunk for the table of another generation."""
         other = Chunk(generation, [*self.ids], [*self.values], self.removed, self.size_bytes)
         other.popped_id = self.popped_id
         return other
 
     def allocations(self) -> list[Sized]:
         """Return what takes time to be freed."""
-        return [self.ids, self.values]
+        return [self._ids, self._values]
+
+
+class SealedChunk(Chunk):
+    """An immutable chunk. `data` is the zlib-compressed msgpack of `[IDs, values]`.
+
+    The IDs are one string with 16 big-endian bytes for each.
+    """
+
+    __slots__ = ("_count", "_last_id", "data")
+
+    def __init__(
+        self, data: bytes, count: int, removed: int, size_bytes: int, last_id: int, popped_id: int
+    ) -> None:
+        super().__init__(-1, _NOTHING, _NOTHING, removed, size_bytes)
+        self.data, self._count, self._last_id, self.popped_id = data, count, last_id, popped_id
+
+    def __len__(self) -> int:
+        return self._count
+
+    @property
+    def ids(self) -> list[int]:
+        """See `Chunk`."""
+        return _unsealed(self.data)[0]
+
+    @property
+    def values(self) -> list[Any]:
+        """See `Chunk`."""
+        return _unsealed(self.data)[1]
+
+    @property
+    def last_id(self) -> int:
+        """See `Chunk`."""
+        return self._last_id
+
+    @property
+    def saved_bytes(self) -> int:
+        """See `Chunk`."""
+        return ENTRY_BYTES * self._count + self.size_bytes - len(self.data) - _SEALED_CHUNK_BYTES
+
+
+def _sealed(chunk: Chunk) -> SealedChunk:
+    ids = b"".join([entry_id.to_bytes(16, "big") for entry_id in chunk.ids])
+    level = int(chunk.size_bytes <= _COMPRESSED_BYTES_MAX)
+    compressor = zlib.compressobj(level, wbits=11, memLevel=4)  # small tables are quick to set up
+    data = compressor.compress(msgspec.msgpack.encode([ids, chunk.values])) + compressor.flush()
+    return SealedChunk(
+        data, len(chunk), chunk.removed, chunk.size_bytes, chunk.last_id, chunk.popped_id
+    )
+
+
+@lru_cache(maxsize=64)
+def _unsealed(data: bytes) -> tuple[list[int], list[Any]]:
+    ids, values = msgspec.msgpack.decode(zlib.decompress(data))
+    return [int.from_bytes(ids[at : at + 16], "big") for at in range(0, len(ids), 16)], values
 
 
 class IdTable:
@@ -59,14 +150,15 @@ class IdTable:
     `size_bytes` is the length of those values that are bytes.
     """
 
-    __slots__ = ("_chunks", "_count", "_generation", "size_bytes")
+    __slots__ = ("_chunks", "_count", "_generation", "_reopened", "saved_bytes", "size_bytes")
 
     def __init__(self, generation: int = 0) -> None:
         self._chunks: list[Chunk] = []
         self._count = 0
         # Larger than that of the table it is a fork of, and so than that of each shared chunk.
         self._generation = generation
-        self.size_bytes = 0
+        self.size_bytes = self.saved_bytes = 0
+        self._reopened: list[int] = _NOTHING  # an ID of each such chunk; never changed in place
 
     def __len__(self) -> int:
         return self._count
@@ -84,7 +176,7 @@ class IdTable:
     @property
     def last_id(self) -> int:
         """The highest ID, 0 if there is none."""
-        return self._chunks[-1].ids[-1] if self._count else 0
+        return self._chunks[-1].last_id if self._count else 0
 
     def items(self) -> Iterator[tuple[int, Any]]:
         """Iterate over IDs and values in their order. The table must not change meanwhile."""
@@ -175,7 +267,7 @@ class IdTable:
         left, removed, whole = self._count, 0, 0
         for number in range(self._find(below)):
             chunk = chunks[number]
-            size = len(chunk.ids)
+            size = len(chunk)
             if left - size < keep or (limit and removed + size > limit):
                 break
             if not is_exact and chunk.popped_id >= below:
@@ -184,6 +276,7 @@ class IdTable:
             removed += size
             left -= size
             self.size_bytes -= chunk.size_bytes
+            self.saved_bytes -= chunk.saved_bytes
         parts: list[Any] = chunks[:whole]
         del chunks[:whole]
         self._count = left
@@ -245,22 +338,33 @@ class IdTable:
         other = IdTable(generation)
         other._chunks = self._chunks.copy()
         other._count = self._count
-        other.size_bytes = self.size_bytes
+        other.size_bytes, other.saved_bytes = self.size_bytes, self.saved_bytes
+        other._reopened = self._reopened
         return other
 
     def begin_chunk(self, removed: int, popped_id: int = 0) -> None:
         """Begin a chunk at the end, from which so many IDs were removed. `restore` an ID next."""
+        self._seal(len(self._chunks) - _OPEN_AT_END)
         self._chunks.append(Chunk(self._generation, [], [], removed, 0))
         self._chunks[-1].popped_id = popped_id
+
+    def restore_sealed(self, chunk: SealedChunk) -> None:
+        """Append a chunk. Raises ValueError if it is not above all others."""
+        if chunk.last_id <= self.last_id or not len(chunk):
+            raise ValueError(f"the ID {chunk.last_id} is out of order")
+        self._chunks.append(chunk)
+        self._count += len(chunk)
+        self.size_bytes += chunk.size_bytes
+        self.saved_bytes += chunk.saved_bytes
 
     def restore(self, entry_id: int, value: Any) -> None:  # noqa: ANN401 - any but None
         """Put an ID into the last chunk. Raises ValueError if it is not above all others."""
         if not len(self._chunks):
             raise ValueError(f"the ID {entry_id} is in no chunk")
-        chunk = self._chunks[-1]
+        chunk = self._own(len(self._chunks) - 1)
         before = chunk.ids[-1] if chunk.ids else -1
         if before < 0 and len(self._chunks) > 1:
-            before = self._chunks[-2].ids[-1]
+            before = self._chunks[-2].last_id
         if not before < entry_id <= ID_MAX:
             raise ValueError(f"the ID {entry_id} is out of order")
         self._add(chunk, entry_id, value)
@@ -279,12 +383,10 @@ class IdTable:
         """Put an ID that is above all others."""
         chunks = self._chunks
         last = len(chunks) - 1
-        if last < 0 or len(chunks[last].ids) + chunks[last].removed >= CHUNK_IDS_MAX:
-            chunk = Chunk(self._generation, [], [], 0, 0)
-            chunks.append(chunk)
-        else:
-            chunk = self._own(last)
-        self._add(chunk, entry_id, value)
+        if last < 0 or len(chunks[last]) + chunks[last].removed >= CHUNK_IDS_MAX:
+            self.begin_chunk(0)
+            last += 1
+        self._add(self._own(last), entry_id, value)
 
     def _add(self, chunk: Chunk, entry_id: int, value: Any) -> None:  # noqa: ANN401 - any but None
         size_bytes = _size(value)
@@ -298,9 +400,22 @@ class IdTable:
         """Return a chunk that no fork shares."""
         chunk = self._chunks[number]
         if chunk.generation != self._generation:
+            if isinstance(chunk, SealedChunk) and number:  # trimming keeps changing the first
+                if len(self._reopened) == _REOPENED_MAX:
+                    self._seal(self._find(self._reopened[0]))
+                self._reopened = [*self._reopened[1 - _REOPENED_MAX :], chunk.ids[0]]
+            self.saved_bytes -= chunk.saved_bytes
             chunk = chunk.copy(self._generation)
             self._chunks[number] = chunk
         return chunk
+
+    def _seal(self, number: int) -> None:
+        """Seal a chunk, if it exists and is suitable."""
+        if 0 <= number < len(self._chunks):
+            chunk = self._chunks[number]
+            if 0 < chunk.size_bytes <= _SEALED_BYTES_MAX and not isinstance(chunk, SealedChunk):
+                self._chunks[number] = _sealed(chunk)
+                self.saved_bytes += self._chunks[number].saved_bytes
 
     def _split(self, number: int) -> None:
         """Move the second half of a chunk to one of its own."""
@@ -314,7 +429,7 @@ class IdTable:
 
 
 def _last_id(chunk: Chunk) -> int:
-    return chunk.ids[-1]
+    return chunk.last_id
 
 
 def _size(value: Any) -> int:  # noqa: ANN401 - what was put

@@ -1,21 +1,40 @@
 """A list: elements in their order, quick at both ends.
 
 The elements lie in chunks of some CHUNK_MEMBERS. Only the first and the last chunk are lists; those
-between are tuples. So a fork shares nearly all of them.
+between are tuples or, if their elements are short, one msgpack array. So a fork shares nearly all.
 
 How the elements are divided is no part of the state: it may differ between replicas.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sized
+from collections.abc import Iterable, Iterator, Sequence, Sized
 from typing import Any, Final, TypeAlias
 
+import msgspec
+
 from rafter_kv.costs import COMPARED_PER_STEP, Incremental
-from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
+from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection, is_packed_part
+from rafter_kv.values.columns import encode_exactly
 from rafter_kv.values.untracked import untracked
 
-Chunk: TypeAlias = list[bytes] | tuple[bytes, ...]
+
+class PackedChunk:
+    """`count` elements of `size_bytes` in all, as a msgpack array."""
+
+    __slots__ = ("count", "data", "size_bytes")
+
+    def __init__(self, count: int, size_bytes: int, data: bytes) -> None:
+        self.count, self.size_bytes, self.data = count, size_bytes, data
+
+    def __len__(self) -> int:
+        return self.count
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(_elements(self))
+
+
+Chunk: TypeAlias = list[bytes] | tuple[bytes, ...] | PackedChunk
 
 CHUNK_MEMBERS: Final = 512
 """Elements in a chunk between the ends, nearly; a chunk has less than twice as many."""
@@ -27,6 +46,10 @@ _TRACKED_MAX: Final = 16
 EMPTY_BYTES: Final = 240
 ELEMENT_BYTES: Final = 48
 """What an element takes besides its bytes."""
+_PACKED_ELEMENT_BYTES: Final = 3
+_SHORT_BYTES_MAX: Final = 128
+"""A chunk is packed if its elements have up to this length on average."""
+_CHUNK_PART: Final = "chunk"
 
 
 class ListValue(Collection):
@@ -56,6 +79,13 @@ class ListValue(Collection):
         """See `Collection`."""
         return EMPTY_BYTES + ELEMENT_BYTES * self._count + self._bytes
 
+    @property
+    def memory_bytes(self) -> int:
+        """See `Collection`."""
+        is_short = self._bytes <= _SHORT_BYTES_MAX * self._count
+        packed = max(0, self._count - 2 * CHUNK_MEMBERS) if is_short else 0
+        return self.size_bytes - (ELEMENT_BYTES - _PACKED_ELEMENT_BYTES) * packed
+
     def push(self, value: bytes, at_left: bool) -> None:
         """Put an element before all others, or behind them."""
         self._count += 1
@@ -72,9 +102,9 @@ class ListValue(Collection):
         # Half of it stays open: pushes and pops in turns do not split and join each time.
         left, right = chunk[:CHUNK_MEMBERS], chunk[CHUNK_MEMBERS:]
         if at_left:
-            self._chunks[:1] = [untracked(left), untracked(tuple(right))]
+            self._chunks[:1] = [untracked(left), _sealed(right)]
         else:
-            self._chunks[-1:] = [untracked(tuple(left)), untracked(right)]
+            self._chunks[-1:] = [_sealed(left), untracked(right)]
 
     def pop(self, at_left: bool) -> bytes:
         """Remove the first or the last element. The list must not be empty."""
@@ -123,17 +153,18 @@ class ListValue(Collection):
     def get(self, index: int) -> bytes:
         """Return an element. Far from both ends it takes time for each chunk on the way."""
         number, offset = self._find(index)
-        return self._chunks[number][offset]
+        return _elements(self._chunks[number])[offset]
 
     def put(self, index: int, value: bytes) -> None:
         """Replace an element."""
         number, offset = self._find(index)
         chunk = self._chunks[number]
-        self._bytes += len(value) - len(chunk[offset])
+        elements = _elements(chunk)
+        self._bytes += len(value) - len(elements[offset])
         if isinstance(chunk, list):
             chunk[offset] = value
         else:
-            self._chunks[number] = untracked((*chunk[:offset], value, *chunk[offset + 1 :]))
+            self._chunks[number] = _sealed([*elements[:offset], value, *elements[offset + 1 :]])
 
     def insert(self, index: int, value: bytes) -> None:
         """Put an element before that at `index`, or behind all if that is the length."""
@@ -141,13 +172,13 @@ class ListValue(Collection):
             self.push(value, not index)
             return
         number, offset = self._find(index)
-        chunk = self._chunks[number]
-        chunk = untracked((*chunk[:offset], value, *chunk[offset:]))
+        chunk = [*_elements(self._chunks[number])]
+        chunk.insert(offset, value)
         if len(chunk) < 2 * CHUNK_MEMBERS:
-            self._chunks[number] = chunk
+            self._chunks[number] = _sealed(chunk)
         else:
             left, right = chunk[:CHUNK_MEMBERS], chunk[CHUNK_MEMBERS:]
-            self._chunks[number : number + 1] = [untracked(left), untracked(right)]
+            self._chunks[number : number + 1] = [_sealed(left), _sealed(right)]
         self._count += 1
         self._bytes += len(value)
 
@@ -159,9 +190,9 @@ class ListValue(Collection):
         for step in range(len(chunks)):
             number = step if from_left else len(chunks) - 1 - step
             chunk = chunks[number]
-            found = min(chunk.count(value), rest)
+            found = min(_candidates(chunk, value).count(value), rest)
             if found:
-                chunks[number] = _without(chunk, value, found, from_left)
+                chunks[number] = _without(_elements(chunk), value, found, from_left)
                 changed.append(number)
                 rest -= found
                 if not rest:
@@ -181,10 +212,10 @@ class ListValue(Collection):
     def range(self, begin: int, end: int) -> list[Any]:
         """Return the elements from `begin` to that before `end`. 0 <= begin < end <= len."""
         number, offset = self._find(begin)
-        result: list[Any] = [*self._chunks[number][offset : offset + end - begin]]
+        result: list[Any] = [*_elements(self._chunks[number])[offset : offset + end - begin]]
         while len(result) < end - begin:
             number += 1
-            result += self._chunks[number][: end - begin - len(result)]
+            result += _elements(self._chunks[number])[: end - begin - len(result)]
         return result
 
     def between(self, begin: int, end: int) -> Iterator[bytes]:
@@ -192,7 +223,7 @@ class ListValue(Collection):
         number, offset = self._find(begin)
         left = end - begin
         while left:
-            elements = self._chunks[number][offset : offset + left]
+            elements = _elements(self._chunks[number])[offset : offset + left]
             yield from elements
             left -= len(elements)
             number, offset = number + 1, 0
@@ -207,8 +238,9 @@ class ListValue(Collection):
             if looked >= length_max:
                 return
             found: list[int] = []
-            if value in chunk:
-                for at, element in enumerate(chunk if from_left else reversed(chunk), looked):
+            elements = _candidates(chunk, value)
+            if value in elements:
+                for at, element in enumerate(elements if from_left else reversed(elements), looked):
                     if at < length_max and element == value:
                         found.append(at if from_left else self._count - 1 - at)
             yield found
@@ -218,17 +250,31 @@ class ListValue(Collection):
         """See `Collection`."""
         other = ListValue()
         other._chunks = chunks = self._chunks.copy()
-        chunks[0] = untracked(tuple(chunks[0]))
-        chunks[-1] = untracked(tuple(chunks[-1]))
+        for number in (0, -1):
+            if isinstance(chunks[number], list):
+                chunks[number] = untracked(tuple(_elements(chunks[number])))
         other._count, other._bytes = self._count, self._bytes
         return other
 
     def image_parts(self) -> Iterator[list[Any]]:
         """Yield `[element, …]`."""
+        return self._parts(False)
+
+    def packed_parts(self) -> Iterator[list[Any]]:
+        """Like `image_parts`, with a part for each packed chunk."""
+        return self._parts(True)
+
+    def _parts(self, is_packed: bool) -> Iterator[list[Any]]:
         part: list[Any] = []
         size_bytes = 0
         for chunk in self._chunks:
-            for element in chunk:
+            if is_packed and isinstance(chunk, PackedChunk):
+                if part:
+                    yield part
+                    part, size_bytes = [], 0
+                yield [_CHUNK_PART, chunk.count, chunk.size_bytes, chunk.data]
+                continue
+            for element in _elements(chunk):
                 part.append(element)
                 size_bytes += ELEMENT_BYTES + len(element)
                 if size_bytes > PART_BYTES or len(part) > PART_ITEMS:
@@ -236,6 +282,18 @@ class ListValue(Collection):
                     part, size_bytes = [], 0
         if part:
             yield part
+
+    def take_packed_part(self, part: list[Any]) -> None:
+        """See `Collection`."""
+        if not is_packed_part(part):
+            self.take_part(part)
+            return
+        chunk, last = PackedChunk(*part[1:]), self._chunks.pop()
+        if len(last):
+            self._chunks.append(_sealed(last) if isinstance(last, list) else last)
+        self._chunks.append(chunk)
+        self._count += chunk.count
+        self._bytes += chunk.size_bytes
 
     def take_part(self, part: list[Any]) -> None:
         """See `Collection`."""
@@ -254,7 +312,7 @@ class ListValue(Collection):
         chunk = self._chunks[number]
         if isinstance(chunk, list):
             return chunk
-        opened = untracked([*chunk])
+        opened = untracked([*_elements(chunk)])
         self._chunks[number] = opened
         return opened
 
@@ -275,19 +333,38 @@ class ListValue(Collection):
         return number, index - begin
 
 
+def _sealed(elements: list[bytes]) -> Chunk:
+    """Return an immutable chunk. A short list is not worth packing."""
+    size_bytes = sum([len(element) for element in elements])
+    if len(elements) < CHUNK_MEMBERS // 2 or size_bytes > _SHORT_BYTES_MAX * len(elements):
+        return untracked(tuple(elements))
+    return PackedChunk(len(elements), size_bytes, encode_exactly(elements))
+
+
+def _elements(chunk: Chunk) -> Sequence[bytes]:
+    if isinstance(chunk, PackedChunk):
+        elements: list[bytes] = msgspec.msgpack.decode(chunk.data)
+        return elements
+    return chunk
+
+
+def _candidates(chunk: Chunk, value: bytes) -> Sequence[bytes]:
+    """Return the elements of a chunk, or perhaps none if it lacks a value."""
+    return () if isinstance(chunk, PackedChunk) and value not in chunk.data else _elements(chunk)
+
+
 def _bytes_of(chunks: list[Chunk]) -> int:
     total = 0
     for chunk in chunks:
-        for element in chunk:
-            total += len(element)
+        total += chunk.size_bytes if isinstance(chunk, PackedChunk) else sum(map(len, chunk))
     return total
 
 
-def _without(chunk: Chunk, value: bytes, count: int, from_left: bool) -> Chunk:
+def _without(chunk: Sequence[bytes], value: bytes, count: int, from_left: bool) -> Chunk:
     """Return a chunk without the first or the last `count` of the elements that equal `value`."""
     places = [at for at, element in enumerate(chunk) if element == value]
     removed = set(places[:count] if from_left else places[-count:])
-    return tuple([element for at, element in enumerate(chunk) if at not in removed])
+    return _sealed([element for at, element in enumerate(chunk) if at not in removed])
 
 
 def _joined(chunks: list[Chunk]) -> list[Chunk]:
@@ -295,7 +372,7 @@ def _joined(chunks: list[Chunk]) -> list[Chunk]:
     joined: list[Chunk] = []
     for chunk in chunks:
         if joined and len(joined[-1]) + len(chunk) <= CHUNK_MEMBERS:
-            joined[-1] = (*joined[-1], *chunk)
-        elif chunk:
-            joined.append(tuple(chunk))
+            joined[-1] = _sealed([*_elements(joined[-1]), *_elements(chunk)])
+        elif len(chunk):
+            joined.append(tuple(chunk) if isinstance(chunk, list) else chunk)
     return joined

@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from rafter_kv.values.collection import Collection
+from rafter_kv.values.columns import encode_exactly
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.kinds import EXPIRING_HASH, KINDS, NAMES, NUMBERS
 
@@ -76,7 +77,7 @@ def pack(value: Collection) -> PackedCollection | None:
     if number is None or len(value) > MEMBERS_MAX or value.size_bytes > BYTES_MAX:
         return None
     parts = value.image_parts()
-    data = _encode(next(parts))
+    data = encode_exactly(next(parts))
     return None if next(parts, None) is not None else PackedCollection(number, data)
 
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sized
 from typing import Any, Final
 
-from rafter_kv.values.collection import Collection
+from rafter_kv.values.collection import Collection, is_packed_part, packed_memory
 from rafter_kv.values.table import Table
 
+_COLUMN_BYTES: Final = 8
+"""What a member takes besides its bytes when the table is packed."""
 EMPTY_BYTES: Final = 350
 MEMBER_BYTES: Final = 95
 """What a member takes besides its bytes: the header of an object, space in tables. Measured."""
@@ -39,6 +41,13 @@ class SetValue(Collection):
     def size_bytes(self) -> int:
         """See `Collection`."""
         return EMPTY_BYTES + MEMBER_BYTES * len(self.table) + self._bytes
+
+    @property
+    def memory_bytes(self) -> int:
+        """See `Collection`."""
+        if not self.table.is_packed:
+            return self.size_bytes
+        return packed_memory(self._bytes, _COLUMN_BYTES * len(self.table))
 
     def has(self, member: bytes) -> bool:
         """Tell whether a member is there."""
@@ -79,6 +88,17 @@ class SetValue(Collection):
                 raise TypeError("members are bytes")
             self.table.restore(member, True)
             self._bytes += len(member)
+
+    def packed_parts(self) -> Iterator[list[Any]]:
+        """See `Collection`."""
+        return self.table.packed_parts(self._bytes) if self.table.is_packed else self.image_parts()
+
+    def take_packed_part(self, part: list[Any]) -> None:
+        """See `Collection`."""
+        if is_packed_part(part):
+            self._bytes += self.table.take_packed_part(part)
+        else:
+            self.take_part(part)
 
     def allocations(self) -> list[Sized]:
         """See `Collection`."""

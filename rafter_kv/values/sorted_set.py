@@ -9,6 +9,7 @@ look, so that only those pay for it who ask for it.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sized
+from itertools import chain
 from math import copysign
 from typing import Any, Final, TypeAlias
 
@@ -18,11 +19,15 @@ from rafter_kv.values.collection import (
     LISTPACK_MEMBER_BYTES_MAX,
     LISTPACK_MEMBERS_MAX,
     Collection,
+    is_packed_part,
+    packed_memory,
 )
-from rafter_kv.values.entry_order import EntryOrder
+from rafter_kv.values.entry_order import ORDER_PART, EntryOrder
 from rafter_kv.values.long_sort import sort_in_slices
 from rafter_kv.values.table import Table
 
+_COLUMN_BYTES: Final = 30
+"""What a member takes besides its bytes when the table is packed."""
 EMPTY_BYTES: Final = 420
 MEMBER_BYTES: Final = 95
 """What a member takes besides its bytes, and as much again in the order. Measured."""
@@ -72,6 +77,13 @@ class SortedSet(Collection):
         count = len(self.table)
         places = count if count <= UNSORTED_MAX else 2 * count
         return EMPTY_BYTES + MEMBER_BYTES * places + self._bytes
+
+    @property
+    def memory_bytes(self) -> int:
+        """See `Collection`."""
+        if len(self.table) <= SORTED_AT_ONCE_MAX:
+            return self.size_bytes
+        return packed_memory(2 * self._bytes, _COLUMN_BYTES * len(self.table))
 
     def order(self) -> EntryOrder:
         """Return all entries in their order, for reading until the next change."""
@@ -143,13 +155,11 @@ class SortedSet(Collection):
         self.table = table
         self.is_compact = self.is_compact and self._fits_listpack()
         pages: list[list[Any]] = []
-        for bucket in table.allocations():
-            assert isinstance(bucket, dict), "a bucket has scores by members"
-            self._bytes += sum(map(len, bucket))
+        for entries in pages_of(zip(table.values(), table.members(), strict=True)):
+            self._bytes += sum([len(member) for _, member in entries])
             if len(table) > SORTED_AT_ONCE_MAX:
-                for entries in pages_of(zip(bucket.values(), bucket, strict=True)):
-                    pages.append(entries)
-                    yield len(entries)
+                pages.append(entries)
+                yield len(entries)
         if pages:
             pages = yield from sort_in_slices(pages)
             order = self._order = EntryOrder()
@@ -193,15 +203,12 @@ class SortedSet(Collection):
         return entries
 
     def fork(self) -> SortedSet:
-        """See `Collection`. The fork takes the order over; with `readers` it shares it."""
+        """See `Collection`."""
         other = SortedSet()
         other.table = self.table.fork()
         other._bytes = self._bytes
         other.is_compact = self.is_compact
-        if self.readers:
-            other._order = None if self._order is None else self._order.fork()
-        else:
-            other._order, self._order = self._order, None
+        other._order = None if self._order is None else self._order.fork()
         return other
 
     def image_parts(self) -> Iterator[list[Any]]:
@@ -227,6 +234,24 @@ class SortedSet(Collection):
                 self._order.add((score, member))
             elif len(self.table) > SORTED_AT_ONCE_MAX:
                 self.order()
+
+    def packed_parts(self) -> Iterator[list[Any]]:
+        """See `Collection`."""
+        if len(self.table) <= SORTED_AT_ONCE_MAX:
+            return self.image_parts()
+        assert self._order is not None, "a large set always has its order"
+        return chain(self.table.packed_parts(self._bytes), self._order.packed_parts())
+
+    def take_packed_part(self, part: list[Any]) -> None:
+        """See `Collection`."""
+        if not is_packed_part(part):
+            self.take_part(part)
+        elif part[0] != ORDER_PART:
+            self._bytes += self.table.take_packed_part(part)
+        else:
+            if self._order is None:
+                self._order, self.is_compact = EntryOrder(), False
+            self._order.take_packed_part(part, self.table.take_long())
 
     def allocations(self) -> list[Sized]:
         """See `Collection`."""

@@ -9,18 +9,23 @@ import msgspec
 
 from rafter_kv.values.collection import PART_BYTES, PART_ITEMS, Collection
 from rafter_kv.values.consumer_group import UNKNOWN, Consumer, ConsumerGroup, Pending
-from rafter_kv.values.id_table import ID_MAX, SEQUENCE_BITS, SEQUENCE_MAX, IdTable
+from rafter_kv.values.id_table import (
+    ENTRY_BYTES,
+    ID_MAX,
+    SEQUENCE_BITS,
+    SEQUENCE_MAX,
+    IdTable,
+    SealedChunk,
+)
 from rafter_kv.values.table import Table
 
 EMPTY_BYTES: Final = 900
-ENTRY_BYTES: Final = 110
-"""What an entry takes besides its packed fields."""
 
 _ITEMS_MAX: Final = PART_ITEMS // 4
 _SEGMENT_BYTES: Final = PART_BYTES // 4
 _ITEM_BYTES: Final = PART_BYTES // (2 * PART_ITEMS)
 """What an item of a segment counts, so that a part takes as long as those of other collections."""
-_HEAD, _, _GROUP, _CONSUMERS, _PENDING = range(5)
+_HEAD, _, _GROUP, _CONSUMERS, _PENDING, _SEALED = range(6)
 ENTRIES: Final = 1
 """The kind of the segments of an image that have entries: see `image_parts`."""
 _GOES_ON: Final = -1
@@ -84,6 +89,11 @@ class Stream(Collection):
         """See `Collection`."""
         entries = self.entries
         return EMPTY_BYTES + ENTRY_BYTES * len(entries) + entries.size_bytes + self._groups_bytes
+
+    @property
+    def memory_bytes(self) -> int:
+        """See `Collection`."""
+        return self.size_bytes - self.entries.saved_bytes
 
     def has_news(self, seen: bytes) -> bool:
         """See `Collection`. An empty `seen` is below all IDs."""
@@ -195,9 +205,16 @@ class Stream(Collection):
         GOES_ON instead of the number stands for the chunk that the last segment ended with. If
         the chunk's last entry was deleted, `[removed, ms, sequence]` stands there, with that ID.
         """
+        return self._parts(False)
+
+    def packed_parts(self) -> Iterator[list[Any]]:
+        """Like `image_parts`, with a segment for each sealed chunk."""
+        return self._parts(True)
+
+    def _parts(self, is_packed: bool) -> Iterator[list[Any]]:
         part: list[Any] = []
         size_bytes = 0
-        for segment, segment_bytes in self._segments():
+        for segment, segment_bytes in self._segments(is_packed):
             part.append(segment)
             size_bytes += segment_bytes
             if size_bytes > PART_BYTES:
@@ -211,13 +228,21 @@ class Stream(Collection):
         for segment in part:
             self._take_segment(*segment)
 
-    def _segments(self) -> Iterator[tuple[list[Any], int]]:
+    def _segments(self, is_packed: bool) -> Iterator[tuple[list[Any], int]]:
         """Yield segments with the number of bytes that they count."""
         ids = [*_halves(self.last_id), *_halves(self.max_deleted_id)]
         yield [_HEAD, *ids, self.added_count, self.groups.bucket_count], 0
         segment: list[Any] = [ENTRIES]
         size_bytes = 0
         for chunk in self.entries.chunks:
+            if is_packed and isinstance(chunk, SealedChunk):
+                if len(segment) > 1:
+                    yield segment, size_bytes
+                    segment, size_bytes = [ENTRIES], 0
+                sizes = len(chunk), chunk.removed, chunk.size_bytes
+                ends = _halves(chunk.last_id), _halves(chunk.popped_id)
+                yield [_SEALED, chunk.data, *sizes, *ends], len(chunk.data) + 8 * _ITEM_BYTES
+                continue
             run: list[Any] = [chunk.removed]
             if chunk.popped_id > chunk.ids[-1]:
                 run = [[chunk.removed, *_halves(chunk.popped_id)]]
@@ -245,6 +270,10 @@ class Stream(Collection):
         elif kind == ENTRIES:
             for removed, *entries in items:
                 self._restore_entries(removed, entries)
+        elif kind == _SEALED:
+            data, count, removed, size_bytes, last, popped = items
+            chunk = SealedChunk(data, count, removed, size_bytes, _joined(*last), _joined(*popped))
+            self.entries.restore_sealed(chunk)
         elif kind == _GROUP:
             self._restore_group(*items)
         elif self._restored is None or kind not in (_CONSUMERS, _PENDING):

@@ -1,8 +1,8 @@
-"""Members by name, in small dicts that split one by one as they fill up: linear hashing.
+"""Members by name, in buckets that split one by one as they fill up: linear hashing.
 
 Nothing here takes long because there are many members. A single dict of a million would stop the
 event loop for a tenth of a second when it grows. Up to BUCKET_MEMBERS_MAX members there is one
-dict, and nothing is hashed a second time.
+dict; beyond, each bucket is a compact `MemberBucket`.
 
 The order of members is that of the buckets, and in a bucket the order in which they came. The
 buckets follow from the changes alone, and an image tells how many there were; so all replicas have
@@ -13,15 +13,17 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sized
-from itertools import islice
+from itertools import chain, islice
 from struct import unpack
 from typing import Any, Final
 
-from xxhash import xxh3_64_digest, xxh3_64_intdigest
+from xxhash import xxh3_64_digest
 
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.costs import CHANGE_COST, COPIED_PER_STEP, COPIES, SHARED_COST, pages_of
 from rafter_kv.values.collection import PART_BYTES, PART_ITEMS
+from rafter_kv.values.columns import LONG_PART
+from rafter_kv.values.member_bucket import BUCKET_PART, MemberBucket, load_bucket, tag_of
 
 BUCKET_MEMBERS_MAX: Final = 1024
 """Members in a bucket, on average, before the next bucket splits."""
@@ -31,20 +33,20 @@ WHOLE_MAX: Final = 128
 """A table of so many members is scanned in one step, whatever COUNT says, as in Redis."""
 _REVERSED_BITS: Final = bytes(int(f"{byte:08b}"[::-1], 2) for byte in range(256))
 _TRIES: Final = 64
+TABLE_PART: Final = "table"
+_NO_BUCKETS: Final[list[MemberBucket]] = []
+_digest: Final[Callable[[bytes], bytes]] = xxh3_64_digest
 
 
-def _hash(member: bytes) -> int:
-    digest: Any = xxh3_64_intdigest(member)  # compiled code is slow with ints of 64 bits
-    low: int = digest & 0xFFFFFFFF
-    return low
+def _low_bits(digest: bytes) -> int:
+    return digest[4] << 24 | digest[5] << 16 | digest[6] << 8 | digest[7]
 
 
-def _placed(bucket: dict[bytes, Any], first: int) -> list[Any]:
+def _placed(members: list[bytes], first: int) -> list[Any]:
     """Return (place, member) for the members from the place `first` on, in their order.
 
     A place is the hash with its bits in reverse: a bucket is a range of places, however many.
     """
-    members = [*bucket]
     digests = b"".join(map(xxh3_64_digest, members)).translate(_REVERSED_BITS)
     pairs: list[Any] = [*zip(unpack(f"<{2 * len(members)}I", digests)[1::2], members, strict=True)]
     pairs.sort()
@@ -52,19 +54,20 @@ def _placed(bucket: dict[bytes, Any], first: int) -> list[Any]:
 
 
 class Table:
-    """Members, each with a value that is never None. Values are immutable."""
+    """Members, each with an immutable value. The values have one type, and are never None."""
 
-    __slots__ = ("_buckets", "_count", "_only", "_owned", "_round")
+    __slots__ = ("_buckets", "_count", "_long", "_only", "_owned", "_round")
 
     def __init__(self) -> None:
-        self._buckets: list[dict[bytes, Any]] = [{}]
+        # Either the only bucket, or at least two.
+        self._only: dict[bytes, Any] | None = {}
+        self._buckets = _NO_BUCKETS
         self._count = 0
         # The largest power of two that is not above the number of buckets.
         self._round = 1
         # Buckets that no fork shares; None for all.
         self._owned: set[int] | None = None
-        # The bucket of a table that has one and shares none: memory on the way to it is cold.
-        self._only: dict[bytes, Any] | None = self._buckets[0]
+        self._long: list[bytes] | None = None
 
     def __len__(self) -> int:
         return self._count
@@ -72,56 +75,80 @@ class Table:
     @property
     def bucket_count(self) -> int:
         """The number of buckets: with the members in their order, all there is to know."""
-        return len(self._buckets)
+        return len(self._buckets) or 1
+
+    @property
+    def is_packed(self) -> bool:
+        """Whether the members are stored in columns."""
+        return self._only is None
 
     def get(self, member: bytes) -> Any:  # noqa: ANN401 - what was put
         """Return the value of a member, None if it is not there."""
         only = self._only
-        return (self._buckets[self._number(member)] if only is None else only).get(member)
+        if only is not None:
+            return only.get(member)
+        digest = _digest(member)
+        bucket = self._buckets[self._number_of(_low_bits(digest))]
+        index = bucket.find(tag_of(digest), member)
+        return None if index < 0 else bucket.value_at(index)
 
     def put(self, member: bytes, value: Any) -> bool:  # noqa: ANN401 - any but None
         """Set the value of a member; tell whether the member is new."""
-        bucket = self._bucket_to_change(member)
-        size = len(bucket)
-        bucket[member] = value
-        if len(bucket) == size:
-            return False
-        self._count_new()
-        return True
+        return self.exchange(member, value) is None
 
     def exchange(self, member: bytes, value: Any) -> Any:  # noqa: ANN401 - any but None
         """Set the value of a member and return the one that it had, None if the member is new."""
-        bucket = self._bucket_to_change(member)
-        old = bucket.get(member)
-        bucket[member] = value
+        only, old = self._own_only(), None
+        if only is not None:
+            old = only.get(member)
+            only[member] = value
+        else:
+            digest = _digest(member)
+            bucket, tag = self._own(self._number_of(_low_bits(digest))), tag_of(digest)
+            index = bucket.find(tag, member)
+            if index < 0:
+                bucket.append(tag, member, value)
+            else:
+                old = bucket.value_at(index)
+                bucket.replace(index, value)
         if old is None:
-            self._count_new()
+            self._count += 1
+            if self._count > BUCKET_MEMBERS_MAX * self.bucket_count:
+                self._split()
         return old
 
     def pop(self, member: bytes) -> Any:  # noqa: ANN401 - what was put
         """Remove a member and return its value, None if it was not there."""
-        if self.get(member) is None:
+        value = self.get(member)
+        if value is None:
             return None
-        value = self._bucket_to_change(member).pop(member)
         self._count -= 1
-        if len(self._buckets) > 1 and self._count < _BUCKET_MEMBERS_MIN * len(self._buckets):
+        only = self._own_only()
+        if only is not None:
+            return only.pop(member)
+        digest = _digest(member)
+        bucket = self._own(self._number_of(_low_bits(digest)))
+        bucket.delete(bucket.find(tag_of(digest), member))
+        if self._count < _BUCKET_MEMBERS_MIN * len(self._buckets):
             self._merge()
         return value
 
     def members(self) -> Iterator[bytes]:
         """Iterate over the members in their order. The table must not change meanwhile."""
-        for bucket in self._buckets:
-            yield from bucket
+        only = self._only
+        return chain.from_iterable(map(_keys, self._buckets)) if only is None else iter(only)
 
     def values(self) -> Iterator[Any]:
         """Iterate over the values in the order of their members, as `items` does."""
-        for bucket in self._buckets:
-            yield from bucket.values()
+        if self._only is None:
+            return chain.from_iterable(map(_values, self._buckets))
+        return iter(self._only.values())
 
     def items(self) -> Iterator[tuple[bytes, Any]]:
         """Iterate over members and values in their order. The table must not change meanwhile."""
-        for bucket in self._buckets:
-            yield from bucket.items()
+        if self._only is None:
+            return zip(self.members(), self.values(), strict=True)
+        return iter(self._only.items())
 
     def pick(self, below: Callable[[int], int]) -> bytes:
         """Return a member at random, each as likely; `below(n)` gives an int of 0 to n - 1.
@@ -129,13 +156,14 @@ class Table:
         The table must not be empty.
         """
         number, place = self._choose(below)
-        return _member_at(self._buckets[number], place)
+        only = self._only
+        return self._buckets[number].members.get(place) if only is None else _member_at(only, place)
 
     def _choose(self, below: Callable[[int], int]) -> tuple[int, int]:
         """Do as `pick`, and return where the member is: the number of its bucket, and the place."""
         buckets = self._buckets
         number, place = 0, 0
-        if len(buckets) == 1:
+        if not buckets:
             place = below(self._count)
         else:
             # A bucket rarely has more than this: each member is then as likely as any other.
@@ -163,8 +191,8 @@ class Table:
 
     def _shuffle(self, count: int, below: Callable[[int], int]) -> Iterator[list[bytes]]:
         members: list[bytes] = []
-        for bucket in self._buckets:
-            members.extend(bucket)
+        for number in range(self.bucket_count):
+            members += self._members_in(number)
             yield []
         for page in pages_of(range(count)):
             for at in page:
@@ -177,23 +205,15 @@ class Table:
 
     def _draw(self, count: int, below: Callable[[int], int]) -> Iterator[list[bytes]]:
         chosen, left = Table(), abs(count)
-        listed: dict[int, list[bytes]] = {}  # a bucket is listed at its second pick
+        listed = [*self._only] if self._only is not None and left > 1 else None
         while left:
             page: list[bytes] = []
             for _ in range(min(left, STEPS_PER_SLICE)):
-                number, position = self._choose(below)
-                if number in listed:
-                    members = listed[number] = listed[number] or [*self._buckets[number]]
-                    member = members[position]
-                else:
-                    listed[number], member = [], _member_at(self._buckets[number], position)
+                member = self.pick(below) if listed is None else listed[below(self._count)]
                 if count < 0 or chosen.put(member, True):
                     page.append(member)
             left -= len(page)
             yield page
-        while listed:
-            if listed.popitem()[1]:
-                yield []
         yield from chosen.discard()
 
     def discard(self) -> Iterator[list[bytes]]:
@@ -215,9 +235,9 @@ class Table:
         while position < 1 << _POSITION_BITS and len(found) < count:
             bits = int(f"{position:032b}"[::-1], 2)
             number = self._number_of(bits)
-            is_split = number >= self._round or number < len(self._buckets) - self._round
+            is_split = number >= self._round or number < self.bucket_count - self._round
             width = _POSITION_BITS - (self._round.bit_length() - (0 if is_split else 1))
-            bucket = self._buckets[number]
+            bucket = self._members_in(number)
             begin = position >> width << width
             if begin == position and len(found) + len(bucket) <= count:
                 found += bucket
@@ -241,7 +261,7 @@ class Table:
         other._count = self._count
         other._round = self._round
         other._owned = set()
-        other._only = None
+        other._only = self._only
         return other
 
     def image_parts(
@@ -253,20 +273,46 @@ class Table:
         """
         page: list[Any] = [head]
         size_bytes = 0
-        for bucket in self._buckets:
-            for member, value in bucket.items():
-                page.append(member)
-                size_bytes += len(member) + member_bytes
-                if value is not True:
-                    page.append(value)
-                    size_bytes += len(value) if isinstance(value, bytes) else 0
-                if deadlines is not None:
-                    page.append(deadlines.get(member) or 0)
-                if size_bytes > PART_BYTES or len(page) > PART_ITEMS:
-                    yield page
-                    page, size_bytes = [], 0
+        for member, value in self.items():
+            page.append(member)
+            size_bytes += len(member) + member_bytes
+            if value is not True:
+                page.append(value)
+                size_bytes += len(value) if isinstance(value, bytes) else 0
+            if deadlines is not None:
+                page.append(deadlines.get(member) or 0)
+            if size_bytes > PART_BYTES or len(page) > PART_ITEMS:
+                yield page
+                page, size_bytes = [], 0
         if page:
             yield page
+
+    def packed_parts(self, payload_bytes: int) -> Iterator[list[Any]]:
+        """Yield the parts of a table that `is_packed`; each begins with a `str`."""
+        yield [TABLE_PART, payload_bytes]
+        for bucket in self._buckets:
+            yield from bucket.packed_parts()
+
+    def take_packed_part(self, part: list[Any]) -> int:
+        """Load the next part; return `payload_bytes` for the first, else 0. Raises ValueError."""
+        if part[0] == TABLE_PART and not self._count:
+            _, payload_bytes = part
+            self._only, self._buckets = None, []
+            return int(payload_bytes)
+        if part[0] == LONG_PART:
+            self._long = self.take_long() + part[1:]
+        elif part[0] == BUCKET_PART and self._only is None:
+            self._buckets.append(load_bucket(part, self.take_long()))
+            self._count += len(self._buckets[-1])
+            self._reshaped()
+        else:
+            raise ValueError(f"a table has no part {part[0]!r} here")
+        return 0
+
+    def take_long(self) -> list[bytes]:
+        """Return and forget the long strings that were loaded for the next column."""
+        long, self._long = self._long, None
+        return long or []
 
     def begin_with(self, bucket_count: int) -> None:
         """Take the number of buckets of the table that an empty one is to equal.
@@ -275,12 +321,20 @@ class Table:
         """
         if self._count or not 1 <= bucket_count <= 1 << 24:
             raise ValueError(f"{bucket_count!r} is no number of buckets")
-        self._buckets = [{} for _ in range(bucket_count)]
-        self._reshaped()
+        if bucket_count > 1:
+            self._only, self._buckets = (
+                None,
+                [MemberBucket("", [], []) for _ in range(bucket_count)],
+            )
+            self._reshaped()
 
     def restore(self, member: bytes, value: Any) -> None:  # noqa: ANN401 - any but None
         """Put a member behind all others, without a change of the buckets."""
-        self._buckets[self._number(member)][member] = value
+        if self._only is not None:
+            self._only[member] = value
+        else:
+            digest = _digest(member)
+            self._buckets[self._number_of(_low_bits(digest))].append(tag_of(digest), member, value)
         self._count += 1
 
     @property
@@ -290,33 +344,29 @@ class Table:
 
     def allocations(self) -> list[Sized]:
         """Return the buckets, so that they can be freed one by one."""
-        return [*self._buckets]
+        return [*self._buckets] if self._only is None else [self._only]
 
-    def _number(self, member: bytes) -> int:
-        return 0 if len(self._buckets) == 1 else self._number_of(_hash(member))
+    def _members_in(self, number: int) -> list[bytes]:
+        return self._buckets[number].keys() if self._only is None else [*self._only]
 
     def _number_of(self, bits: int) -> int:
         number = bits & (2 * self._round - 1)
         return number if number < len(self._buckets) else number & (self._round - 1)
 
-    def _bucket_to_change(self, member: bytes) -> dict[bytes, Any]:
-        only = self._only
-        return self._own(self._number(member)) if only is None else only
-
-    def _count_new(self) -> None:
-        count = self._count = self._count + 1
-        if count > BUCKET_MEMBERS_MAX and count > BUCKET_MEMBERS_MAX * len(self._buckets):
-            self._split()
-
     def _reshaped(self) -> None:
         """Set what follows from the number of buckets, and of those that forks share."""
-        count = len(self._buckets)
-        self._round = _power_below(count)
-        if self._owned is not None and len(self._owned) == count:
+        self._round = _power_below(self.bucket_count)
+        if self._owned is not None and len(self._owned) == self.bucket_count:
             self._owned = None
-        self._only = self._buckets[0] if count == 1 and self._owned is None else None
 
-    def _own(self, number: int) -> dict[bytes, Any]:
+    def _own_only(self) -> dict[bytes, Any] | None:
+        """Return the only bucket, which no fork shares then; None if there are several."""
+        if self._owned is not None and self._only is not None:
+            self._only, self._owned = self._only.copy(), None
+            COPIES.cost += self._count // COPIED_PER_STEP
+        return self._only
+
+    def _own(self, number: int) -> MemberBucket:
         """Return a bucket that no fork shares."""
         owned = self._owned
         if owned is not None and number not in owned:
@@ -328,24 +378,47 @@ class Table:
 
     def _split(self) -> None:
         """Add a bucket, and move to it what belongs there: about half of one other."""
-        added = len(self._buckets)
-        old = self._own(added - self._round)
-        mask = 2 * self._round - 1
-        digest: Any = xxh3_64_intdigest  # a call of `_hash` for each would take twice as long
-        moved = [member for member in [*old] if digest(member) & mask == added]
-        self._buckets.append({member: old.pop(member) for member in moved})
+        added, only = self.bucket_count, self._only
+        number = added - self._round
+        members = self._members_in(number)
+        values = self._buckets[number].values() if only is None else [*only.values()]
+        digests = [_digest(member) for member in members]
+        halves = []
+        for bit in (0, self._round):
+            chosen = [at for at, each in enumerate(digests) if _low_bits(each) & self._round == bit]
+            tags = "".join([tag_of(digests[at]) for at in chosen])
+            names = [members[at] for at in chosen]
+            halves.append(MemberBucket(tags, names, [values[at] for at in chosen]))
+        if only is None:
+            self._buckets[number] = halves[0]
+            self._buckets.append(halves[1])
+        else:
+            self._only, self._buckets = None, halves
         if self._owned is not None:
-            self._owned.add(added)
+            self._owned.update((number, added))
         self._reshaped()
 
     def _merge(self) -> None:
         """Give up the last bucket: its members go behind those of the bucket they came from."""
         last = len(self._buckets) - 1
-        self._own(last - _power_below(last)).update(self._buckets[last])
-        self._buckets.pop()
+        if last == 1:
+            self._only, self._buckets, self._owned = dict(self.items()), _NO_BUCKETS, None
+        else:
+            target = self._own(last - _power_below(last))
+            source = self._buckets.pop()
+            for at, member in enumerate(source.keys()):
+                target.append(source.tags[at], member, source.value_at(at))
         if self._owned is not None:
             self._owned.discard(last)
         self._reshaped()
+
+
+def _keys(bucket: MemberBucket) -> list[bytes]:
+    return bucket.keys()
+
+
+def _values(bucket: MemberBucket) -> list[Any]:
+    return bucket.values()
 
 
 def _member_at(bucket: dict[bytes, Any], place: int) -> bytes:

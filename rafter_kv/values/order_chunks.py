@@ -1,0 +1,162 @@
+"""The chunks of an `EntryOrder`: a list of tuples for a short order, and else columns.
+
+Entries are typed `Any` because mypyc would unpack and repack a typed tuple at each call.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Sized
+from typing import Any, Final
+
+from rafter_kv.values.columns import Strings
+
+_left: Final[Any] = bisect_left
+
+
+class OrderChunk:
+    """Sorted (score, member) entries."""
+
+    __slots__ = ("count",)
+
+    def __init__(self, count: int) -> None:
+        self.count = count
+
+    def __len__(self) -> int:
+        return self.count
+
+    def position(self, entry: Any) -> int:  # noqa: ANN401
+        """Return how many entries are below one."""
+        raise NotImplementedError
+
+    def at(self, index: int) -> Any:  # noqa: ANN401
+        """Return one entry."""
+        raise NotImplementedError
+
+    def between(self, start: int, stop: int) -> list[Any]:
+        """Return a slice."""
+        raise NotImplementedError
+
+    def insert(self, index: int, entry: Any) -> None:  # noqa: ANN401
+        """Insert an entry before an index."""
+        raise NotImplementedError
+
+    def delete(self, start: int, stop: int) -> None:
+        """Remove a slice, which must be within the chunk."""
+        raise NotImplementedError
+
+    def copy(self) -> OrderChunk:
+        """Return an independent copy."""
+        raise NotImplementedError
+
+    def packed(self, start: int, stop: int) -> ColumnChunk:
+        """Return a slice as columns."""
+        raise NotImplementedError
+
+
+class TupleChunk(OrderChunk):
+    """Quick to build from a small set."""
+
+    __slots__ = ("_entries",)
+
+    def __init__(self, entries: list[Any]) -> None:
+        super().__init__(len(entries))
+        self._entries = entries
+
+    def position(self, entry: Any) -> int:  # noqa: ANN401
+        """See `OrderChunk`."""
+        position: int = _left(self._entries, entry)
+        return position
+
+    def at(self, index: int) -> Any:  # noqa: ANN401
+        """See `OrderChunk`."""
+        return self._entries[index]
+
+    def between(self, start: int, stop: int) -> list[Any]:
+        """See `OrderChunk`."""
+        return self._entries[start:stop]
+
+    def insert(self, index: int, entry: Any) -> None:  # noqa: ANN401
+        """See `OrderChunk`."""
+        self._entries.insert(index, entry)
+        self.count += 1
+
+    def delete(self, start: int, stop: int) -> None:
+        """See `OrderChunk`."""
+        del self._entries[start:stop]
+        self.count -= stop - start
+
+    def copy(self) -> TupleChunk:
+        """See `OrderChunk`."""
+        return TupleChunk(self._entries.copy())
+
+    def packed(self, start: int, stop: int) -> ColumnChunk:
+        """See `OrderChunk`."""
+        entries = self._entries[start:stop]
+        scores = array("d", [entry[0] for entry in entries])
+        return ColumnChunk(scores, Strings([entry[1] for entry in entries]))
+
+    def allocations(self) -> list[Sized]:
+        """Return the parts to free incrementally."""
+        return [self._entries]
+
+
+class ColumnChunk(OrderChunk):
+    """Needs 13 bytes for each entry, besides its member."""
+
+    __slots__ = ("members", "scores")
+
+    def __init__(self, scores: array[float], members: Strings) -> None:
+        super().__init__(len(members))
+        self.scores: Any = scores
+        self.members = members
+
+    def position(self, entry: Any) -> int:  # noqa: ANN401
+        """See `OrderChunk`."""
+        scores, score = self.scores, entry[0]
+        low: int = _left(scores, score)
+        if low == self.count or scores[low] != score:
+            return low
+        high = low + 1
+        if high < self.count and scores[high] == score:
+            high = bisect_right(scores, score, high)
+        while low < high:
+            middle = (low + high) >> 1
+            if self.members.get(middle) < entry[1]:
+                low = middle + 1
+            else:
+                high = middle
+        return low
+
+    def at(self, index: int) -> Any:  # noqa: ANN401
+        """See `OrderChunk`."""
+        return self.scores[index], self.members.get(index)
+
+    def between(self, start: int, stop: int) -> list[Any]:
+        """See `OrderChunk`."""
+        return [*zip(self.scores[start:stop], self.members.between(start, stop), strict=True)]
+
+    def insert(self, index: int, entry: Any) -> None:  # noqa: ANN401
+        """See `OrderChunk`."""
+        self.scores.insert(index, entry[0])
+        self.members.insert(index, entry[1])
+        self.count += 1
+
+    def delete(self, start: int, stop: int) -> None:
+        """See `OrderChunk`."""
+        del self.scores[start:stop]
+        self.members.delete(start, stop)
+        self.count -= stop - start
+
+    def copy(self) -> ColumnChunk:
+        """See `OrderChunk`."""
+        return ColumnChunk(self.scores[:], self.members.copy())
+
+    def packed(self, start: int, stop: int) -> ColumnChunk:
+        """See `OrderChunk`."""
+        return ColumnChunk(self.scores[start:stop], Strings(self.members.between(start, stop)))
+
+    def allocations(self) -> list[Sized]:
+        """Return the parts to free incrementally."""
+        return [self.members]
