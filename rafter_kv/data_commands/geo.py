@@ -9,7 +9,7 @@ from itertools import chain
 from operator import itemgetter
 from typing import Any, Final
 
-from rafter_core.slices import STEPS_PER_SLICE
+from rafter_core.slices import STEPS_PER_SLICE, freeing
 from rafter_kv.algorithms.doubles import parse_double
 from rafter_kv.algorithms.geo_shapes import Circle, Rectangle, Shape, distance, score_ranges
 from rafter_kv.algorithms.geohash import (
@@ -42,7 +42,8 @@ from rafter_kv.results import (
     draining,
 )
 from rafter_kv.state.keyspace import KeySpace
-from rafter_kv.values.long_sort import KEYS_AT_ONCE_MAX, first_indexes
+from rafter_kv.values.columns import Strings
+from rafter_kv.values.long_sort import first_indexes
 from rafter_kv.values.sorted_set import Entry, SortedSet
 from rafter_kv.values.table import Table
 
@@ -65,7 +66,7 @@ class _Found:
     __slots__ = ("distances", "members", "order", "scores")
 
     def __init__(self) -> None:
-        self.members: list[bytes] = []
+        self.members = Strings([])
         self.scores = array("d")
         self.distances = array("d")
         """In metres, negated for DESC, and rough if nobody asks for them."""
@@ -84,16 +85,16 @@ class _Found:
                 scores.append(score)
                 distances.append(sign * length)
                 inside.append(entries[at])
-        self.members.extend(map(_MEMBER, inside))
+        self.members.extend([*map(_MEMBER, inside)])
         self.scores.fromlist(scores)
         self.distances.fromlist(distances)
 
     def pages(self) -> Iterator[Sequence[int]]:
         """Yield the pages of `order`, and then empty ones while the members are freed."""
         yield from draining(self.order)
-        while len(self.members) > KEYS_AT_ONCE_MAX:
-            del self.members[-KEYS_AT_ONCE_MAX:]
-            yield ()
+        parts, self.members = self.members.allocations(), Strings([])
+        for _ in freeing(parts):
+            yield []
 
 
 def _parse_unit(text: bytes) -> float:
@@ -366,7 +367,7 @@ class _Search:
     def reply(self, found: _Found, page: Sequence[int]) -> list[Result]:
         """Return what a command that stores nothing says of places."""
         flags = self._flags - {b"ANY"}
-        members: list[Result] = [found.members[at] for at in page]
+        members: list[Result] = [found.members.get(at) for at in page]
         if not flags:
             return members
         has_distance, has_hash = b"WITHDIST" in flags, b"WITHHASH" in flags
@@ -386,8 +387,8 @@ class _Search:
     def entries(self, found: _Found, page: Sequence[int]) -> list[Entry]:
         """Return what a command stores of places."""
         if self.stores_distance:
-            return [(abs(found.distances[at]) / self.unit, found.members[at]) for at in page]
-        return [(found.scores[at], found.members[at]) for at in page]
+            return [(abs(found.distances[at]) / self.unit, found.members.get(at)) for at in page]
+        return [(found.scores[at], found.members.get(at)) for at in page]
 
 
 def _entries_near(members: SortedSet, shape: Shape) -> Iterator[list[Any]]:

@@ -56,8 +56,8 @@ class Strings:
         self._data = bytearray()
         self._long: list[bytes] = []
         self._garbage_bytes = 0
-        self._offsets: Any = None
-        self._fill(strings)
+        self._offsets: Any = array("i")
+        self.extend(strings)
 
     def __len__(self) -> int:
         return len(self._offsets)
@@ -102,7 +102,9 @@ class Strings:
         del self._offsets[start:stop]
         size_bytes = len(self._data) + _LONG_GARBAGE_BYTES * len(self._long)
         if self._garbage_bytes > size_bytes // 3 + _SLACK_BYTES:
-            self._fill(self.between(0, len(self)))
+            fresh = Strings(self.between(0, len(self)))
+            self._data, self._offsets, self._long = fresh._data, fresh._offsets, fresh._long
+            self._garbage_bytes = 0
 
     def copy(self) -> Strings:
         """Return an independent copy."""
@@ -114,7 +116,7 @@ class Strings:
 
     def allocations(self) -> list[Sized]:
         """Return the parts to free incrementally."""
-        return [self._long]
+        return [self._long] if self._long else []
 
     def long_parts(self) -> Iterator[list[Any]]:
         """Yield the strings that `dump` leaves out, as parts that begin with LONG_PART."""
@@ -135,11 +137,11 @@ class Strings:
         self._long.append(string)
         return -len(self._long)
 
-    def _fill(self, strings: list[bytes]) -> None:
-        self._long, self._garbage_bytes = [], 0
+    def extend(self, strings: list[bytes]) -> None:
+        """Append strings."""
         chunks: list[bytes] = []
         offsets: list[int] = []
-        at = 0
+        at = len(self._data)
         for string in strings:
             if len(string) > SHORT_BYTES_MAX:
                 offsets.append(self._add_long(string))
@@ -148,7 +150,8 @@ class Strings:
                 chunks.append(_LENGTHS[len(string)])
                 chunks.append(string)
                 at += 1 + len(string)
-        self._data, self._offsets = bytearray().join(chunks), array("i", offsets)
+        self._data.extend(b"".join(chunks))
+        self._offsets.fromlist(offsets)
 
 
 _LENGTHS: Final = [bytes([length]) for length in range(SHORT_BYTES_MAX + 1)]

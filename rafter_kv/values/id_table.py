@@ -141,7 +141,8 @@ def _sealed(chunk: Chunk) -> SealedChunk:
 @lru_cache(maxsize=64)
 def _unsealed(data: bytes) -> tuple[list[int], list[Any]]:
     ids, values = msgspec.msgpack.decode(zlib.decompress(data))
-    return [int.from_bytes(ids[at : at + 16], "big") for at in range(0, len(ids), 16)], values
+    numbers = [int.from_bytes(ids[at : at + 16], "big") for at in range(0, len(ids), 16)]
+    return untracked(numbers), untracked(values)
 
 
 class IdTable:

@@ -22,11 +22,13 @@ from tests.scale import scaled
 
 MEMBERS = 22_000
 STEPS_MAX = 2 * 1024
+LONG = b"%0256d"
+"""Shorter members would be packed, and leave little to free."""
 FILLING = {
-    "hash": [[b"HSET", b"k", b"m:%d" % member, b"v"] for member in range(MEMBERS)],
-    "list": [[b"RPUSH", b"k", b"m:%d" % member] for member in range(MEMBERS)],
-    "set": [[b"SADD", b"k", b"m:%d" % member] for member in range(MEMBERS)],
-    "zset": [[b"ZADD", b"k", b"1", b"m:%d" % member] for member in range(MEMBERS)],
+    "hash": [[b"HSET", b"k", LONG % member, b"v"] for member in range(MEMBERS)],
+    "list": [[b"RPUSH", b"k", LONG % member] for member in range(MEMBERS)],
+    "set": [[b"SADD", b"k", LONG % member] for member in range(MEMBERS)],
+    "zset": [[b"ZADD", b"k", b"1", LONG % member] for member in range(MEMBERS)],
     "stream": [[b"XADD", b"k", b"%d" % (member + 1), b"f", b"v"] for member in range(MEMBERS)],
 }
 
@@ -129,7 +131,7 @@ def test_an_image_frees_in_small_steps_what_was_flushed_meanwhile(
 @pytest.mark.parametrize("by_expiry", [False, True])
 def test_many_middling_values_are_not_freed_at_once(by_expiry: bool) -> None:
     keys = [b"k%d" % number for number in range(50)]
-    members = [b"m:%d" % member for member in range(2000)]
+    members = [LONG % member for member in range(2000)]
     state = Machine(*([b"SADD", key, *members] for key in [b"lone", *keys]))
     state.apply(1, *([b"PEXPIRE", key, b"5"] for key in keys))
     state.parts.clear()
@@ -196,7 +198,7 @@ def _value(state: Machine, key: bytes) -> Collection:
 def test_the_collections_of_many_keys_are_freed_one_after_the_other() -> None:
     fields = HashValue()
     fields.put(b"f", b"v")
-    members = SetValue(b"%d" % member for member in range(5000))
+    members = SetValue(LONG % member for member in range(5000))
     parts = [RemovedBuckets([{b"a": b"text", b"b": fields}, {}, {b"c": members}])]
     steps = list(freeing([*parts]))
     assert sum(steps) >= 5000

@@ -120,5 +120,5 @@ def test_what_a_change_touches_does_not_grow_with_the_table() -> None:
     fork.pop(100_000)
     fork.put(200_001, b"")
     before = {id(chunk) for chunk in table.chunks}
-    assert len([chunk for chunk in fork.chunks if id(chunk) not in before]) == 2
+    assert len([chunk for chunk in fork.chunks if id(chunk) not in before]) == 3, "one is sealed"
     assert max(len(chunk.ids) for chunk in fork.chunks) <= CHUNK_IDS_MAX

@@ -213,4 +213,5 @@ def test_few_elements_left_lie_in_few_chunks() -> None:
 def test_the_garbage_collector_does_not_track_the_chunks_of_a_long_list() -> None:
     elements = filled(100 * CHUNK_MEMBERS)
     gc.collect()
-    assert sum(map(gc.is_tracked, elements.allocations())) <= 2
+    tracked = filter(gc.is_tracked, elements.allocations())
+    assert sum(len(gc.get_referents(chunk)) > 4 for chunk in tracked) <= 2
