@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from rafterd.library.counters import Condition
 from rafterd.library.leaders.progress_watch import IDLE_PROBE_CHECKS, condition_of
 from rafterd.supervisor.health import readiness_checks
+from tests.sim.plans import quick
 from tests.sim.scripted import ask, scripted
-from tests.sim.simulation import Cluster
+from tests.sim.simulation import Cluster, Simulation
 from tests.sim.test_leaders import let_pass
 
 FAST = (1e-4, 1e-3)
@@ -71,6 +74,13 @@ def test_leadership_does_not_go_round_when_all_disks_stall_repeatedly() -> None:
             node.disk.sync_seconds = (4.0, 4.5)
         write_for(cluster, 1, 45)
         assert cluster._leader(1)[0][1] == term
+
+
+def test_all_groups_leave_a_sick_node_whatever_the_phase_of_their_quorum_checks() -> None:
+    result = Simulation(
+        1, change=lambda plan: quick(replace(plan, fault_kinds=("slow disk",)))
+    ).run()
+    assert (result.violation, result.tally["sick leader"]) == ("", 1)
 
 
 def test_a_hung_disk_is_found_in_an_idle_cluster() -> None:

@@ -327,6 +327,7 @@ class GroupHost(EngineOwner):
         self.snapshots.publish()
         self.snapshots.poll()
         self.groups.poll()
+        self.leadership.poll()
 
     def begin_round(self) -> None:
         """Let the router form its batches, unless a wave of them is in flight."""

@@ -89,7 +89,7 @@ class Leadership:
         self._is_replayed = is_replayed
         self._is_sick = is_sick
         self._recovered_seconds = 0.0
-        self._is_stopping = False
+        self._is_stopping = self._is_handing_over = False
         self._unwilling_until: dict[tuple[int, int], float] = {}
         self._connected_since: dict[tuple[int, int], float] = {}
         # Groups that have had a leader since this process started.
@@ -177,15 +177,21 @@ class Leadership:
         was_sick = self._now_seconds() < self._recovered_seconds
         if self._is_sick():
             self._recovered_seconds = self._now_seconds() + RECOVERY_SECONDS
+        # Peers that fall sick too get a second to say so.
+        self._is_handing_over = self._is_unwilling() and (was_sick or not self._is_sick())
         if self._is_unwilling():
             self._send_unwilling()
-            if was_sick or not self._is_sick():  # peers that fall sick too get a second to say so
-                self.hand_over()
+            self.poll()
         elif was_sick or not self._is_replayed():
             # A new leader would keep commands waiting until it has applied its log.
             self._send_unwilling()
         else:
             self._return_groups()
+
+    def poll(self) -> None:
+        """Retry handovers several times a second: no follower is active after a quorum check."""
+        if self._is_handing_over:
+            self.hand_over()
 
     def hand_over(self) -> None:
         """Transfer each group that this node leads to its best follower, if one can lead."""
