@@ -42,6 +42,14 @@ groups:
         annotations:
           summary: A disk is full
           runbook: docs/guides/monitoring.md#rafterdiskfull
+      - alert: RafterMemoryHigh
+        expr: rafter_memory_limit_ratio > 0.9 unless on (job) rate(rafter_evicted_keys_total[1h]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A node is near its memory limit
+          runbook: docs/guides/monitoring.md#raftermemoryhigh
       - alert: RafterBackupOld
         expr: time() - rafter_last_backup_timestamp_seconds > 90000
         for: 5m

@@ -268,8 +268,6 @@ def _unpack(data: bytes | memoryview) -> object:
         # msgpack limits the depth, and every length to that of the input before it allocates. Types
         # that do not belong here are refused while reading.
         return msgpack.unpackb(data, max_str_len=0, max_map_len=0, max_ext_len=0)
-    except (
-        ValueError, TypeError, OverflowError, RecursionError, MemoryError, msgpack.UnpackException,
-    ) as error:  # fmt: skip
+    except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException) as error:
         # Not its repr, which has all that was decoded and may be very long.
         raise DecodeError(f"this is not msgpack: {type(error).__name__}: {error}") from error

@@ -248,9 +248,7 @@ def _decode_body(group: int, index: int, body: bytes) -> Manifest:
         items = msgpack.unpackb(
             body, max_array_len=FILES_MAX, max_str_len=0, max_map_len=0, max_ext_len=0
         )
-    except (
-        ValueError, TypeError, OverflowError, RecursionError, MemoryError, msgpack.UnpackException,
-    ) as error:  # fmt: skip
+    except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException) as error:
         raise DecodeError(f"this is not msgpack: {type(error).__name__}: {error}") from error
     term, membership, membership_index, is_imported, files = _typed(
         items, "a manifest", (int, bytes, int, bool, list)

@@ -14,11 +14,12 @@ from rafter_kv.command_spec import Access, Stores, Trait
 from rafter_kv.costs import BYTES_PER_STEP, COMPARED_PER_STEP, Incremental, pages_of
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import GROW, MOVABLE, READ, data_commands
-from rafter_kv.data_commands.expansion import check_expansion
+from rafter_kv.data_commands.expansion import EXPANDED_BYTES_MAX, check_expansion
 from rafter_kv.data_commands.long_commands import reply_of_pages, run_inline
 from rafter_kv.data_commands.sorted_set_encoding import convert
 from rafter_kv.results import (
     NOT_AN_INTEGER,
+    OUT_OF_MEMORY,
     PAGE_VALUES,
     SYNTAX_ERROR,
     WRONG_TYPE,
@@ -41,7 +42,10 @@ _AT_ONCE_BYTES_MAX: Final = 4 << 20
 _COMPARED_BYTES_MAX: Final = 16 << 10
 """With longer strings, a few thousand comparisons take too long for one slice."""
 _SPACES: Final = b" \t\n\v\f\r"
-_WORDS_BEHIND: Final = {b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1}
+MAX_BYTES: Final = b"RAFTER.MAXBYTES"
+"""An option that the leader adds: with a larger result, STORE fails with -OOM."""
+MAX_BYTES_LEVEL: Final = 3
+_WORDS_BEHIND: Final = {MAX_BYTES: 1, b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1}
 _PER_ELEMENT: Final = (
     "O(N+M*log(M)) where N is the number of elements and M the number of those returned."
 )
@@ -88,6 +92,7 @@ class _Options:
     __slots__ = (
         "_joined",
         "by",
+        "bytes_max",
         "count",
         "destination",
         "first",
@@ -106,6 +111,7 @@ class _Options:
         self.first, self.count = 0, -1
         """The range of LIMIT; a negative count is no limit."""
         self.destination: bytes | None = None
+        self.bytes_max = EXPANDED_BYTES_MAX
         # Long strings by key, copied once however many elements and patterns lead to them.
         self._joined: dict[bytes, bytes] = {}
         at = 0
@@ -136,6 +142,8 @@ class _Options:
                 self.gets.append(_Pattern(words[0], self._joined))
             case b"STORE" if name == b"SORT":
                 self.destination = words[0]
+            case _ if option == MAX_BYTES and name == b"SORT":
+                self.bytes_max = min(self.bytes_max, parse_integer(words[0]) or 0)
             case _:
                 raise CommandError(SYNTAX_ERROR)
 
@@ -158,10 +166,21 @@ def _find_patterns(arguments: Arguments) -> list[int]:
     return _positions(arguments, b"BY", b"GET")
 
 
+def _find_level(arguments: Arguments) -> int:
+    return MAX_BYTES_LEVEL if _positions(arguments, MAX_BYTES) else 1
+
+
+def stores_lookups(arguments: Arguments) -> bool:
+    """Return whether a command is a SORT with GET and STORE, whose result can be of any size."""
+    return arguments[0] == b"SORT" and all(
+        _positions(arguments, each) for each in (b"GET", b"STORE")
+    )
+
+
 @command(b"SORT", -2, (*GROW, MOVABLE), "1.0.0",
          "Sorts a list, set or sorted set, and returns or stores the result.", _PER_ELEMENT,
          find_keys=_find_keys, find_patterns=_find_patterns, categories=_CATEGORIES,
-         access=Access.READ_FIRST, stores=Stores.SELECTION,
+         access=Access.READ_FIRST, stores=Stores.SELECTION, find_level=_find_level,
          traits=Trait.DROPPABLE_REPLY)  # fmt: skip
 @command(b"SORT_RO", -2, (*READ, MOVABLE), "7.0.0",
          "Returns the sorted elements of a list, set or sorted set.", _PER_ELEMENT,
@@ -214,6 +233,8 @@ def _sort(
             if options.destination is not None:
                 stored_bytes += kept_bytes(values)
                 check_expansion(stored_bytes)
+                if stored_bytes > options.bytes_max:
+                    raise CommandError(OUT_OF_MEMORY)
             yield STEPS_PER_SLICE
     if options.destination is not None:
         return (yield from _store(keyspace, options.destination, found))

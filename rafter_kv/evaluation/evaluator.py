@@ -42,6 +42,7 @@ from rafter_kv.state.scripts import ScriptStore
 
 OVERLAY_BYTES_MAX: Final = 2 * WRITTEN_BYTES_MAX
 """The writes and replies of all scripts that share an overlay."""
+_UNCHECKED_BYTES: Final = 4 << 20
 GROWN_BYTES_MAX: Final = 512 << 20
 """The memory that their writes add. A short command, such as SETRANGE, can add much."""
 _ONE_GROUP: Final = SlotTable(1, slot_ranges(1))
@@ -70,6 +71,7 @@ class Evaluator(ScriptData):
         claim: Claim | None = None,
         ahead_ms: int = 0,
         is_full: bool = False,
+        free_bytes: Callable[[], int] | None = None,
     ) -> None:
         self._environment = environment
         self.overlay = overlay
@@ -77,6 +79,7 @@ class Evaluator(ScriptData):
         self._claim = claim
         self.ahead_ms = ahead_ms
         self._is_full = is_full
+        self._free_bytes = free_bytes
         self._functions: tuple[ScriptStore, Functions] | None = None
         self._savepoint = 0
         self.reply_bytes = 0
@@ -139,6 +142,9 @@ class Evaluator(ScriptData):
         """Raise ScriptStopped if the overlay has outgrown its limits."""
         if self.overlay.grown_bytes > GROWN_BYTES_MAX:
             raise stopped(f"its writes need more than {GROWN_BYTES_MAX >> 20} MiB of memory")
+        grown_bytes, free_bytes = self.overlay.grown_bytes, self._free_bytes
+        if grown_bytes > _UNCHECKED_BYTES and free_bytes is not None and grown_bytes > free_bytes():
+            raise stopped("its writes need more memory than the node has left; see maxmemory")
         if self.overlay.written_bytes + self.reply_bytes > OVERLAY_BYTES_MAX:
             raise stopped(
                 f"with the commands that commit together with it, writes and replies exceed "

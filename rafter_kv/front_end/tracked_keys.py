@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.resp.push_encoding import encode_push
@@ -28,7 +29,7 @@ class TrackedKeys:
 
     def __init__(self, on_count: Callable[[int], None]) -> None:
         self._on_count = on_count
-        self._ids: dict[bytes, set[int]] = {}
+        self._ids: OrderedDict[bytes, set[int]] = OrderedDict()
         self._clients: dict[int, Subscriber] = {}
         self._broadcast: dict[int, Subscriber] = {}
 
@@ -88,7 +89,7 @@ class TrackedKeys:
 
     def flushed(self) -> None:
         """Tell all clients to forget everything: all keys are gone, or changes were missed."""
-        self._ids = {}
+        self._ids = OrderedDict()
         for client in self._clients.values():
             _send(client, None, _FORGET_ALL)
 

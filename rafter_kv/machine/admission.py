@@ -10,16 +10,19 @@ from typing import Final
 
 from rafter_core.sessions.batch import Batch
 from rafter_kv.command_spec import Trait
+from rafter_kv.data_commands.expansion import EXPANDED_BYTES_MAX
 from rafter_kv.data_commands.newer_payloads import permitted
+from rafter_kv.data_commands.sort import MAX_BYTES, stores_lookups
 from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.machine.batch_rules import REFUSED, refuse_all
-from rafter_kv.machine.growth import COPYING, EXPANDING, Growth
+from rafter_kv.machine.growth import COPYING, EXPANDING, Allowance, Growth
 from rafter_kv.machine.steps import FINISH, TOGETHER, TRANSACTION, step_of
 from rafter_kv.results import Arguments, CommandError
 from rafter_kv.state.databases import DATABASE_PREFIXES, Databases, split_database
 
 STREAM_REPEATS_MAX: Final = 16
 PATTERN_BYTES_MAX: Final = 4096
+_SORT_BYTES_MIN: Final = 64 << 10
 
 _STREAM_READS: Final = names_with(Trait.STREAM_READ)
 _FIRST_PATTERN: Final = {
@@ -41,32 +44,51 @@ def needs_check(batch: Batch) -> bool:
     return False
 
 
-def admitted(batch: Batch, pending: Sequence[Batch], databases: Databases, now_ms: int) -> Batch:
+def admitted(
+    batch: Batch, pending: Sequence[Batch], databases: Databases, now_ms: int, allowance: Allowance
+) -> Batch:
     """Return a batch that `needs_check` with refusals in place of what costs too much.
 
     `pending` will be applied before it, and may create the values that it copies.
     """
     names = [split_database(command)[1][0] for command in batch.writes()]
-    growth = None if _GROWING.isdisjoint(names) else Growth(databases, now_ms)
-    if growth is not None and sum([name in COPYING for name in names]) > 1:
+    growth, grows = Growth(databases, now_ms), not _GROWING.isdisjoint(names)
+    if sum([name in COPYING for name in names]) > 1:
         for earlier in pending:
             for marked in earlier.writes():
                 database, command = split_database(marked)
                 with suppress(CommandError):
                     growth.add(database, command)
             growth.begin_batch()
+    growth.free_bytes = allowance.free_bytes
     errors: dict[int, str] = {}
     for position in batch.write_positions or [*range(len(batch.commands))]:
         database, command = split_database(batch.commands[position])
         try:
             _check_arguments(command)
-            if growth is not None:
+            if grows:
                 growth.add(database, command)
         except CommandError as error:
             if batch.commands[0][0] == TOGETHER:
                 return refuse_all(batch, _discarded(error.line))
             errors[position] = error.line
+    allowance.taken_bytes += growth.total_bytes
     return _with_refusals(batch, errors) if errors else batch
+
+
+def with_bounded_sorts(batch: Batch, allowance: Allowance) -> Batch:
+    """Return a batch in which each SORT that stores the values of other keys has a size limit."""
+    commands = [*batch.commands]
+    found = [at for at, each in enumerate(commands) if stores_lookups(split_database(each)[1])]
+    if not found or allowance.unknown_bytes // len(found) >= EXPANDED_BYTES_MAX:
+        return batch
+    limit = b"%d" % max(allowance.unknown_bytes // len(found), _SORT_BYTES_MIN)
+    for at in found:
+        command = commands[at]
+        options = 2 if command[0] == b"SORT" else 3
+        commands[at] = [*command[:options], MAX_BYTES, limit, *command[options:]]
+    allowance.taken_bytes += _SORT_BYTES_MIN
+    return batch.with_commands(commands)
 
 
 def with_newer_payloads(batch: Batch) -> Batch:

@@ -9,12 +9,13 @@ from typing import Final
 from rafter_kv.command_spec import Access, Stores, Trait
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
-from rafter_kv.results import Arguments, CommandError
+from rafter_kv.results import OUT_OF_MEMORY, Arguments, CommandError
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX
 
 GROWTH_BYTES_MAX: Final = 1 << 30
 """Once a batch has added this much, its further commands may add only _SMALL_BYTES each."""
+UNLIMITED: Final = 1 << 60
 _SMALL_BYTES: Final = 4 << 10
 _MEMBER_BYTES: Final = 64
 _SELECTED_MEMBER_BYTES: Final = 1024
@@ -45,13 +46,25 @@ def take_destination(name: bytes, keys: list[bytes]) -> bytes:
     return keys.pop(-1 if DATA_COMMANDS[name].access is Access.READ_FIRST else 0)
 
 
+class Allowance:
+    """The memory that a batch may add, and what it is expected to take of that."""
+
+    def __init__(self, free_bytes: int = UNLIMITED, earlier_batches: int = 0) -> None:
+        self.free_bytes = free_bytes
+        self.unknown_bytes = free_bytes // ((earlier_batches + 1) * (earlier_batches + 2))
+        """For results of unknown size. The shares of all pending batches add up to less than 1."""
+        self.taken_bytes = 0
+
+
 class Growth:
     """Follows the sizes of keys through commands, without executing them."""
 
     def __init__(self, databases: Databases, now_ms: int) -> None:
         self._databases = databases
         self._now_ms = now_ms
-        self._total_bytes = 0
+        self.total_bytes = 0
+        self.free_bytes = UNLIMITED
+        """A command that would add more to the batch is refused."""
         # How large a key of this name may be, in any database.
         self._sizes: dict[bytes, int] = {}
         # By database and key: the size that is accounted for, and the part of it in the total.
@@ -59,7 +72,7 @@ class Growth:
 
     def begin_batch(self) -> None:
         """Count from zero, and remember how large the commands so far make their keys."""
-        self._total_bytes = 0
+        self.total_bytes = 0
         self._counted.clear()
 
     def add(self, database: int, command: Arguments) -> None:
@@ -78,7 +91,7 @@ class Growth:
                     self._counted[database, target] = (0, 0)
         elif name in _DELETING:
             for key in keys:
-                self._total_bytes -= self._counted.pop((database, key), (0, 0))[1]
+                self.total_bytes -= self._counted.pop((database, key), (0, 0))[1]
         elif keys:
             share = sum([len(word) + _MEMBER_BYTES for word in command[2:]]) // len(keys)
             for key in keys:
@@ -99,9 +112,11 @@ class Growth:
         added = size_bytes - counted_bytes
         if added <= 0:
             return
-        if added > _SMALL_BYTES and self._total_bytes >= GROWTH_BYTES_MAX:
+        if added > _SMALL_BYTES and self.total_bytes >= GROWTH_BYTES_MAX:
             raise CommandError(_TOO_MUCH)
-        self._total_bytes += added
+        if added > _SMALL_BYTES and self.total_bytes + added > self.free_bytes:
+            raise CommandError(OUT_OF_MEMORY)
+        self.total_bytes += added
         self._counted[database, key] = (size_bytes, in_total + added)
         self._sizes[key] = max(size_bytes, self._size(key))
 

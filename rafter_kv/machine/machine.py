@@ -27,10 +27,12 @@ from rafter_core.state_machine import Update
 from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.long_commands import run_inline
 from rafter_kv.data_commands.newer_payloads import NEWER_LEVEL
+from rafter_kv.data_commands.sort import MAX_BYTES_LEVEL
 from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
-from rafter_kv.machine.admission import admitted, with_newer_payloads
+from rafter_kv.machine.admission import admitted, with_bounded_sorts, with_newer_payloads
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import EFFECTS, MESSAGES, replay
+from rafter_kv.machine.growth import Allowance
 from rafter_kv.machine.key_watch import KeyWatch
 from rafter_kv.machine.machine_state import MachineState
 from rafter_kv.machine.reply_budget import ReplyBudget
@@ -87,11 +89,16 @@ class KeyValueMachine(MachineState):
         """Have a watch hear of the changes that entries make."""
         self._watch = watch
 
-    def admit(self, batch: Batch, pending: Sequence[Batch]) -> Batch:
+    def admit(
+        self, batch: Batch, pending: Sequence[Batch], allowance: Allowance | None = None
+    ) -> Batch:
         """Return the batch to propose behind `pending`: see `rafter_kv.machine.admission`."""
         if self.feature_level() >= NEWER_LEVEL:
             batch = with_newer_payloads(batch)
-        return admitted(batch, pending, self._databases, self._timestamp_ms)
+        allowance = allowance or Allowance()
+        batch = admitted(batch, pending, self._databases, self._timestamp_ms, allowance)
+        is_known = self.feature_level() >= MAX_BYTES_LEVEL
+        return with_bounded_sorts(batch, allowance) if is_known else batch
 
     def rest(self, live_bytes_max: int) -> bool:
         """See `MachineState`. A value that a command has half changed must not be packed."""

@@ -408,20 +408,31 @@ class MachineState(KeyedMachine):
             reader.databases.free_with(free)
             reader.databases.discard()
             raise
-        reader.databases.free_with(self._databases.lazy_free)
         reader.sessions.lazy_free = self._sessions.lazy_free
-        reader.databases.script_host = self.scripts
-        reader.databases.keep_image = self._databases.keep_image
-        reader.databases.mark = self._databases.mark
-        parts = [part for keyspace in self._databases.used() for part in keyspace.release()]
-        self._databases.close(reader.databases)
-        self._databases, self._sessions = reader.databases, reader.sessions
-        self._counted = None
+        parts = self._replace_databases(reader.databases)
+        self._sessions = reader.sessions
         self._transactions, self._chunks = reader.transactions, reader.chunks
         self._timestamp_ms = reader.timestamp_ms
         # One by one: to free millions of values at once would stop all other threads. A look-up
         # that is in flight keeps what it still needs.
         free(parts)
+
+    def drop_keys(self) -> None:
+        """Free all keys, on the thread that calls `recover_from_snapshot` next."""
+        empty = Databases()
+        empty.migration.table, empty.migration.group = self.migration.table, self.migration.group
+        free(self._replace_databases(empty))
+
+    def _replace_databases(self, databases: Databases) -> list[Sized]:
+        """Return the parts of the old ones."""
+        old = self._databases
+        databases.free_with(old.lazy_free)
+        databases.script_host = self.scripts
+        databases.keep_image, databases.mark = old.keep_image, old.mark
+        parts = [part for keyspace in old.used() for part in keyspace.release()]
+        old.close(databases)
+        self._databases, self._counted = databases, None
+        return parts
 
     def close(self) -> None:
         """Do nothing: to free millions of keys takes long, and the process ends."""

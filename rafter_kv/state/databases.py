@@ -6,6 +6,7 @@ A command for another database than 0 has a mark in front of its name, in batche
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence, Sized
 from typing import Final
 
@@ -163,7 +164,7 @@ class Databases(Siblings):
             keyspace.touched = dict.fromkeys(sorted(keyspace.awaited))
         for keyspace, unchanged in zip((first, second), watched, strict=True):
             keyspace.note(FLUSHED, b"")
-            keyspace.watched = unchanged
+            keyspace.watched = OrderedDict(unchanged)
         self._set(one, second)
         self._set(other, first)
 

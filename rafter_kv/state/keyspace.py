@@ -7,6 +7,7 @@ Nothing here looks at a clock: each method that depends on the time is told it.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Sized
 from typing import Final, TypeAlias
 
@@ -198,7 +199,7 @@ class KeySpace:
         self.events: EventSink | None = None
         """Receives keyspace events; None while they are off."""
         self.journal: ChangeJournal | None = None
-        self.watched: dict[bytes, int] = {}
+        self.watched: OrderedDict[bytes, int] = OrderedDict()
         """Numbers of keys that clients watch, until they change. This is no part of the state: see
         `rafter_kv.state.watched_keys`."""
         self.repeats_reads = False

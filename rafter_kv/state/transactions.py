@@ -5,6 +5,7 @@ All of it is replicated state: it depends on the log alone, and the time is the 
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
@@ -84,7 +85,7 @@ class Transactions:
     def __init__(self) -> None:
         self.holds: dict[int, Hold] = {}
         self.outcomes: dict[int, Outcome] = {}
-        self.aborted: dict[int, int] = {}
+        self.aborted: OrderedDict[int, int] = OrderedDict()
         """By transaction, when this group aborted it as its coordinator."""
         self.timestamp_ms = 0
         """While a batch is applied: the time for its commands, or 0 for that of the entry."""

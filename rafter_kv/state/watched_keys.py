@@ -7,6 +7,7 @@ known here, counts as changed. Nothing of this is part of the state.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.results import CHANGED, OK, Result
@@ -36,13 +37,13 @@ class WatchedKeys:
         """Return a token for each key, as it is now."""
         return [self._token(self._watch(keyspace.watched, key)) for key in keys]
 
-    def _watch(self, watched: dict[bytes, int], key: bytes) -> int:
+    def _watch(self, watched: OrderedDict[bytes, int], key: bytes) -> int:
         number = watched.get(key)
         if number is None:
             self._number += 1
             number = watched[key] = self._number
             if len(watched) > WATCHED_MAX:
-                del watched[next(iter(watched))]
+                watched.popitem(last=False)
         return number
 
     def are_unchanged(self, databases: Databases, watched: Sequence[bytes], now_ms: int) -> bool:

@@ -1,9 +1,10 @@
-"""`node.maxmemory` as a percentage of the memory that the machine or the cgroup has."""
+"""The memory limits that follow from the machine, the cgroup and the address space."""
 
 from __future__ import annotations
 
 import os
 import re
+import resource
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -15,6 +16,10 @@ from rafterd.library.engine.resources import cgroups
 
 CGROUPS: Final = Path("/sys/fs/cgroup")
 OWN_CGROUP: Final = Path("/proc/self/cgroup")
+SAFE_PERCENT: Final = 75
+_SAFE_BYTES_MIN: Final = 16 << 20
+_UNMAPPED_BYTES: Final = 128 << 20
+"""The address space that a new shard still needs for threads, libraries and buffers."""
 
 
 class MaxmemoryError(Exception):
@@ -39,6 +44,23 @@ def with_maxmemory(config: Config) -> Config:
         )
     node = msgspec.structs.replace(config.node, maxmemory=data_bytes * percent // 100)
     return msgspec.structs.replace(config, node=node)
+
+
+def safe_bytes(shards: int) -> int:
+    """Return the limit of a node without `node.maxmemory`; 0 if the machine's size is unknown."""
+    total_bytes = available_bytes()
+    return total_bytes and _safe_share(max(total_bytes - shards * SHARD_BYTES, total_bytes // 4))
+
+
+def safe_shard_bytes(mapped_bytes: int) -> int:
+    """Return the limit that RLIMIT_AS sets for a process of this size, or 0."""
+    limit = resource.getrlimit(resource.RLIMIT_AS)[0]
+    is_limited = limit != resource.RLIM_INFINITY
+    return _safe_share(limit - mapped_bytes - _UNMAPPED_BYTES) if is_limited else 0
+
+
+def _safe_share(free_bytes: int) -> int:
+    return max(free_bytes * SAFE_PERCENT // 100, _SAFE_BYTES_MIN)
 
 
 def available_bytes(own: Path = OWN_CGROUP, root: Path = CGROUPS) -> int:

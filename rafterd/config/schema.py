@@ -100,7 +100,7 @@ class NodeSection(HostNode, frozen=True):
     """Failure domain, such as a rack. The replicas of a group are spread across zones."""
     maxmemory: Annotated[int | str, _MEMORY, Redis("maxmemory", parse=_parse_maxmemory)] = "off"
     """Memory limit for the data of all shards. A percentage refers to the memory of the machine or
-    cgroup, less 64 MiB per shard."""
+    cgroup, less 64 MiB per shard. With `off`, writes are refused at 75%, without eviction."""
     maxmemory_policy: Annotated[_Policy, Redis("maxmemory-policy")] = "noeviction"
     """Eviction policy. With `noeviction`, writes that need memory fail with `OOM` at the limit."""
     maxmemory_samples: Annotated[int, Meta(ge=1, le=64), Redis("maxmemory-samples")] = 5

@@ -30,6 +30,7 @@ from rafterd.kv_service import long_answers
 from rafterd.kv_service.entry_keys import EntryKeys
 from rafterd.kv_service.lock_reports import LockReports
 from rafterd.kv_service.locked_keys import LockedKeys, refuse
+from rafterd.kv_service.memory_claims import MemoryClaims
 from rafterd.kv_service.read_barrier import WAITING_MAX, ReadBarrier
 from rafterd.kv_service.read_index import touch_reported
 from rafterd.kv_service.script_hooks import ScriptHooks
@@ -84,6 +85,7 @@ class KvService(GroupService):
         self.scripts: ScriptHooks | None = None
         self.may_grow = True
         """Whether all nodes of the group have memory left."""
+        self.claims = MemoryClaims(machine)
         self.waiting = WaitingList(machine, call_waiter, self.locked_keys.holder_of)
 
     @property
@@ -106,8 +108,7 @@ class KvService(GroupService):
         if not (self.may_grow or request.is_read):
             request.batch = without_growth(request.batch)
         if not request.is_read and needs_check(request.batch):
-            pending = [earlier.batch for earlier in self.pending_writes()]
-            request.replace(self.machine.admit(request.batch, pending))
+            self.claims.admit(request, self.pending_writes())
         may_be_known = request.attempt > 1 or self.locked_keys.find(request) is not None
         if may_be_known and self._join_earlier_attempt(request):
             return
@@ -174,6 +175,10 @@ class KvService(GroupService):
     def pending_requests(self) -> list[Request]:
         """Return the pending writes, and the reads that may still run at the time of one."""
         return [request for entry in self.in_flight for request in entry.writes] + [*self._queue]
+
+    def free_bytes(self) -> int:
+        """Return how much memory the group may still add: see `MemoryClaims`."""
+        return self.claims.free_bytes(self.pending_writes())
 
     def keep_waiting_alive(self) -> None:
         """Send a keepalive for each request that waits, as it may behind a long script."""

@@ -78,6 +78,7 @@ class ScriptService(ScriptHooks):
             claim=claim,
             ahead_ms=self._service.time.ahead_ms,
             is_full=not self._service.may_grow,
+            free_bytes=self._service.free_bytes,
         )
 
     # Scripts of this group --------------------------------------------------------------------

@@ -101,6 +101,14 @@ class Counter(IntEnum):
     CONDITION = 90
     IS_UNRESPONSIVE = 91
     """Written by the supervisor: 1 from when the event loop blocks until the shard serves again."""
+    MEMORY_DATA_BYTES = 92
+    MEMORY_CLAIMED_BYTES = 93
+    """What groups have added or reserved since their data was last counted."""
+    MEMORY_SAFE_BYTES = 94
+    """The limit of the node that follows from its machine or cgroup; 0 if unknown."""
+    MEMORY_SHARD_SAFE_BYTES = 95
+    """The limit of the shard that follows from its address space; 0 for none."""
+    MEMORY_LIMIT_PERMILLE = 96
     EVICTED_KEYS_TOTAL = 97
     FOLLOWER_READS_TOTAL = 98
     CHECKS_TOTAL = 100

@@ -72,7 +72,7 @@ class ShardMain:
         self._tick_seconds = boot.config.raft.tick_milliseconds / 1000
         self._next_heartbeat_seconds = 0.0
         self._next_slow_publish_seconds = 0.0
-        self._metrics = ProcessMetrics(self._counters)
+        self._metrics = ProcessMetrics(self._counters, boot.shared.shards)
 
     async def run(self) -> int:
         """Run the shard from its start to its end; return the exit code."""
@@ -128,7 +128,7 @@ class ShardMain:
         if now_seconds >= self._next_heartbeat_seconds:
             self._next_heartbeat_seconds = now_seconds + HEARTBEAT_SECONDS * 0.9
             self._counters[Counter.HEARTBEAT] += 1
-            self._metrics.publish_memory()
+            self._metrics.trim_heap()
             self._services.expire_due_keys()
             self._services.advance_members()
             self._services.publish()

@@ -1,8 +1,10 @@
 """Measures the memory in use, and stops the growth of groups when a node reaches `maxmemory`.
 
-A process that frees data keeps most of the memory for later. So the size of the process shows the
-memory in use only while the process grows; after that, the size of the data is the better figure.
-The smaller of the two is right within a few percent.
+A process cannot return all the memory that it frees. So usage is the smaller of its growth and of
+the data with caches and buffers. It is never less than the data: keys may share memory that they
+will not share after a restart.
+
+Without `maxmemory`, the machine or cgroup sets the limit. The address space always sets one.
 
 The limit is for the whole node, so the sum over its shards counts. A group may grow only while
 every node with a replica of the group is below its limit. A node above its limit tells the leaders
@@ -15,8 +17,11 @@ A node near its limit also asks the leaders of its groups to evict. A group that
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any, Final
 
+from rafter_kv.machine.growth import UNLIMITED
+from rafter_kv.state.keyspace import VALUE_BYTES_MAX
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.kv_service.kv_group import KvService
 from rafterd.library.counters import Counter
@@ -41,7 +46,10 @@ EVICTION_PERCENT: Final = 95
 _EXCESS: Final = "memory-excess"
 """[name, group, applied index, bytes]"""
 _NAME: Final = "memory-full"
-_UNLIMITED: Final = 1 << 60
+"""[name, 1], or [name, _EXHAUSTED] for a limit at which nothing is evicted."""
+_EXHAUSTED: Final = 2
+_OVERDRAFT_BYTES_MIN: Final = VALUE_BYTES_MAX + (1 << 20)
+"""Commands that begin below a limit may exceed it by an eighth, or by this."""
 
 
 class ShardMemory:
@@ -79,7 +87,9 @@ class ShardMemory:
         self._evictor = evictor
         self._group_bytes: dict[int, int] = {}
         self._data_bytes = self._peak_bytes = 0
+        self._claims: dict[int, int] = {}
         self._full_until: dict[int, float] = {}
+        self._exhausted: set[int] = set()
         self._full_nodes: frozenset[int] = frozenset()
 
     @property
@@ -90,11 +100,34 @@ class ShardMemory:
         """Record the current size of a group's data."""
         self._data_bytes += used_bytes - self._group_bytes.get(group, 0)
         self._group_bytes[group] = used_bytes
+        if group in self._services:
+            self._services[group].claims.claim = partial(self._claim, group)
+
+    def _claim(self, group: int, size_bytes: int) -> int:
+        """See `MemoryClaims.claim`."""
+        added = max(0, size_bytes - self._group_bytes.get(group, 0))
+        self._counters[Counter.MEMORY_CLAIMED_BYTES] += added - self._claims.pop(group, 0)
+        if added:
+            self._claims[group] = added
+        free = [top + max(top // 8, _OVERDRAFT_BYTES_MIN) - used for used, top in self._limits()]
+        return min(free, default=UNLIMITED) - self._shared.total(Counter.MEMORY_CLAIMED_BYTES)
+
+    def _limits(self, *, is_configured_too: bool = True) -> list[tuple[int, int]]:
+        """Return (usage, limit) for the node and for this shard, where they have a limit."""
+        counters, configured = self._counters, self._bytes_max
+        node_bytes = (
+            configured * is_configured_too if configured else counters[Counter.MEMORY_SAFE_BYTES]
+        )
+        limits = (
+            (self._shared.total(Counter.MEMORY_USED_BYTES), node_bytes),
+            (counters[Counter.MEMORY_USED_BYTES], counters[Counter.MEMORY_SHARD_SAFE_BYTES]),
+        )
+        return [each for each in limits if each[1]]
 
     def cache_bytes_max(self) -> int:
         """Return how much memory each kind of cache may take in this shard."""
         if not self._bytes_max:
-            return _UNLIMITED
+            return UNLIMITED
         return max(0, self._bytes_max - self._needed_bytes()) // (3 * self._shared.shards)
 
     def _needed_bytes(self) -> int:
@@ -113,35 +146,45 @@ class ShardMemory:
             )
             counters[Counter.WAL_TAIL_BYTES] = self._shrink_tails(self.cache_bytes_max())
         known_bytes = data_bytes + counters[Counter.WAL_TAIL_BYTES] + slack_bytes
-        counters[Counter.MEMORY_USED_BYTES] = min(
-            counters[Counter.MEMORY_GROWTH_BYTES], known_bytes
-        )
+        resident_bytes = min(counters[Counter.MEMORY_GROWTH_BYTES], known_bytes)
+        counters[Counter.MEMORY_DATA_BYTES] = self._data_bytes
+        counters[Counter.MEMORY_USED_BYTES] = max(resident_bytes, self._data_bytes)
+        for group in [*self._claims]:
+            if group in self._services:
+                self._services[group].free_bytes()  # drops what was applied
+            else:
+                self._claim(group, 0)
+        self._stop_growth()
+
+    def _stop_growth(self) -> None:
         now_seconds = self._now_seconds()
         full = {node for node, until in self._full_until.items() if until > now_seconds}
-        if self._is_full():
+        self._exhausted &= full
+        permille = max([1000 * used // top for used, top in self._limits()], default=0)
+        self._counters[Counter.MEMORY_LIMIT_PERMILLE] = permille
+        if permille >= 1000:
             full.add(self._node)
+            if any(used >= top for used, top in self._limits(is_configured_too=False)):
+                self._exhausted.add(self._node)
         if full or self._full_nodes:
             self._full_nodes = frozenset(full)
             for group, service in self._services.items():
-                has_space = full.isdisjoint(self._members(group))
-                service.may_grow = has_space or self._evictor.makes_space(group)
-
-    def _is_full(self) -> bool:
-        used_bytes = self._shared.total(Counter.MEMORY_USED_BYTES)
-        return 0 < self._bytes_max <= used_bytes
+                short = full.intersection(self._members(group))
+                evicts = short.isdisjoint(self._exhausted) and self._evictor.makes_space(group)
+                service.may_grow = not short or evicts
 
     def tell_leaders(self, replicas: Iterable[Replica]) -> None:
         """If this node is full, tell the leaders of these groups. Call it once a second."""
         if self._node not in self._full_nodes:
             return
-        shards = set()
+        shards, item = set(), [_NAME, _EXHAUSTED if self._node in self._exhausted else 1]
         for replica in replicas:
             leader = replica.leader
             count = self._shard_counts.shard_count(leader) if leader else None
             if count and leader != self._node:
                 shards.add((leader, shard_of_group(replica.group, count)))
         for node, shard in sorted(shards):
-            self._links.post(node, shard, Channel.ADMIN, [_NAME, 1])
+            self._links.post(node, shard, Channel.ADMIN, item)
 
     def ask_for_space(self, replicas: Iterable[Replica]) -> bool:
         """Ask the leaders to evict this node's excess, in proportion to the sizes of the groups.
@@ -170,6 +213,7 @@ class ShardMemory:
         for item in items:
             if item[0] == _NAME:
                 self._full_until[node] = self._now_seconds() + FULL_SECONDS
+                (self._exhausted.add if item[1] == _EXHAUSTED else self._exhausted.discard)(node)
             elif item[0] == _EXCESS:
                 if [*map(type, item[1:])] != [int, int, int]:
                     raise PayloadError("an excess of memory is a group, an index and bytes")

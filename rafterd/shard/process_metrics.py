@@ -4,7 +4,9 @@ import os
 import resource
 import time
 
+from rafterd.config.maxmemory import safe_bytes, safe_shard_bytes
 from rafterd.library.counters import Counter
+from rafterd.shard.heap import HeapTrimmer
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
@@ -15,12 +17,26 @@ class ProcessMetrics:
     Create it when the process starts: the growth of memory is measured from then on.
     """
 
-    def __init__(self, counters: memoryview) -> None:
+    def __init__(self, counters: memoryview, shards: int = 1) -> None:
         self._counters = counters
         self._lag_max_seconds = 0.0
         # Open until the process ends: a process that has run out of descriptors must still report.
         self._memory_file = os.open("/proc/self/statm", os.O_RDONLY | os.O_CLOEXEC)
         _, self._own_at_start_bytes = self._memory_bytes()
+        mapped_bytes = int(os.pread(self._memory_file, 256, 0).split()[0]) * PAGE_BYTES
+        counters[Counter.MEMORY_SAFE_BYTES] = safe_bytes(shards)
+        counters[Counter.MEMORY_SHARD_SAFE_BYTES] = safe_shard_bytes(mapped_bytes)
+        self._heap = HeapTrimmer(self._excess_bytes)
+
+    def trim_heap(self) -> None:
+        """Return freed memory to the system if that is due, and do `publish_memory`."""
+        self._heap.poll()
+
+    def _excess_bytes(self) -> int:
+        self.publish_memory()
+        counters = self._counters
+        # The size of the data is an estimate, which may be too high.
+        return counters[Counter.MEMORY_GROWTH_BYTES] - counters[Counter.MEMORY_DATA_BYTES] * 3 // 4
 
     def record_lag(self, lag_seconds: float) -> None:
         """Record how late the event loop has run a tick."""

@@ -84,6 +84,12 @@ class NodeCollector(Collector):
             "0 if this node is healthy, 1 if it is much slower than its peers, 2 if it is stalled.",
             value=int(condition_of(self._shared)),
         )
+        shards = range(self._shared.shards)
+        yield GaugeMetricFamily(
+            "rafter_memory_limit_ratio",
+            "Memory in use, as a share of the tightest limit. At 1, writes are refused.",
+            value=max(self._shared.get(at, Counter.MEMORY_LIMIT_PERMILLE) for at in shards) / 1000,
+        )
         yield GaugeMetricFamily(
             "rafter_nodes_down",
             "Nodes of the cluster that are not connected to this one.",

@@ -294,6 +294,9 @@ class SnapshotSender(SnapshotHandler):
         chunks = self._checking(paced_snapshot(reader))
         started_seconds = self._now_seconds()
         try:
+            # Optional, so that two states are never in memory. A failure ends the replica.
+            if hasattr(machine, "drop_keys"):
+                await self._run(machine.drop_keys)
             await self._run(lambda: machine.recover_from_snapshot(chunks))
         except SnapshotAbandoned:
             return False
@@ -302,7 +305,7 @@ class SnapshotSender(SnapshotHandler):
             # The log begins behind this snapshot, so the group cannot recover from the log.
             self._engine.condemn(replica, CorruptionError(error.damage, replica.group))
             return False
-        except StorageError:
+        except (StorageError, MemoryError):
             raise
         except Exception as error:
             # A later version may have written it. The other groups go on.

@@ -107,7 +107,7 @@ def recover(
             store.mark_damaged(info, error.damage)
             machine.close()
             continue
-        except StorageError:
+        except (StorageError, MemoryError):
             raise
         except Exception as error:
             # A later version may have written it. The other groups go on.

@@ -24,7 +24,9 @@ class Bench:
 
     def __init__(self, bytes_max: int) -> None:
         self.shared = SharedState(2, 2)
-        self.services = {group: SimpleNamespace(may_grow=True) for group in MEMBERS}
+        self.services = {
+            group: SimpleNamespace(may_grow=True, claims=SimpleNamespace()) for group in MEMBERS
+        }
         self.now_seconds = 0.0
         self.tail_bytes = 0
         self.sent: list[tuple[int, int, Channel, Any]] = []
@@ -175,3 +177,26 @@ def test_an_excess_is_divided_by_size_and_a_group_that_evicts_may_grow() -> None
     assert (leader, bench.demands) == (2, [(1, 2, 7, 10 * MIB), (5, 1, 7, 40 * MIB)])
     with pytest.raises(PayloadError):
         bench.memory.receive(5, [item[:3]])
+
+
+@pytest.mark.parametrize("limit", [Counter.MEMORY_SAFE_BYTES, Counter.MEMORY_SHARD_SAFE_BYTES])
+def test_the_limit_of_the_machine_stops_growth_even_with_an_eviction_policy(limit: Counter) -> None:
+    bench = Bench(0)
+    bench.evicting = {1, 2}
+    bench.shared.set_counter(0, limit, 100 * MIB)
+    bench.memory.count(1, 100 * MIB)
+    assert bench.growing() == []
+    bench.memory.count(1, 90 * MIB)
+    assert bench.growing() == [1, 2]
+    bench.memory.receive(2, [["memory-full", 2]])
+    assert bench.growing() == [2]
+
+
+def test_groups_share_the_memory_that_is_left() -> None:
+    bench = Bench(800 * MIB)
+    for group in MEMBERS:
+        bench.memory.count(group, 100 * MIB)
+    bench.growing()
+    assert bench.services[1].claims.claim(400 * MIB) == 400 * MIB
+    assert bench.services[2].claims.claim(100 * MIB) == 400 * MIB
+    assert bench.services[1].claims.claim(100 * MIB) == 700 * MIB

@@ -31,7 +31,7 @@ def test_set_with_a_deadline_in_the_past_leaves_no_key(line: bytes) -> None:
 
 def test_set_with_a_deadline_in_the_past_changes_also_an_absent_key() -> None:
     keyspace = Databases().first
-    keyspace.watched = {b"k": 1}
+    keyspace.watched.update({b"k": 1})
     run(keyspace, b"SET k v PXAT 99", 5000)
     assert not keyspace.watched
 

@@ -440,3 +440,14 @@ def test_a_receiver_whose_disk_is_full_is_reported_and_gets_it_once_there_is_roo
             assert len(nodes.hashes()) == 1
 
     run(main())
+
+
+def test_a_lack_of_memory_does_not_mark_a_snapshot_as_damaged(shelf: Shelf) -> None:
+    shelf.take(8)
+    starved = Journal()
+    starved.error = MemoryError()
+    with pytest.raises(MemoryError):
+        shelf.start(lambda: starved)
+    recovered = shelf.start()
+    assert recovered is not None
+    assert recovered.position.index == 8

@@ -1,0 +1,120 @@
+"""A node accepts only what it can hold and load again, and returns the memory that it frees."""
+
+import os
+import re
+import resource
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+
+from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
+from tests.cluster.workload import connect
+
+MIB = 1 << 20
+COPIES = "for n = 1, 200 do redis.call('COPY', 'template', n) end"
+
+
+def shard_bytes(node: Node, field: str) -> int:
+    status = Path(f"/proc/{node.shard_pids()[0]}/status").read_text()
+    return 1024 * int(re.findall(rf"{field}:\s+(\d+)", status)[0])
+
+
+@pytest.fixture(scope="module")
+def limited(module_path: Path) -> Iterator[Node]:
+    with running_cluster(module_path, 1, groups=1, extra={"node": 'maxmemory = "40mb"'}) as cluster:
+        yield cluster[1]
+
+
+@pytest.fixture
+def client(limited: Node) -> Iterator[Any]:
+    with connect(limited.client_port, seconds=30.0) as client:
+        client.flushall()
+        wait_for(lambda: limited.metric("rafter_memory_limit_ratio") < 0.5, "memory is free")
+        client.set("template", bytes(MIB))
+        yield client
+
+
+@pytest.mark.parametrize("at_once", [1, 200])
+@pytest.mark.parametrize("command", ["COPY template {}", "SETBIT {} 8388607 1"])
+def test_values_that_share_memory_count_in_full(client: Any, command: str, at_once: int) -> None:
+    pipeline = client.pipeline(transaction=False)
+    for number in range(200):
+        pipeline.execute_command(*command.format(number).split())
+        if len(pipeline) == at_once:
+            replies = pipeline.execute(raise_on_error=False)
+    assert isinstance(replies[-1], redis.OutOfMemoryError)
+    assert 20 <= client.dbsize() <= 40 + 18
+
+
+def test_a_transaction_script_or_sort_that_cannot_fit_changes_nothing(client: Any) -> None:
+    transaction = client.pipeline()
+    for number in range(200):
+        transaction.copy("template", number)
+    with pytest.raises(redis.ResponseError, match="OOM"):
+        transaction.execute()
+    with pytest.raises(redis.ResponseError, match="more memory than the node has left"):
+        client.eval(COPIES, 0)
+    client.rpush("names", *["template"] * 200)
+    with pytest.raises(redis.OutOfMemoryError):
+        client.sort("names", by="nosort", get="*", store="pages")
+    assert client.dbsize() == 2
+    assert client.sort("names", 0, 3, by="nosort", get="*", store="pages") == 3
+
+
+def test_deleted_data_is_returned_to_the_system(client: Any, limited: Node) -> None:
+    for first in range(0, 1200, 40):
+        client.mset({number: os.urandom(20_000) for number in range(first, first + 40)})
+    full_bytes = shard_bytes(limited, "RssAnon")
+    client.flushall()
+    wait_for(lambda: shard_bytes(limited, "RssAnon") < full_bytes - 16 * MIB, "memory is returned")
+
+
+@pytest.mark.long
+def test_without_maxmemory_writes_stop_before_the_address_space_ends(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, groups=1) as cluster:
+        node = cluster[1]
+        assert node.process is not None
+        limit = shard_bytes(node, "VmSize") + 300 * MIB
+        resource.prlimit(node.process.pid, resource.RLIMIT_AS, (limit, limit))
+        restart_shard(cluster)
+        with connect(node.client_port, seconds=30.0) as client:
+            client.config_set("maxmemory-policy", "allkeys-lru")
+            with pytest.raises(redis.OutOfMemoryError):
+                all(client.set(str(number), bytes(MIB // 4)) for number in range(2000))
+            count = client.dbsize()
+            client.save()
+        restart_shard(cluster)
+        with connect(node.client_port) as client:
+            assert (client.dbsize(), client.get("0")) == (count, bytes(MIB // 4))
+            assert client.delete("0") == 1
+        assert "MemoryError" not in node.log()
+
+
+def restart_shard(cluster: Cluster) -> None:
+    (pid,) = cluster[1].shard_pids()
+    os.kill(pid, 9)
+    wait_for(lambda: {*cluster[1].shard_pids()} - {pid}, "the shard is restarted")
+    cluster[1].wait_ready()
+
+
+@pytest.mark.long
+def test_a_replica_does_not_hold_two_states_while_it_catches_up(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 3, groups=1) as cluster:
+        leader = cluster[wait_for(lambda: cluster.leader_of(1), "a leader")]
+        node = cluster[leader.node % 3 + 1]
+        empty_bytes = shard_bytes(node, "VmRSS")
+        with connect(leader.client_port, seconds=30.0) as client:
+            for number in range(800):
+                client.set(str(number), bytes(MIB // 8))
+            with connect(node.client_port, seconds=30.0) as other:
+                other.save()
+            node.terminate()
+            for _ in range(3):
+                client.incr("counter")
+                client.save()
+        node.start()
+        wait_for(lambda: "snapshot installed" in node.log(), "it catches up", 60)
+        assert shard_bytes(node, "VmHWM") - empty_bytes < 133 * MIB
