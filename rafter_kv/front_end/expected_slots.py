@@ -7,6 +7,7 @@ remembered by host.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
@@ -21,7 +22,7 @@ class ExpectedSlots:
     """The groups that hosts have used through one shard's port, with their slots at that time."""
 
     def __init__(self) -> None:
-        self._used: dict[tuple[str, int], tuple[int, Slots, float]] = {}
+        self._used: OrderedDict[tuple[str, int], tuple[int, Slots, float]] = OrderedDict()
 
     def note(self, host: str, table: SlotTable, slot: int, now_seconds: float) -> None:
         """Record that a host has sent a key. At the limit, the entry unused for longest goes."""
@@ -30,7 +31,7 @@ class ExpectedSlots:
         slots = known[1] if known and known[0] == table.epoch else slots_of_groups(table, [group])
         self._used[host, group] = table.epoch, slots, now_seconds
         if len(self._used) > ENTRIES_MAX:
-            del self._used[next(iter(self._used))]
+            self._used.popitem(last=False)
 
     def of(self, host: str, clock: Callable[[], float]) -> Slots:
         """Return the slots of the groups that a host has used within MEMORY_SECONDS."""

@@ -89,7 +89,7 @@ def test_the_growth_of_the_process_counts_until_data_are_freed() -> None:
 
 def test_all_shards_of_a_node_share_its_limit() -> None:
     bench = Bench(100 * MIB)
-    bench.memory.count(1, 100 * MIB)
+    bench.memory.count(1, 60 * MIB)
     bench.grow(60 * MIB)
     assert bench.growing() == [1, 2]
     bench.shared.set_counter(1, Counter.MEMORY_USED_BYTES, 40 * MIB)
@@ -163,18 +163,20 @@ def test_deleting_a_little_data_makes_room_although_the_process_keeps_its_size()
 def test_an_excess_is_divided_by_size_and_a_group_that_evicts_may_grow() -> None:
     bench, node = Bench(100 * MIB), SimpleNamespace(applied=7)
     replicas: Any = [SimpleNamespace(group=n, leader=3 - n, node=node) for n in MEMBERS]
-    bench.memory.count(1, 160 * MIB)
-    bench.memory.count(2, 40 * MIB)
+    bench.memory.count(1, 76 * MIB)
+    bench.memory.count(2, 19 * MIB)
     bench.grow(95 * MIB)
     assert bench.growing() == [1, 2]
     assert not bench.memory.ask_for_space(replicas)
+    bench.memory.count(1, 152 * MIB)
+    bench.memory.count(2, 38 * MIB)
     bench.grow(190 * MIB)
     bench.evicting = {2}
     assert bench.growing() == [2]
     assert bench.memory.ask_for_space(replicas)
     ((leader, _, _, item),) = bench.sent
     bench.memory.receive(5, [item])
-    assert (leader, bench.demands) == (2, [(1, 2, 7, 10 * MIB), (5, 1, 7, 40 * MIB)])
+    assert (leader, bench.demands) == (2, [(1, 2, 7, 19 * MIB // 2), (5, 1, 7, 38 * MIB)])
     with pytest.raises(PayloadError):
         bench.memory.receive(5, [item[:3]])
 
