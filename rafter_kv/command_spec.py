@@ -156,6 +156,8 @@ class Trait(Flag):
 
     NONE = 0
     INTERNAL = auto()  # clients cannot send it
+    PLAIN_READ = auto()  # any replica can evaluate it: see `rafter_kv.machine.plain_reads`
+    NO_TOUCH = auto()  # a plain read that does not protect its key from eviction
     MULTI_POP = auto()  # pops from the first of its keys that exists
     LIST_MOVE = auto()
     STREAM_READ = auto()  # ends with keys and one ID per key

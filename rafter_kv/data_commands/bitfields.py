@@ -2,6 +2,7 @@
 
 from typing import Final, NamedTuple
 
+from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
 from rafter_kv.data_commands.bitmaps import parse_bit_offset
 from rafter_kv.data_commands.declare import GROW, READ_FAST, data_commands
@@ -164,7 +165,7 @@ def _given(step: _Step) -> int:
 
 
 @command(b"BITFIELD_RO", -2, READ_FAST, "6.0.0", "Reads integers of any width in a string.",
-         _PER_STEP)  # fmt: skip
+         _PER_STEP, traits=Trait.PLAIN_READ)  # fmt: skip
 def bitfield_ro(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """BITFIELD_RO key [GET type offset ...]."""
     steps = _parse(arguments)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 from zlib import adler32
 
-from rafter_kv.command_spec import Access, Stores
+from rafter_kv.command_spec import Access, Stores, Trait
 from rafter_kv.costs import BYTES_PER_STEP, Incremental
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import GROW, PER_BYTE, READ, READ_FAST, data_commands
@@ -65,7 +65,7 @@ def setbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return int(old & mask != 0)
 
 
-@command(b"GETBIT", 3, READ_FAST, "2.2.0", "Returns a bit of a string.")
+@command(b"GETBIT", 3, READ_FAST, "2.2.0", "Returns a bit of a string.", traits=Trait.PLAIN_READ)
 def getbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETBIT key offset."""
     offset = parse_bit_offset(arguments[2])
@@ -74,7 +74,8 @@ def getbit(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return byte[0] >> (7 - (offset & 7)) & 1 if byte else 0
 
 
-@command(b"BITCOUNT", -2, READ, "2.6.0", "Counts the set bits of a string.", PER_BYTE)
+@command(b"BITCOUNT", -2, READ, "2.6.0", "Counts the set bits of a string.", PER_BYTE,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 @incremental
 def bitcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """BITCOUNT key [start end [BYTE | BIT]]."""
@@ -114,7 +115,8 @@ def _count_bits(block: bytes) -> int:
     return total
 
 
-@command(b"BITPOS", -3, READ, "2.8.7", "Finds the first set or clear bit of a string.", PER_BYTE)
+@command(b"BITPOS", -3, READ, "2.8.7", "Finds the first set or clear bit of a string.", PER_BYTE,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 @incremental
 def bitpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """BITPOS key bit [start [end [BYTE | BIT]]].

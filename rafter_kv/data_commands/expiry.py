@@ -5,7 +5,7 @@ A deadline is absolute, in milliseconds of log time. A key is gone when the log'
 
 from typing import Final
 
-from rafter_kv.command_spec import Access
+from rafter_kv.command_spec import Access, Trait
 from rafter_kv.data_commands.absolute_times import shift_argument
 from rafter_kv.data_commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
 from rafter_kv.data_commands.declare import READ_FAST, VARIES, WRITE_FAST, data_commands
@@ -75,9 +75,9 @@ def expire(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
          "Returns the expiration of a key as a Unix time in milliseconds.",
          reply_unit_ms=1)  # fmt: skip
 @command(b"PTTL", 2, READ_FAST, "2.6.0", "Returns the time to live of a key in milliseconds.",
-         tips=VARIES)  # fmt: skip
+         tips=VARIES, traits=Trait.PLAIN_READ | Trait.NO_TOUCH)  # fmt: skip
 @command(b"TTL", 2, READ_FAST, "1.0.0", "Returns the time to live of a key in seconds.",
-         tips=VARIES)  # fmt: skip
+         tips=VARIES, traits=Trait.PLAIN_READ | Trait.NO_TOUCH)  # fmt: skip
 def ttl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """TTL, PTTL, EXPIRETIME, PEXPIRETIME key: -2 without the key, -1 without a deadline."""
     name, key = arguments[0], arguments[1]

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from rafter_kv.command_spec import Access
+from rafter_kv.command_spec import Access, Trait
 from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.absolute_times import shifted
 from rafter_kv.data_commands.arguments import INTEGER_MAX, parse_integer
@@ -310,9 +310,10 @@ def hsetex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
          "Returns the expiration of hash fields as a Unix time in milliseconds.",
          reply_unit_ms=1)  # fmt: skip
 @command(b"HPTTL", -5, READ_FAST, "7.4.0",
-         "Returns the time to live of hash fields in milliseconds.", tips=VARIES)  # fmt: skip
+         "Returns the time to live of hash fields in milliseconds.", tips=VARIES,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"HTTL", -5, READ_FAST, "7.4.0", "Returns the time to live of hash fields in seconds.",
-         tips=VARIES)  # fmt: skip
+         tips=VARIES, traits=Trait.PLAIN_READ)  # fmt: skip
 @incremental
 def httl(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """HTTL, HPTTL, HEXPIRETIME, HPEXPIRETIME key FIELDS count field…. Seconds are rounded up."""

@@ -165,7 +165,7 @@ def geoadd(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"GEOPOS", -2, READ, "3.2.0", "Returns the longitude and latitude of members.",
-         _PER_MEMBER, division=LISTED)  # fmt: skip
+         _PER_MEMBER, division=LISTED, traits=Trait.PLAIN_READ)  # fmt: skip
 def geopos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOPOS key [member ...]."""
     return [
@@ -175,7 +175,7 @@ def geopos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"GEOHASH", -2, READ, "3.2.0", "Returns the positions of members as geohashes.",
-         _PER_MEMBER, division=LISTED)  # fmt: skip
+         _PER_MEMBER, division=LISTED, traits=Trait.PLAIN_READ)  # fmt: skip
 def geohash(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOHASH key [member ...]."""
     return [
@@ -189,7 +189,8 @@ def _scores(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> list[float
     return [None if members is None else members.score(member) for member in arguments[2:]]
 
 
-@command(b"GEODIST", -4, READ, "3.2.0", "Returns the distance between two members.")
+@command(b"GEODIST", -4, READ, "3.2.0", "Returns the distance between two members.",
+         traits=Trait.PLAIN_READ)  # fmt: skip
 def geodist(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEODIST key member1 member2 [M | KM | FT | MI]."""
     if len(arguments) > 5:
@@ -412,9 +413,11 @@ def _first_as_in_redis(distances: Sequence[float], count: int) -> Incremental[li
 
 
 @command(b"GEORADIUSBYMEMBER_RO", -5, READ, "3.2.10", "Read-only variant of GEORADIUSBYMEMBER.",
-         _PER_FOUND)  # fmt: skip
-@command(b"GEORADIUS_RO", -6, READ, "3.2.10", "Read-only variant of GEORADIUS.", _PER_FOUND)
-@command(b"GEOSEARCH", -7, READ, "6.2.0", "Returns the members in a circle or a box.", _PER_FOUND)
+         _PER_FOUND, traits=Trait.PLAIN_READ)  # fmt: skip
+@command(b"GEORADIUS_RO", -6, READ, "3.2.10", "Read-only variant of GEORADIUS.", _PER_FOUND,
+         traits=Trait.PLAIN_READ)  # fmt: skip
+@command(b"GEOSEARCH", -7, READ, "6.2.0", "Returns the members in a circle or a box.", _PER_FOUND,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 def search(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GEOSEARCH key FROMMEMBER … | FROMLONLAT … BYRADIUS … | BYBOX … and options.
 

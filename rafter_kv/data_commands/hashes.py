@@ -102,7 +102,8 @@ def hsetnx(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return 1
 
 
-@command(b"HGET", 3, READ_FAST, "2.0.0", "Returns the value of a hash field.")
+@command(b"HGET", 3, READ_FAST, "2.0.0", "Returns the value of a hash field.",
+         traits=Trait.PLAIN_READ)  # fmt: skip
 def hget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HGET key field."""
     fields = read_hash(keyspace, arguments[1], now_ms)
@@ -110,7 +111,7 @@ def hget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"HMGET", -3, READ_FAST, "2.0.0", "Returns the values of hash fields.", _PER_FIELD,
-         division=LISTED)  # fmt: skip
+         division=LISTED, traits=Trait.PLAIN_READ)  # fmt: skip
 def hmget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HMGET key field [field ...]."""
     fields = read_hash(keyspace, arguments[1], now_ms)
@@ -120,7 +121,7 @@ def hmget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"HGETALL", 2, READ, "2.0.0", "Returns all fields of a hash with their values.", _PER_SIZE,
-         tips=VARIES_IN_ORDER)  # fmt: skip
+         tips=VARIES_IN_ORDER, traits=Trait.PLAIN_READ)  # fmt: skip
 def hgetall(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HGETALL key."""
     fields = read_hash(keyspace, arguments[1], now_ms)
@@ -128,7 +129,7 @@ def hgetall(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"HKEYS", 2, READ, "2.0.0", "Returns all fields of a hash.", _PER_SIZE,
-         tips=VARIES_IN_ORDER)  # fmt: skip
+         tips=VARIES_IN_ORDER, traits=Trait.PLAIN_READ)  # fmt: skip
 def hkeys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HKEYS key."""
     fields = read_hash(keyspace, arguments[1], now_ms)
@@ -136,7 +137,7 @@ def hkeys(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"HVALS", 2, READ, "2.0.0", "Returns all values of a hash.", _PER_SIZE,
-         tips=VARIES_IN_ORDER)  # fmt: skip
+         tips=VARIES_IN_ORDER, traits=Trait.PLAIN_READ)  # fmt: skip
 def hvals(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HVALS key."""
     fields = read_hash(keyspace, arguments[1], now_ms)
@@ -156,7 +157,7 @@ def _values(fields: HashValue) -> Result:
 
 
 @command(b"HLEN", 2, READ_FAST, "2.0.0", "Returns the number of fields of a hash.",
-         access=Access.METADATA)  # fmt: skip
+         access=Access.METADATA, traits=Trait.PLAIN_READ)  # fmt: skip
 def hlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HLEN key."""
     fields = read_hash(keyspace, arguments[1], now_ms)
@@ -164,7 +165,7 @@ def hlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"HEXISTS", 3, READ_FAST, "2.0.0", "Checks whether a hash field exists.",
-         access=Access.METADATA)  # fmt: skip
+         access=Access.METADATA, traits=Trait.PLAIN_READ)  # fmt: skip
 def hexists(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HEXISTS key field."""
     fields = read_hash(keyspace, arguments[1], now_ms)
@@ -172,7 +173,7 @@ def hexists(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"HSTRLEN", 3, READ_FAST, "3.2.0", "Returns the length of the value of a field.",
-         access=Access.METADATA)  # fmt: skip
+         access=Access.METADATA, traits=Trait.PLAIN_READ)  # fmt: skip
 def hstrlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """HSTRLEN key field."""
     fields = read_hash(keyspace, arguments[1], now_ms)

@@ -63,7 +63,7 @@ def delete(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 @command(b"EXISTS", -2, READ_FAST, "1.0.0", "Counts how many of the given keys exist.", PER_KEY,
          positions=EACH, routing=Routing.SPLIT_SUM, tips=(*BY_SHARD, *SUMMED),
-         access=Access.METADATA)  # fmt: skip
+         access=Access.METADATA, traits=Trait.PLAIN_READ | Trait.NO_TOUCH)  # fmt: skip
 @command(b"TOUCH", -2, READ_FAST, "3.2.1",
          "Updates the access time of keys and counts those that exist.", PER_KEY, positions=EACH,
          routing=Routing.SPLIT_SUM, tips=(*BY_SHARD, *SUMMED), access=Access.METADATA)  # fmt: skip
@@ -75,7 +75,7 @@ def exists(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"TYPE", 2, READ_FAST, "1.0.0", "Returns the type of the value of a key.",
-         access=Access.METADATA)  # fmt: skip
+         access=Access.METADATA, traits=Trait.PLAIN_READ | Trait.NO_TOUCH)  # fmt: skip
 def type_(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """TYPE key."""
     value = keyspace.peek(arguments[1], now_ms)

@@ -258,14 +258,16 @@ def rpoplpush(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     return move(keyspace, arguments[1:], False, True, now_ms)
 
 
-@command(b"LLEN", 2, READ_FAST, "1.0.0", "Returns the length of a list.", access=Access.METADATA)
+@command(b"LLEN", 2, READ_FAST, "1.0.0", "Returns the length of a list.", access=Access.METADATA,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 def llen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LLEN key."""
     elements = _read(keyspace, arguments[1], now_ms)
     return 0 if elements is None else len(elements)
 
 
-@command(b"LINDEX", 3, READ, "1.0.0", "Returns the element of a list at an index.", _PER_DISTANCE)
+@command(b"LINDEX", 3, READ, "1.0.0", "Returns the element of a list at an index.", _PER_DISTANCE,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 def lindex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LINDEX key index."""
     elements = _read(keyspace, arguments[1], now_ms)
@@ -300,7 +302,7 @@ def lset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"LRANGE", 4, READ, "1.0.0", "Returns a range of the elements of a list.",
-         _PER_DISTANCE_AND_SIZE)  # fmt: skip
+         _PER_DISTANCE_AND_SIZE, traits=Trait.PLAIN_READ)  # fmt: skip
 def lrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """LRANGE key start stop."""
     borders = _borders(arguments[2], arguments[3])
@@ -420,7 +422,8 @@ def _rank(text: bytes) -> int:
     return rank
 
 
-@command(b"LPOS", -3, READ, "6.0.6", "Returns the indexes of matching list elements.", _PER_SIZE)
+@command(b"LPOS", -3, READ, "6.0.6", "Returns the indexes of matching list elements.", _PER_SIZE,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 @incremental
 def lpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """LPOS key element [RANK rank] [COUNT count] [MAXLEN length]."""

@@ -105,7 +105,7 @@ def srem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"SISMEMBER", 3, READ_FAST, "1.0.0", "Checks whether a set contains a member.",
-         access=Access.METADATA)  # fmt: skip
+         access=Access.METADATA, traits=Trait.PLAIN_READ)  # fmt: skip
 def sismember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SISMEMBER key member."""
     members = _read(keyspace, arguments[1], now_ms)
@@ -113,7 +113,7 @@ def sismember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"SMISMEMBER", -3, READ_FAST, "6.2.0", "Checks which of the given members a set contains.",
-         _PER_MEMBER, division=LISTED)  # fmt: skip
+         _PER_MEMBER, division=LISTED, traits=Trait.PLAIN_READ)  # fmt: skip
 def smismember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SMISMEMBER key member [member ...]."""
     members = _read(keyspace, arguments[1], now_ms)
@@ -123,7 +123,7 @@ def smismember(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"SCARD", 2, READ_FAST, "1.0.0", "Returns the number of members of a set.",
-         access=Access.METADATA)  # fmt: skip
+         access=Access.METADATA, traits=Trait.PLAIN_READ)  # fmt: skip
 def scard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SCARD key."""
     members = _read(keyspace, arguments[1], now_ms)
@@ -131,7 +131,7 @@ def scard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"SMEMBERS", 2, READ, "1.0.0", "Returns all members of a set.", _PER_SIZE,
-         tips=VARIES_IN_ORDER)  # fmt: skip
+         tips=VARIES_IN_ORDER, traits=Trait.PLAIN_READ)  # fmt: skip
 def smembers(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SMEMBERS key."""
     members = _read(keyspace, arguments[1], now_ms)
@@ -263,11 +263,11 @@ def _combined(name: bytes, sets: list[SetValue]) -> Iterator[list[bytes]]:
 
 
 @command(b"SINTER", -2, READ, "1.0.0", "Returns the intersection of sets.", _PER_SMALLEST,
-         positions=EACH, tips=VARIES_IN_ORDER)  # fmt: skip
+         positions=EACH, tips=VARIES_IN_ORDER, traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"SUNION", -2, READ, "1.0.0", "Returns the union of sets.", _PER_SIZES, positions=EACH,
-         tips=VARIES_IN_ORDER)  # fmt: skip
+         tips=VARIES_IN_ORDER, traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"SDIFF", -2, READ, "1.0.0", "Returns the difference of sets.", _PER_SIZES, positions=EACH,
-         tips=VARIES_IN_ORDER)  # fmt: skip
+         tips=VARIES_IN_ORDER, traits=Trait.PLAIN_READ)  # fmt: skip
 def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SINTER, SUNION and SDIFF key [key ...]."""
     sets = _read_all(keyspace, arguments[1:], now_ms)
@@ -277,7 +277,7 @@ def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 @command(b"SINTERCARD", -3, (*READ, "movablekeys"), "7.0.0",
          "Returns the size of the intersection of sets.", _PER_SMALLEST, positions=NONE,
-         find_keys=counted_keys(1))  # fmt: skip
+         find_keys=counted_keys(1), traits=Trait.PLAIN_READ)  # fmt: skip
 def sintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """SINTERCARD numkeys key [key ...] [LIMIT limit]."""
     count = parse_integer(arguments[1])

@@ -5,7 +5,7 @@ from math import isnan
 from typing import Final
 
 from rafter_kv.algorithms.doubles import parse_double
-from rafter_kv.command_spec import Access, Stores
+from rafter_kv.command_spec import Access, Stores, Trait
 from rafter_kv.costs import Incremental, pages_of
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import (
@@ -202,11 +202,11 @@ def _combined(name: bytes, request: _Request) -> Incremental[Table]:
 
 
 @command(b"ZDIFF", -3, _MOVABLE_READ, "6.2.0", "Returns the difference of sorted sets.", _SUM,
-         positions=NONE, find_keys=counted_keys(1))  # fmt: skip
+         positions=NONE, find_keys=counted_keys(1), traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"ZINTER", -3, _MOVABLE_READ, "6.2.0", "Returns the intersection of sorted sets.",
-         _SMALLEST, positions=NONE, find_keys=counted_keys(1))  # fmt: skip
+         _SMALLEST, positions=NONE, find_keys=counted_keys(1), traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"ZUNION", -3, _MOVABLE_READ, "6.2.0", "Returns the union of sorted sets.", _SUM,
-         positions=NONE, find_keys=counted_keys(1))  # fmt: skip
+         positions=NONE, find_keys=counted_keys(1), traits=Trait.PLAIN_READ)  # fmt: skip
 @incremental
 def combine(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """ZUNION numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES].
@@ -239,7 +239,7 @@ def combine_and_store(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> 
 
 @command(b"ZINTERCARD", -3, _MOVABLE_READ, "7.0.0",
          "Returns the size of the intersection of sorted sets.", _SMALLEST, positions=NONE,
-         find_keys=counted_keys(1))  # fmt: skip
+         find_keys=counted_keys(1), traits=Trait.PLAIN_READ)  # fmt: skip
 def zintercard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZINTERCARD numkeys key [key ...] [LIMIT limit]."""
     request = _Request(keyspace, arguments, now_ms)

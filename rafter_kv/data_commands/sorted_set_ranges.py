@@ -222,20 +222,20 @@ class _Options:
 
 @command(b"ZRANGE", -4, READ, "1.2.0",
          "Returns the members in a rank, score or lexicographical range.",
-         _LOG_AND_RANGE)  # fmt: skip
+         _LOG_AND_RANGE, traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"ZRANGEBYLEX", -4, READ, "2.8.9", "Returns the members in a lexicographical range.",
-         _LOG_AND_RANGE)  # fmt: skip
+         _LOG_AND_RANGE, traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"ZRANGEBYSCORE", -4, READ, "1.0.5", "Returns the members with scores in a range.",
-         _LOG_AND_RANGE)  # fmt: skip
+         _LOG_AND_RANGE, traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"ZREVRANGE", -4, READ, "1.2.0",
          "Returns the members in a range of ranks, counted from the highest score.",
-         _LOG_AND_RANGE)  # fmt: skip
+         _LOG_AND_RANGE, traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"ZREVRANGEBYLEX", -4, READ, "2.8.9",
          "Returns the members in a lexicographical range, in reverse order.",
-         _LOG_AND_RANGE)  # fmt: skip
+         _LOG_AND_RANGE, traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"ZREVRANGEBYSCORE", -4, READ, "2.2.0",
          "Returns the members with scores in a range, the highest first.",
-         _LOG_AND_RANGE)  # fmt: skip
+         _LOG_AND_RANGE, traits=Trait.PLAIN_READ)  # fmt: skip
 def zrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES].
 
@@ -276,9 +276,10 @@ def _find(
     return members, options.limited(wanted.span(members.order(), options.is_reverse))
 
 
-@command(b"ZCOUNT", 4, READ_FAST, "2.0.0", "Counts the members with scores in a range.", _LOG)
+@command(b"ZCOUNT", 4, READ_FAST, "2.0.0", "Counts the members with scores in a range.", _LOG,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"ZLEXCOUNT", 4, READ_FAST, "2.8.9", "Counts the members in a lexicographical range.",
-         _LOG)  # fmt: skip
+         _LOG, traits=Trait.PLAIN_READ)  # fmt: skip
 def zcount(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZCOUNT key min max, and ZLEXCOUNT."""
     name, key, low, high = arguments

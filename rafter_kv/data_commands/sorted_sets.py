@@ -216,14 +216,15 @@ def zrem(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"ZCARD", 2, READ_FAST, "1.2.0", "Returns the number of members of a sorted set.",
-         access=Access.METADATA)  # fmt: skip
+         access=Access.METADATA, traits=Trait.PLAIN_READ)  # fmt: skip
 def zcard(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZCARD key."""
     members = read_sorted_set(keyspace, arguments[1], now_ms)
     return 0 if members is None else len(members)
 
 
-@command(b"ZSCORE", 3, READ_FAST, "1.2.0", "Returns the score of a member.")
+@command(b"ZSCORE", 3, READ_FAST, "1.2.0", "Returns the score of a member.",
+         traits=Trait.PLAIN_READ)  # fmt: skip
 def zscore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZSCORE key member."""
     members = read_sorted_set(keyspace, arguments[1], now_ms)
@@ -231,7 +232,8 @@ def zscore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"ZMSCORE", -3, READ_FAST, "6.2.0", "Returns the scores of members.",
-         "O(N) where N is the number of members given.", division=LISTED)  # fmt: skip
+         "O(N) where N is the number of members given.", division=LISTED,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 def zmscore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZMSCORE key member [member ...]."""
     members = read_sorted_set(keyspace, arguments[1], now_ms)
@@ -241,9 +243,11 @@ def zmscore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"ZRANK", -3, READ_FAST, "2.0.0",
-         "Returns the rank of a member, counted from the lowest score.", _LOG)  # fmt: skip
+         "Returns the rank of a member, counted from the lowest score.", _LOG,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"ZREVRANK", -3, READ_FAST, "2.0.0",
-         "Returns the rank of a member, counted from the highest score.", _LOG)  # fmt: skip
+         "Returns the rank of a member, counted from the highest score.", _LOG,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 def zrank(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """ZRANK key member [WITHSCORE], and ZREVRANK, which counts from the highest score."""
     if len(arguments) > 4:

@@ -190,7 +190,7 @@ def xtrim(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"XLEN", 2, READ_FAST, "5.0.0", "Returns the number of entries of a stream.",
-         access=Access.METADATA)  # fmt: skip
+         access=Access.METADATA, traits=Trait.PLAIN_READ)  # fmt: skip
 def xlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XLEN key."""
     stream = read_stream(keyspace, arguments[1], now_ms)
@@ -198,10 +198,10 @@ def xlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"XRANGE", -4, READ, "5.0.0", "Returns the entries of a stream within a range of IDs.",
-         _PER_RANGE)  # fmt: skip
+         _PER_RANGE, traits=Trait.PLAIN_READ)  # fmt: skip
 @command(b"XREVRANGE", -4, READ, "5.0.0",
          "Returns the entries of a stream within a range of IDs, in reverse order.",
-         _PER_RANGE)  # fmt: skip
+         _PER_RANGE, traits=Trait.PLAIN_READ)  # fmt: skip
 def xrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """XRANGE key start end [COUNT count], and XREVRANGE key end start [COUNT count]."""
     is_backwards = arguments[0] == b"XREVRANGE"

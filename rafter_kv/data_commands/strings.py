@@ -46,7 +46,7 @@ from rafter_kv.values.long_string import LongString
 command: Final = data_commands(group="string")
 
 
-@command(b"GET", 2, READ_FAST, "1.0.0", "Returns the value of a key.")
+@command(b"GET", 2, READ_FAST, "1.0.0", "Returns the value of a key.", traits=Trait.PLAIN_READ)
 def get(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GET key."""
     return whole_text(keyspace.read_text(arguments[1], now_ms))
@@ -190,7 +190,8 @@ def getex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"MGET", -2, READ_FAST, "1.0.0", "Returns the values of one or more keys.", PER_KEY,
-         positions=EACH, routing=Routing.SPLIT_ARRAY, tips=BY_SHARD)  # fmt: skip
+         positions=EACH, routing=Routing.SPLIT_ARRAY, tips=BY_SHARD,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 @incremental
 def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """MGET key [key ...]. Values that are no strings are answered as if they were not there."""
@@ -242,14 +243,16 @@ def append(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 @command(b"STRLEN", 2, READ_FAST, "2.2.0", "Returns the length of the value of a key.",
-         access=Access.METADATA)  # fmt: skip
+         access=Access.METADATA, traits=Trait.PLAIN_READ)  # fmt: skip
 def strlen(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """STRLEN key."""
     return len(keyspace.read_text(arguments[1], now_ms) or b"")
 
 
-@command(b"GETRANGE", 4, READ, "2.4.0", "Returns a substring of a string.", PER_BYTE)
-@command(b"SUBSTR", 4, READ, "1.0.0", "Deprecated alias of GETRANGE.", PER_BYTE)
+@command(b"GETRANGE", 4, READ, "2.4.0", "Returns a substring of a string.", PER_BYTE,
+         traits=Trait.PLAIN_READ)  # fmt: skip
+@command(b"SUBSTR", 4, READ, "1.0.0", "Deprecated alias of GETRANGE.", PER_BYTE,
+         traits=Trait.PLAIN_READ)  # fmt: skip
 def getrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """GETRANGE key start end, and its old name SUBSTR. Both borders are included."""
     start, end = parse_integer(arguments[2]), parse_integer(arguments[3])

@@ -7,26 +7,15 @@ next write fork its collection, as an open snapshot does.
 from collections.abc import Sequence
 from typing import Any, Final
 
-from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.command_spec import Trait
+from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import ONLY_KEY
 from rafter_kv.results import Arguments
 from rafter_kv.state.databases import split_database
 
-_UNTOUCHING: Final = frozenset(b"EXISTS PTTL TTL TYPE".split())
-"""These do not protect a key from eviction."""
-PLAIN_READS: Final = _UNTOUCHING | frozenset(
-    b"""
-    BITCOUNT BITFIELD_RO BITPOS GET GETBIT GETRANGE MGET PFCOUNT STRLEN SUBSTR
-    GEODIST GEOHASH GEOPOS GEORADIUS_RO GEORADIUSBYMEMBER_RO GEOSEARCH
-    HEXISTS HGET HGETALL HKEYS HLEN HMGET HPTTL HSTRLEN HTTL HVALS
-    LINDEX LLEN LPOS LRANGE
-    SCARD SDIFF SINTER SINTERCARD SISMEMBER SMEMBERS SMISMEMBER SUNION
-    XLEN XRANGE XREVRANGE
-    ZCARD ZCOUNT ZDIFF ZINTER ZINTERCARD ZLEXCOUNT ZMSCORE ZRANGE ZRANGEBYLEX ZRANGEBYSCORE ZRANK
-    ZREVRANGE ZREVRANGEBYLEX ZREVRANGEBYSCORE ZREVRANK ZSCORE ZUNION
-    """.split()
-)
+PLAIN_READS: Final = names_with(Trait.PLAIN_READ)
+_UNTOUCHING: Final = names_with(Trait.NO_TOUCH)
 
 
 def is_plain(command: Arguments) -> bool:
