@@ -23,8 +23,8 @@ from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.records import Replacement
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.schema import Config
+from rafterd.library.condition import condition_of
 from rafterd.library.counters import Condition, Counter, GroupCounter, GroupState, ShardState
-from rafterd.library.leaders.progress_watch import condition_of
 from rafterd.library.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
 from rafterd.library.shared import TERM_BITS, TERM_MASK, SharedState
 

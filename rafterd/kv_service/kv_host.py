@@ -17,11 +17,11 @@ from rafterd.kv_service.lanes import RouterLanes
 from rafterd.kv_service.rerouter import Rerouter
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.kv_service.waiting_list import WaiterId
+from rafterd.library.condition import condition_of
 from rafterd.library.counters import Counter
 from rafterd.library.engine.replica import Replica
 from rafterd.library.host.group_host import GroupHost
 from rafterd.library.host.interfaces import HostOwner, Surroundings
-from rafterd.library.leaders.progress_watch import condition_of
 from rafterd.library.routing.router import Router
 
 

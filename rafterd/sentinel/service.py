@@ -29,8 +29,8 @@ from rafter_transport.payload import Channel, PayloadError
 from rafterd.boot import ShardBoot
 from rafterd.clients.front import ClientFront
 from rafterd.kv_service.kv_host import KvHost
+from rafterd.library.condition import condition_of
 from rafterd.library.counters import Counter, ShardState
-from rafterd.library.leaders.progress_watch import condition_of
 from rafterd.sentinel.choice import MasterChoice, Vote
 from rafterd.sentinel.port import SentinelPort
 

@@ -13,8 +13,8 @@ from collections.abc import Iterable
 from http import HTTPStatus
 from typing import NamedTuple, Protocol
 
+from rafterd.library.condition import condition_of
 from rafterd.library.counters import GroupCounter, GroupState
-from rafterd.library.leaders.progress_watch import condition_of
 from rafterd.library.shared import SharedState
 from rafterd.supervisor.http_server import HttpRequest, HttpResponse
 

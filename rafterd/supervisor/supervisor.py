@@ -26,8 +26,8 @@ from rafter_transport.ring_pair import ShardEnd
 from rafterd.boot import EXIT_CONFIG, EXIT_FAILURE, EXIT_OK, ShardBoot
 from rafterd.config.schema import Config
 from rafterd.config.tls import NodeTls
+from rafterd.library.condition import STALLED_SECONDS
 from rafterd.library.counters import Counter
-from rafterd.library.leaders.progress_watch import STALLED_SECONDS
 from rafterd.library.shared import SharedState
 from rafterd.mailboxes import Mailboxes
 from rafterd.shard.control import ControlError

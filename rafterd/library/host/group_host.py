@@ -17,6 +17,7 @@ from rafter_storage.errors import CorruptionError
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import Registry
+from rafterd.library.condition import condition_of
 from rafterd.library.counters import Counter
 from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.interfaces import EngineOwner
@@ -28,7 +29,7 @@ from rafterd.library.host.settings import link_limits
 from rafterd.library.leaders.first_election import FirstElection
 from rafterd.library.leaders.leadership import Leadership
 from rafterd.library.leaders.peer_watch import PeerWatch
-from rafterd.library.leaders.progress_watch import DELAYS_LEVEL, ProgressWatch, condition_of
+from rafterd.library.leaders.progress_watch import DELAYS_LEVEL, ProgressWatch
 from rafterd.library.routing.clock import Clock
 from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.inbound import InboundRequests

@@ -14,16 +14,15 @@ from statistics import median_low
 from typing import Any, Final, NamedTuple
 
 from rafter_core.log_event import LogEvent
+from rafterd.library.condition import STALLED_SECONDS
 from rafterd.library.counters import Condition, Counter
 from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.raft_sender import ShardCounts
 from rafterd.library.placement import shard_of_group
-from rafterd.library.shared import SharedState
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
 DELAYS_LEVEL: Final = 3
-STALLED_SECONDS: Final = 3
 SLOW_FACTOR: Final = 5
 WINDOW_CHECKS: Final = 5
 """A shard becomes slow, and recovers, after so many consecutive measurements."""
@@ -43,13 +42,6 @@ class Delays(NamedTuple):
 
 SLOW: Final = Delays(100, 10_000)
 """Below these a shard is never slow. It stays slow until it is under half of the thresholds."""
-
-
-def condition_of(shared: SharedState) -> Condition:
-    """Return the condition of a node: the worst of its shards, since they share a disk."""
-    if shared.total(Counter.IS_UNRESPONSIVE):
-        return Condition.STALLED
-    return Condition(max(shared.get(shard, Counter.CONDITION) for shard in range(shared.shards)))
 
 
 class ProgressWatch:
