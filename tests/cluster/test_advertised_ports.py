@@ -19,9 +19,11 @@ def test_clients_and_peers_are_told_the_advertised_ports(tmp_path: Path) -> None
             ask = client.execute_command
             assert ask("CLUSTER", "SLOTS")[0][2][:2] == [HOST.encode(), port + 1]
             assert f"{HOST}:{port + 2}" in str(ask("RAFTER.STATUS"))
-            master = wait_for(
-                lambda: ask("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"), "a master"
+            wait_for(
+                lambda: any(not each["is_sdown"] for each in ask("SENTINEL MASTERS").values()),
+                "a master",
             )
+            master = ask("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
             assert int(master[1]) == port
     finally:
         node.kill()

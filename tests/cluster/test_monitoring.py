@@ -124,7 +124,7 @@ def test_page_and_alerts_follow_the_loss_of_nodes(tmp_path: Path) -> None:
         pytest.skip("chromium or prometheus is not installed")
     panels = json.loads((ROOT / "deploy/dashboard.json").read_text())["panels"]
     queries = [panel["targets"][0]["expr"].replace("$__rate_interval", "1m") for panel in panels]
-    queries += re.findall(r"expr: (.+) (?:>|==) \d+", RULES)
+    queries += re.findall(r"(?:expr:|unless on \(job\)) (.+?) (?:>|==) \d+", RULES)
     with (
         running_cluster(tmp_path, extra={"node": 'zone = "<i>"'}) as cluster,
         _prometheus(cluster, tmp_path) as address,

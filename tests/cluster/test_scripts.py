@@ -198,13 +198,13 @@ def test_at_maxmemory_scripts_may_delete_and_rename_but_not_add(tmp_path: Path) 
     ):
         for key in ("{a}1", "{a}2", "{b}2"):
             client.set(key, 1)
-        # A script that has begun to write may finish, here far above the limit.
-        client.eval(
-            "for at = 1, 60 do redis.call('SET', '{a}fill' .. at, ARGV[1]) end",
-            1,
-            "a",
-            b"x" * (1 << 20),
-        )
+        # A script that has begun to write may finish above the limit, but not far above it.
+        fill = "for at = 1, ARGV[2] do redis.call('SET', '{a}fill' .. at, ARGV[1]) end"
+        with pytest.raises(redis.ResponseError, match="more memory than the node has left"):
+            client.eval(fill, 1, "a", b"x" * (1 << 20), 60)
+        assert client.dbsize() == 3
+        wait_for(lambda: client.info()["used_memory"] < 8 << 20, "its memory is free")
+        client.eval(fill, 1, "a", b"x" * (1 << 20), 33)
         wait_for(lambda: all(is_refused(client, f"SET {key} x") for key in "ab"), "it is full")
         for keys in (SINGLE_GROUP, CROSS_GROUP):
             with pytest.raises(redis.OutOfMemoryError):

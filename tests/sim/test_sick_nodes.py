@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from rafterd.library.condition import condition_of
 from rafterd.library.counters import Condition
-from rafterd.library.leaders.progress_watch import IDLE_PROBE_CHECKS, condition_of
+from rafterd.library.leaders.progress_watch import IDLE_PROBE_CHECKS
 from rafterd.supervisor.health import readiness_checks
 from tests.sim.plans import quick
 from tests.sim.scripted import ask, scripted

@@ -9,7 +9,7 @@ from tests.daemon.integrity.kit import running
 def test_replicas_that_are_wrong_in_different_parts_make_no_majority(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(group_check, "PART_BYTES", 8)
+    monkeypatch.setattr(group_check, "PART_BYTES", 2)
     with running() as trio:
         leader, follower, _ = trio.roles()
         trio.plant(leader, b"a")

@@ -52,8 +52,8 @@ def test_a_shard_works_on_a_bounded_amount_of_values(client: Client, line: str) 
 
 
 def test_large_values_are_worked_on_in_slices(client: Client) -> None:
-    client.run([b"SADD", b"a", *[b"%d" % number for number in range(10_000)]])
+    client.run([b"SADD", b"a", *[b"%d" % number for number in range(20_000)]])
     turns = client.front.slice_turns
     count, members = client.multi("SUNIONSTORE b a", "SUNION a b")
-    assert count == len({*members}) == 10_000
+    assert count == len({*members}) == 20_000
     assert client.front.slice_turns - turns > 20
