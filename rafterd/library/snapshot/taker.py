@@ -39,6 +39,10 @@ IMAGE_NAME = "image"
 RETRY_SECONDS = 10.0
 """How long a group whose snapshot failed waits before the next try: a full disk stays full."""
 
+LARGE_BYTES = 16 << 20
+INTERVAL_SECONDS = 3.0
+"""The least time between the starts of large snapshots, which compete with the log for the disk."""
+
 WORK_SECONDS = 0.0005
 PAUSE_SECONDS_MAX = 0.05
 
@@ -251,6 +255,8 @@ class SnapshotTaker:
         self._store.admit(writer)
         self._counters[Counter.SNAPSHOTS_TAKEN_TOTAL] += 1
         self._disk_full_groups.discard(group)
+        if info.manifest.size_bytes >= LARGE_BYTES:
+            self._retry_at_seconds[group] = started_seconds + INTERVAL_SECONDS
         seconds = round(self._now_seconds() - started_seconds, 1)
         logger.info(
             LogEvent(

@@ -82,6 +82,23 @@ def test_a_snapshot_is_due_after_so_many_entries_however_small(tmp_path: Path) -
     run(main())
 
 
+def test_large_snapshots_keep_an_interval(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        bench = SnapshotBench(tmp_path)
+        await bench.lead()
+        for size in (1024, 2048):
+            await bench.commit("a" * size)
+            await looked(bench)
+            assert bench.indexes() == [2]
+        bench.now_seconds += snapshot_taker.INTERVAL_SECONDS
+        await looked(bench)
+        assert bench.indexes() == [2, 3]
+        await bench.stop()
+
+    monkeypatch.setattr(snapshot_taker, "LARGE_BYTES", 1024)
+    run(main())
+
+
 def test_a_follower_takes_its_own(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
