@@ -126,9 +126,10 @@ class ShardMemory:
 
     def cache_bytes_max(self) -> int:
         """Return how much memory each kind of cache may take in this shard."""
-        if not self._bytes_max:
+        node_bytes = self._bytes_max or self._counters[Counter.MEMORY_SAFE_BYTES]
+        if not node_bytes:
             return UNLIMITED
-        return max(0, self._bytes_max - self._needed_bytes()) // (3 * self._shared.shards)
+        return max(0, node_bytes - self._needed_bytes()) // (3 * self._shared.shards)
 
     def _needed_bytes(self) -> int:
         total = self._shared.total
@@ -144,7 +145,8 @@ class ShardMemory:
             slack_bytes = min(
                 slack_bytes, beyond_bytes, self._bytes_max // (4 * self._shared.shards)
             )
-            counters[Counter.WAL_TAIL_BYTES] = self._shrink_tails(self.cache_bytes_max())
+        if (cache_bytes := self.cache_bytes_max()) < UNLIMITED:
+            counters[Counter.WAL_TAIL_BYTES] = self._shrink_tails(cache_bytes)
         known_bytes = data_bytes + counters[Counter.WAL_TAIL_BYTES] + slack_bytes
         resident_bytes = min(counters[Counter.MEMORY_GROWTH_BYTES], known_bytes)
         counters[Counter.MEMORY_DATA_BYTES] = self._data_bytes

@@ -202,3 +202,12 @@ def test_groups_share_the_memory_that_is_left() -> None:
     assert bench.services[1].claims.claim(400 * MIB) == 400 * MIB
     assert bench.services[2].claims.claim(100 * MIB) == 400 * MIB
     assert bench.services[1].claims.claim(100 * MIB) == 700 * MIB
+
+
+def test_caches_shrink_at_the_limit_of_the_machine() -> None:
+    bench = Bench(0)
+    bench.shared.set_counter(0, Counter.MEMORY_SAFE_BYTES, 100 * MIB)
+    assert 0 < bench.memory.cache_bytes_max() < 100 * MIB
+    bench.memory.count(1, 100 * MIB)
+    bench.memory.publish()
+    assert bench.memory.cache_bytes_max() == 0
