@@ -24,12 +24,13 @@ class ExpiringHash(HashValue):
     removed: only the methods that take the time hide them.
     """
 
-    __slots__ = ("_deadlines", "_order")
+    __slots__ = ("_deadlines", "_name_bytes", "_order")
 
     def __init__(self) -> None:
         super().__init__()
         self._deadlines = Table()
         self._order = EntryOrder()  # of (deadline, field)
+        self._name_bytes = 0  # of the fields with a deadline; both indexes hold a copy
 
     def adopt(self, source: HashValue) -> None:
         """Take over the fields of a plain hash, which must not be used afterwards."""
@@ -46,7 +47,8 @@ class ExpiringHash(HashValue):
         """See `Collection`."""
         if not self.table.is_packed:
             return self.size_bytes
-        return packed_memory(self._bytes, 16 * len(self) + _DEADLINE_BYTES * len(self._deadlines))
+        text_bytes = self._bytes + 2 * self._name_bytes
+        return packed_memory(text_bytes, 16 * len(self) + _DEADLINE_BYTES * len(self._deadlines))
 
     def first_deadline_ms(self) -> int:
         """See `Collection`."""
@@ -75,6 +77,8 @@ class ExpiringHash(HashValue):
         old_ms = self._deadlines.exchange(field, deadline_ms)
         if old_ms is not None:
             self._order.remove((old_ms, field))
+        else:
+            self._name_bytes += len(field)
         self._order.add((deadline_ms, field))
 
     def persist(self, field: bytes) -> bool:
@@ -82,6 +86,7 @@ class ExpiringHash(HashValue):
         old_ms = self._deadlines.pop(field)
         if old_ms is not None:
             self._order.remove((old_ms, field))
+            self._name_bytes -= len(field)
         return old_ms is not None
 
     def remove(self, field: bytes) -> bool:
@@ -94,6 +99,7 @@ class ExpiringHash(HashValue):
         count = min(count_max, self.expired_count(now_ms))
         for _, field in self._order.cut(0, count) if count else []:
             self._deadlines.pop(field)
+            self._name_bytes -= len(field)
             super().remove(field)
         return count
 
@@ -107,7 +113,7 @@ class ExpiringHash(HashValue):
     def fork(self) -> ExpiringHash:
         """See `Collection`. Both may be changed: fields expire while a script has a clone."""
         other = ExpiringHash()
-        other._bytes = self._bytes
+        other._bytes, other._name_bytes = self._bytes, self._name_bytes
         table, deadlines, order = self.table, self._deadlines, self._order
         for each in (other, self):
             each.table, each._deadlines, each._order = table.fork(), deadlines.fork(), order.fork()

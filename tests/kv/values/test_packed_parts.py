@@ -8,6 +8,7 @@ import msgpack
 import pytest
 
 from rafter_kv.values.collection import PART_BYTES
+from rafter_kv.values.expiring_hash import ExpiringHash
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.list_value import ListValue
 from rafter_kv.values.set_value import SetValue
@@ -109,3 +110,16 @@ def test_the_top_of_a_large_sorted_set_follows_each_change() -> None:
 def test_long_members_do_not_make_a_part_large() -> None:
     members = SetValue(b"%02000d" % number for number in range(1500))
     assert [*reloaded(members).table.members()] == [*members.table.members()]
+
+
+def test_the_names_of_expiring_fields_count_while_they_are_indexed() -> None:
+    value, fields = ExpiringHash(), [b"%0200d" % number for number in range(3000)]
+    for field in fields:
+        value.put(field, b"")
+    plain_bytes = value.memory_bytes
+    for field in fields * 2:
+        value.set_deadline(field, 1000)
+    assert value.fork().memory_bytes == value.memory_bytes > plain_bytes + 2 * 200 * len(fields)
+    for field in fields:
+        value.persist(field)
+    assert value.memory_bytes == plain_bytes
