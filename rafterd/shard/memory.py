@@ -8,7 +8,8 @@ Without `maxmemory`, the machine or cgroup sets the limit. The address space alw
 
 The limit is for the whole node, so the sum over its shards counts. A group may grow only while
 every node with a replica of the group is below its limit. A node above its limit tells the leaders
-of its groups once a second. Older versions ignore this message.
+of its groups once a second. Older versions ignore this message. From level 3, a node below its
+limit reports its free memory, so that a leader admits only what the smallest replica can hold.
 
 Caches give way to data. Log tails and unpacked collections may each take a third of the space that
 the data leaves, so they are gone before a write is refused.
@@ -22,6 +23,7 @@ from typing import Any, Final
 
 from rafter_kv.machine.growth import UNLIMITED
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX
+from rafter_kv.version import PACKED_LEVEL
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.kv_service.kv_group import KvService
 from rafterd.library.counters import Counter
@@ -30,8 +32,9 @@ from rafterd.library.engine.replica import Replica
 from rafterd.library.placement import shard_of_group
 from rafterd.library.shared import SharedState
 from rafterd.shard.eviction import Evictor
+from rafterd.sharding.free_space import BUFFER_BYTES
 
-SLACK_BYTES: Final = 24 << 20
+SLACK_BYTES: Final = BUFFER_BYTES
 """The memory that a shard needs for buffers and snapshots, besides its data and log tails.
 
 All shards together reserve at most a quarter of the limit. Under a limit, a shard also reserves no
@@ -48,6 +51,10 @@ _EXCESS: Final = "memory-excess"
 _NAME: Final = "memory-full"
 """[name, 1], or [name, _EXHAUSTED] for a limit at which nothing is evicted."""
 _EXHAUSTED: Final = 2
+_FREE: Final = "memory-free"
+"""[name, bytes]"""
+_REPORTED_BYTES_MAX: Final = 4 << 30
+"""More free memory is not reported, since no batch can add that much."""
 _OVERDRAFT_BYTES_MIN: Final = VALUE_BYTES_MAX + (1 << 20)
 """Commands that begin below a limit may exceed it by an eighth, or by this."""
 
@@ -90,6 +97,8 @@ class ShardMemory:
         self._claims: dict[int, int] = {}
         self._full_until: dict[int, float] = {}
         self._exhausted: set[int] = set()
+        # By node: the size of this shard's data at which it is full, and until when that holds.
+        self._capacities: dict[int, tuple[int, float]] = {}
         self._full_nodes: frozenset[int] = frozenset()
 
     @property
@@ -109,8 +118,16 @@ class ShardMemory:
         self._counters[Counter.MEMORY_CLAIMED_BYTES] += added - self._claims.pop(group, 0)
         if added:
             self._claims[group] = added
+        free = [self._free_bytes()]
+        for node in self._capacities.keys() & self._members(group):
+            capacity_bytes, until_seconds = self._capacities[node]
+            if until_seconds > self._now_seconds():
+                free.append(capacity_bytes - self._data_bytes)
+        return min(free) - self._shared.total(Counter.MEMORY_CLAIMED_BYTES)
+
+    def _free_bytes(self) -> int:
         free = [top + max(top // 8, _OVERDRAFT_BYTES_MIN) - used for used, top in self._limits()]
-        return min(free, default=UNLIMITED) - self._shared.total(Counter.MEMORY_CLAIMED_BYTES)
+        return min(free, default=UNLIMITED)
 
     def _limits(self, *, is_configured_too: bool = True) -> list[tuple[int, int]]:
         """Return (usage, limit) for the node and for this shard, where they have a limit."""
@@ -176,10 +193,15 @@ class ShardMemory:
                 service.may_grow = not short or evicts
 
     def tell_leaders(self, replicas: Iterable[Replica]) -> None:
-        """If this node is full, tell the leaders of these groups. Call it once a second."""
-        if self._node not in self._full_nodes:
+        """If memory is short, tell the leaders of these groups. Call it once a second."""
+        free_bytes = self._free_bytes()
+        if self._node in self._full_nodes:
+            item = [_NAME, _EXHAUSTED if self._node in self._exhausted else 1]
+        elif free_bytes < _REPORTED_BYTES_MAX and self._shared.feature_level >= PACKED_LEVEL:
+            item = [_FREE, free_bytes]
+        else:
             return
-        shards, item = set(), [_NAME, _EXHAUSTED if self._node in self._exhausted else 1]
+        shards = set()
         for replica in replicas:
             leader = replica.leader
             count = self._shard_counts.shard_count(leader) if leader else None
@@ -216,6 +238,9 @@ class ShardMemory:
             if item[0] == _NAME:
                 self._full_until[node] = self._now_seconds() + FULL_SECONDS
                 (self._exhausted.add if item[1] == _EXHAUSTED else self._exhausted.discard)(node)
+            elif item[0] == _FREE:
+                until_seconds = self._now_seconds() + FULL_SECONDS
+                self._capacities[node] = self._data_bytes + item[1], until_seconds
             elif item[0] == _EXCESS:
                 if [*map(type, item[1:])] != [int, int, int]:
                     raise PayloadError("an excess of memory is a group, an index and bytes")

@@ -13,9 +13,11 @@ from rafterd.sharding.moves import Move, even_moves, slot_sizes
 
 MEMORY_FACTOR: Final = 2
 """Free memory per moved byte: the copy, and a reserve for buffers, writes and estimation errors."""
+BUFFER_BYTES: Final = 24 << 20
+"""The memory that a busy shard needs for buffers and snapshots."""
 DISK_FACTOR: Final = 3
 """Free disk space per moved byte: the target's log and two snapshots."""
-STEPS_MAX: Final = 32
+STEPS_MAX: Final = 128
 """A move is divided into at most about this many steps, as each walks all keys of the source."""
 
 Members = Callable[[int], Sequence[int]]

@@ -16,6 +16,7 @@ from rafterd.library.engine.environment import Environment
 from rafterd.library.engine.replica import Replica
 from rafterd.library.engine.resources import Resources
 from rafterd.library.shared import SharedState
+from rafterd.sharding.free_space import BUFFER_BYTES
 from rafterd.sharding.large_slots import large_slots
 from rafterd.sharding.reports import (
     LARGE_SLOTS_MAX,
@@ -97,14 +98,13 @@ class Meter:
         }
         led = {group: each for group, each in machines.items() if self._replicas[group].is_leader}
         limit = self._shared.maxmemory_bytes(self._node.maxmemory_bytes)
-        used = self._shared.total(Counter.MEMORY_USED_BYTES)
         return Report(
             cpu_cores=max(0.0, now.cpu_seconds - before.cpu_seconds) / seconds,
             free_cores=now.free_cores(before, seconds),
             uses=thinned(self.take_uses(), question.uses_max),
             groups=[(group, each.used_bytes, group in led) for group, each in machines.items()],
             large=self._large_slots(led),
-            below_maxmemory_bytes=limit - used if limit else None,
+            below_maxmemory_bytes=self._below_limit(limit) if limit else None,
             machine=now.machine,
             machine_memory_bytes=now.memory_bytes,
             disk_bytes=self._free_disk_bytes(),
@@ -124,6 +124,12 @@ class Meter:
                 rate = (int(count.calls) - calls) / seconds
                 times.append((name.decode(), rate, wait_seconds / seconds))
         return sorted(times, key=lambda each: -each[1])[:TIMES_MAX]
+
+    def _below_limit(self, limit_bytes: int) -> int:
+        """Return the memory for moved keys. Buffers may take up to 3/4 of what is free."""
+        free_bytes = limit_bytes - self._shared.total(Counter.MEMORY_USED_BYTES)
+        buffer_bytes = min(BUFFER_BYTES * self._shared.shards, limit_bytes // 4)
+        return max(free_bytes - buffer_bytes, free_bytes // 4)
 
     def _large_slots(self, led: Mapping[int, KeyValueMachine]) -> list[tuple[int, int]]:
         """Search the groups whose size has changed most, and return the largest known slots."""

@@ -211,3 +211,16 @@ def test_caches_shrink_at_the_limit_of_the_machine() -> None:
     bench.memory.count(1, 100 * MIB)
     bench.memory.publish()
     assert bench.memory.cache_bytes_max() == 0
+
+
+def test_a_leader_admits_only_what_its_smallest_replica_can_hold() -> None:
+    leader, follower = Bench(800 * MIB), Bench(160 * MIB)
+    follower.shared.set_feature_level(3)
+    follower.memory.tell_leaders(cast("list[Replica]", [SimpleNamespace(group=1, leader=2)]))
+    leader.memory.receive(2, [follower.sent[0][3]])
+    for group in MEMBERS:
+        leader.memory.count(group, 10 * MIB)
+    leader.memory.publish()
+    assert [each.claims.claim(0) for each in leader.services.values()] == [160 * MIB, 880 * MIB]
+    leader.now_seconds = FULL_SECONDS
+    assert leader.services[1].claims.claim(0) == 880 * MIB

@@ -34,8 +34,8 @@ def test_little_room_makes_small_steps_that_add_no_ranges(room: FreeSpace) -> No
 @pytest.mark.parametrize(
     ("room", "text"),
     [
-        (FreeSpace(10 * MIB), "node 2 has 10.00 MiB of memory .* 32.00 MiB; raise node.maxmemory"),
-        (FreeSpace(None, -5), "node 2 has 0.00 MiB of disk space .* 48.00 MiB; free space"),
+        (FreeSpace(5 * MIB), "node 2 has 5.00 MiB of memory .* 8.00 MiB; raise node.maxmemory"),
+        (FreeSpace(None, -5), "node 2 has 0.00 MiB of disk space .* 12.00 MiB; free space"),
     ],
 )
 def test_a_refusal_has_figures_and_advice(room: FreeSpace, text: str) -> None:

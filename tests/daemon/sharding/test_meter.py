@@ -22,7 +22,7 @@ def test_a_report_has_rates_sizes_and_room() -> None:
     assert (report.cpu_cores, report.free_cores) == (0.25, 2)
     assert sum(use.load for use in report.uses) == 25
     assert figures.sizes[1] >= figures.large[slot_of(b"large")] > 10_000
-    assert figures.rooms == {1: (100 * MIB, 900 * MIB), 2: (100 * MIB, 0)}
+    assert figures.rooms == {1: (76 * MIB, 900 * MIB), 2: (76 * MIB, 0)}, "less the buffers"
 
 
 def test_the_rate_of_cross_group_commands_is_published_without_questions() -> None:
