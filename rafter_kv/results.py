@@ -378,7 +378,7 @@ class CommandError(Exception):
 
 def is_error(result: Result) -> bool:
     """Tell whether a command failed. A bulk string that starts with "-" is no error."""
-    return type(result) is str and result.startswith("-")
+    return isinstance(result, str) and result.startswith("-")
 
 
 def printable(argument: bytes) -> str:

@@ -33,6 +33,15 @@ RECALL attempt
 READ_INDEX count [database key]…
     From level 3: a follower will answer `count` reads, which use these keys among others. Returns
     [commit index, group time] once the leadership is confirmed.
+EXECUTE epoch lease in-order transactions
+    From level 3: lock and execute an interactive commit in this shard. Returns its workspaces and
+    results; [status, error]; [] to decline; or [nil] if the results are too large.
+
+From level 3, a CALL may also hold:
+
+PEEK key
+    Returns [workspace time, deadline or 0, kind, packed value or nil]; only [workspace time] for a
+    large value; or [] if the group's time is not wall-clock time.
 """
 
 from __future__ import annotations
@@ -44,6 +53,8 @@ from rafter_kv.command_spec import CommandSpec
 from rafter_kv.results import Arguments
 
 EFFECTS_LEVEL: Final = 2
+DEADLINES_LEVEL: Final = 3
+"""Requests carry their remaining time, and leaders know EXECUTE and PEEK."""
 
 RUN: Final = b"RAFTER.RUN"
 PREPARED: Final = b"RAFTER.PREPARED"
@@ -55,6 +66,9 @@ KILL: Final = b"RAFTER.KILL"
 LEASE: Final = b"RAFTER.LEASE"
 RECALL: Final = b"RAFTER.RECALL"
 READ_INDEX: Final = b"RAFTER.READINDEX"
+EXECUTE: Final = b"RAFTER.EXECUTE"
+PEEK: Final = b"RAFTER.PEEK"
+PEEKED_BYTES_MAX: Final = 16 << 10
 DIRECT_REQUESTS: Final = {
     OPEN: 3,
     CALL: 5,
@@ -64,6 +78,7 @@ DIRECT_REQUESTS: Final = {
     LEASE: 1,
     RECALL: 1,
     READ_INDEX: 1,
+    EXECUTE: 3,
 }
 """The requests that bypass the queue, each with the count of numbers after its name."""
 
@@ -79,6 +94,11 @@ KILLED: Final = "-RAFTER.KILLED"
 
 LOCKED_KEYS_MAX: Final = 8192
 """A transaction that needs more keys of a group locks the whole group."""
+
+
+def reserve_seconds(timeout_seconds: float) -> float:
+    """Return how long before its deadline a request stops waiting, so that it learns of that."""
+    return min(0.5, timeout_seconds / 3)
 
 
 def is_logged(spec: CommandSpec) -> bool:

@@ -16,7 +16,7 @@ from rafter_kv.results import Result
 from rafter_kv.server_commands.table import COMMANDS
 
 if TYPE_CHECKING:
-    from rafter_kv.connection.flow_control import FlowControl
+    from rafter_kv.front_end.front_end import ClientConnection
 
 
 def follows_others(slots: deque[ReplySlot]) -> bool:
@@ -31,7 +31,7 @@ class DeferredMessages:
     A slot with messages completes twice: with its other commands, and then with the messages.
     """
 
-    def __init__(self, connection: FlowControl, slots: deque[ReplySlot]) -> None:
+    def __init__(self, connection: ClientConnection, slots: deque[ReplySlot]) -> None:
         self._connection = connection
         self._slots = slots
         self._positions: dict[ReplySlot, list[int]] = {}

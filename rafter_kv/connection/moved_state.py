@@ -1,6 +1,6 @@
 """The state that a connection takes along to another shard of its node.
 
-A connection with any other state does not move: see `FlowControl.leave`.
+A connection with any other state does not move: see `RespConnection.leave`.
 """
 
 from __future__ import annotations

@@ -2,27 +2,25 @@
 
 A script may touch any key, so it begins when the connection's earlier commands are answered, and
 later commands wait for it. To keep pipelines fast, the scripts that were read together become one
-job, with the single-key commands between them.
+transaction, with the single-key commands between them.
 """
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING
 
-from rafter_core.sessions.completion import deliver
+from rafter_kv.connection.execution import submit_held
 from rafter_kv.connection.routes import find_route
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
-from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.reply_slot import ReplySlot
-from rafter_kv.results import OK, Result
+from rafter_kv.front_end.transaction import Step
 from rafter_kv.script_requests import EFFECTS_LEVEL
 
 if TYPE_CHECKING:
-    from rafter_kv.connection.flow_control import FlowControl
+    from rafter_kv.front_end.front_end import ClientConnection
 
 
-def submit_scripts(connection: FlowControl, slot: ReplySlot, first: int) -> int:
+def submit_scripts(connection: ClientConnection, slot: ReplySlot, first: int) -> int:
     """Submit the script at a position of a slot, and those after it; hold the connection.
 
     Returns the position after the last command that was taken.
@@ -38,16 +36,8 @@ def submit_scripts(connection: FlowControl, slot: ReplySlot, first: int) -> int:
         elif not route[3]:
             break
         commands[at][0] = route[0]
-    job = Job(slot, connection.user, partial(_end, connection, slot, range(first, end)))
-    for at in range(first, end):
-        slot.note(at, commands[at][0])
-        job.steps.append(Step(connection.database, commands[at], at))
-    connection.hold()
-    connection.when_first(partial(connection.front_end.coordinator.submit, job))
+    steps = [Step(connection.database, commands[at], slot, at) for at in range(first, end)]
+    for step in steps:
+        slot.note(step.position, step.command[0])
+    submit_held(connection, steps)
     return end
-
-
-def _end(connection: FlowControl, slot: ReplySlot, positions: range, outcome: Result) -> None:
-    if outcome != OK:
-        deliver([slot] * len(positions), positions, [outcome] * len(positions))
-    connection.release()

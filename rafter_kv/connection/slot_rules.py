@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.command_spec import CommandSpec, Trait
+from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.connection.command_order import AFTER_FAILURE
 from rafter_kv.connection.routes import ROUTES, find_route
-from rafter_kv.connection.small_transactions import is_small
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
+from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, BY_KEYS, is_across
+from rafter_kv.front_end.queued_commands import QueuedCommands
 from rafter_kv.machine.effects import MESSAGES
+from rafter_kv.machine.steps import TRANSACTION_COMMANDS_MAX
 from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.server_commands.table import commands_with
 
@@ -19,6 +21,31 @@ if TYPE_CHECKING:
 
 _PROTOCOL_CHANGERS: Final = commands_with(Trait.SETS_PROTOCOL)
 _INDEPENDENT: Final = commands_with(Trait.INDEPENDENT)
+_SMALL_BYTES_MAX: Final = 32 << 10
+_ARGUMENTS_MAX: Final = {Routing.KEY: ARGUMENTS_PER_PART_MAX, Routing.SPLIT_SUM: 2}
+_FITTING: Final[dict[bytes, tuple[int, bool]]] = {
+    name: (_ARGUMENTS_MAX[spec.routing], spec.is_write)
+    for name, spec in DATA_COMMANDS.items()
+    if (spec.is_write or "fast" in spec.flags) and spec.routing in _ARGUMENTS_MAX
+}
+"""Writes, and reads that are short and the same at all replicas: the most arguments with which
+each has one key, and whether it writes."""
+
+
+def is_small(queued: QueuedCommands) -> bool:
+    """Tell whether a MULTI writes, and may share a log batch with other commands."""
+    if queued.small_count == len(queued.commands):
+        return True
+    if len(queued.commands) > TRANSACTION_COMMANDS_MAX or queued.size_bytes > _SMALL_BYTES_MAX:
+        return False
+    has_writes = False
+    for command in queued.commands:
+        fitting = _FITTING.get(command[0])
+        if fitting is None or len(command) > fitting[0]:
+            return False
+        has_writes = has_writes or fitting[1]
+    queued.small_count = len(queued.commands) if has_writes else -1
+    return has_writes
 
 
 def needs_own_slot(

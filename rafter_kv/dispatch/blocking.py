@@ -24,12 +24,13 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
+from rafter_core.sessions.outcome import Status, status_of
 from rafter_kv.command_spec import NO_WAIT, CommandSpec
 from rafter_kv.data_commands.stream_reading import ReadRequest
-from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
 from rafter_kv.front_end.reply_slot import CommandSource, Replies
-from rafter_kv.machine.steps import TOO_LATE
+from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.machine.steps import NOT_STARTED, TOO_LATE
 from rafter_kv.results import BY_KEY, NO_ARRAY, CommandError, Result, is_error
 from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.slot_table import MOVED
@@ -44,9 +45,6 @@ _ASKED: Final = 0
 _OVERDUE: Final = 1
 _QUEUED: Final = 2
 _CALLED: Final = 3
-
-_TRANSIENT: Final = ("-CLUSTERDOWN No ", TOO_LATE)
-"""Errors of a try that was not executed, for want of a leader or because its keys are locked."""
 
 
 class BlockedCommand(KeyWaiter):
@@ -145,8 +143,7 @@ class BlockedCommand(KeyWaiter):
             )
 
     def _is_outdated(self) -> bool:
-        """Return whether the table was replaced. A transaction is replanned as a whole instead."""
-        return self._table is not self._groups.table and not self._slot.connection.is_transaction
+        return self._table is not self._groups.table
 
     def _follow_keys(self) -> bool:
         """Adopt the current table. If keys have moved, leave all lines and return True."""
@@ -314,9 +311,8 @@ class BlockedCommand(KeyWaiter):
         if source.is_checked and source.refuse_if_revoked(self._command, attempt):
             return
         if self._is_across or joint:
-            job = Job(attempt)
-            job.steps.append(Step(self._groups.database, command, 0))
-            self._groups.coordinator.submit(job)
+            step = Step(self._groups.database, command, attempt, 0)
+            self._groups.coordinator.submit(Transaction(source, [step]))
         else:
             self._groups.submit(group, command, self._spec.is_write, attempt, 0)
 
@@ -345,7 +341,7 @@ class BlockedCommand(KeyWaiter):
                 self._found.append((key, entries))
             self._called.pop(group, None)
             self._continue()
-        elif isinstance(result, str) and result.startswith(_TRANSIENT) and self._may_wait_on():
+        elif _is_transient(result) and self._may_wait_on():
             self._continue()
         else:
             self._end(result)
@@ -399,6 +395,11 @@ class BlockedCommand(KeyWaiter):
         self._groups.key_waits.end(self)
         deliver((self._slot,), (self._position,), (result,))
         self._slot.connection.release()
+
+
+def _is_transient(result: Result) -> bool:
+    """Tell whether a try was not executed for lack of a leader, or because others were first."""
+    return status_of(result) is Status.UNAVAILABLE or result in (TOO_LATE, NOT_STARTED)
 
 
 def _by_group(groups: Groups, keys: Sequence[bytes]) -> dict[int, list[int]]:

@@ -21,11 +21,10 @@ if TYPE_CHECKING:
 def sort_read_only(
     groups: Groups, group: int, command: list[bytes], slot: ReplySlot, position: int
 ) -> None:
-    """Submit a SORT_RO whose keys are all in one group. A transaction with it is logged."""
-    is_transaction = slot.connection.is_transaction
-    if not is_transaction and has_valid_options(command):
+    """Submit a SORT_RO whose keys are all in one group."""
+    if has_valid_options(command):
         _Conversion(groups, command[1], slot).begin()
-    groups.submit(group, command, is_transaction, slot, position)
+    groups.submit(group, command, False, slot, position)
 
 
 class _Conversion(Replies):

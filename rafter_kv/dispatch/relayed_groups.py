@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from rafter_core.slices import Slices
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.front_end.jobs import JobRunner
     from rafter_kv.front_end.key_waiter import KeyWaits
     from rafter_kv.front_end.scan_walks import ScanWalks
     from rafter_kv.front_end.topology import ClusterView
+    from rafter_kv.front_end.transaction import TransactionRunner
     from rafter_kv.front_end.transaction_lanes import TransactionLanes
     from rafter_kv.slot_table import SlotTable
 
@@ -26,7 +26,7 @@ class RelayedGroups:
         self.scan_walks: ScanWalks = groups.scan_walks
         self.slices: Slices = groups.slices
         self.lanes: TransactionLanes = groups.lanes
-        self.coordinator: JobRunner = groups.coordinator
+        self.coordinator: TransactionRunner = groups.coordinator
 
     @property
     def table(self) -> SlotTable:

@@ -7,9 +7,9 @@ executes its subcommands atomically, and the connection is held until they are s
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from itertools import accumulate, chain
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices, Work
@@ -19,18 +19,17 @@ from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.blocking import block
 from rafter_kv.dispatch.keyless import ask_groups
 from rafter_kv.dispatch.read_only_sort import sort_read_only
-from rafter_kv.front_end.reply_slot import Gather, Replies, combine_sum
+from rafter_kv.front_end.reply_slot import Gather, combine_sum
 from rafter_kv.front_end.user import User
 from rafter_kv.results import CommandError, PagedArray, Result, is_error, paginate, wrong_arity
 from rafter_kv.script_requests import RUN, is_logged
+from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
     from rafter_kv.front_end.reply_slot import ReplySlot
 
-
-_Submit: TypeAlias = Callable[[int, list[bytes], bool, Replies, int], None]
 
 ARGUMENTS_PER_PART_MAX: Final = 256
 """Arguments of a command that is not split by size, and of the subcommands of a larger one."""
@@ -170,27 +169,15 @@ def scatter(
         return ask_groups(front_end, spec, command, slot, position)
     if spec.routing is Routing.WAIT:
         return block(front_end, spec, command, slot, position)
-    owners = _owners(front_end, spec, command)
+    owners = owners_of(front_end.table, spec, command)
     is_wide = spec.find_patterns is not None and front_end.coordinator.is_needed(command)
     if (is_wide or _differ(owners)) and _becomes_transaction(spec, slot):
         slot.connection.execute_alone(slot, position, command)
     elif spec.name == b"SORT_RO":
         sort_read_only(front_end, owners[0], command, slot, position)
     else:
-        _submit_small(front_end.submit, spec, command, slot, position, owners)
+        _submit_small(front_end, spec, command, slot, position, owners)
     return 0
-
-
-def submit_by_keys(
-    front_end: Groups,
-    submit: _Submit,
-    spec: CommandSpec,
-    command: list[bytes],
-    slot: ReplySlot,
-    position: int,
-) -> None:
-    """Pass a small command to `submit`, in one part per group. The caller makes them atomic."""
-    _submit_small(submit, spec, command, slot, position, _owners(front_end, spec, command))
 
 
 def submit_run(
@@ -201,22 +188,30 @@ def submit_run(
     front_end.submit(front_end.groups[0], run, is_write, slot, position)
 
 
+def split_small(spec: CommandSpec, command: list[bytes], owners: list[int]) -> Split | None:
+    """Return one subcommand for each group of a command's keys; None if they have one group."""
+    if not _differ(owners):
+        return None
+    split = Split(SPLIT_BY_KEYS[spec.routing])
+    split.add_keys(spec, command, owners)
+    return split
+
+
 def _submit_small(
-    submit: _Submit,
+    front_end: Groups,
     spec: CommandSpec,
     command: list[bytes],
     slot: ReplySlot,
     position: int,
     owners: list[int],
 ) -> None:
-    if not _differ(owners):
-        submit(owners[0], command, spec.is_write, slot, position)
+    split = split_small(spec, command, owners)
+    if split is None:
+        front_end.submit(owners[0], command, spec.is_write, slot, position)
         return
-    split = Split(SPLIT_BY_KEYS[spec.routing])
-    split.add_keys(spec, command, owners)
     gather = Gather(slot, position, len(split.by_group), split.combine, spec.is_write)
     for at, (group, parts) in enumerate(split.by_group.items()):
-        submit(group, parts[0], spec.is_write, gather, at)
+        front_end.submit(group, parts[0], spec.is_write, gather, at)
 
 
 def _submit_large(
@@ -226,21 +221,20 @@ def _submit_large(
     while True:
         table = front_end.table
         split = yield from splitting(spec, command, table.group_by_slot, front_end.feature_level)
-        if front_end.table is table or source.is_transaction:  # which replans by itself
+        if front_end.table is table:
             break
     if len(split.by_group) > 1 and _becomes_transaction(spec, slot):
         source.execute_alone(slot, position, command)  # which releases the connection
         return
-    gather, first = _LargeGather(slot, position, split, spec.is_write, front_end.slices), 0
+    gather, first = LargeGather(slot, position, split, spec.is_write, front_end.slices), 0
     for group, parts in [*split.by_group.items()]:
         front_end.submit_together(group, parts, spec.is_write, gather, first)
         first += len(parts)
-    if not source.is_transaction:  # which keeps its commands
-        command.clear()  # so that the arguments are freed with the subcommands
+    command.clear()  # so that the arguments are freed with the subcommands
     source.release()
 
 
-class _LargeGather(Gather):
+class LargeGather(Gather):
     """Combines the results of a large command, and frees its subcommands, incrementally."""
 
     __slots__ = ("_slices", "_split")
@@ -281,7 +275,8 @@ def is_across(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> boo
     if len(command) > ARGUMENTS_PER_PART_MAX:
         return True  # also with one group, which may split while the command is divided
     return len(front_end.groups) > 1 and (
-        front_end.coordinator.is_needed(command) or _differ(_owners(front_end, spec, command))
+        front_end.coordinator.is_needed(command)
+        or _differ(owners_of(front_end.table, spec, command))
     )
 
 
@@ -293,14 +288,14 @@ def is_malformed(spec: CommandSpec, command: list[bytes]) -> bool:
 def _becomes_transaction(spec: CommandSpec, slot: ReplySlot) -> bool:
     """Return whether a cross-group command goes to `execute_alone`, which may refuse it."""
     is_atomic = spec.routing in (Routing.SAME_GROUP, Routing.TOGETHER)
-    return slot.connection.can_execute_alone() or (is_atomic and not slot.connection.is_transaction)
+    return slot.connection.can_execute_alone() or is_atomic
 
 
-def _owners(front_end: Groups, spec: CommandSpec, command: list[bytes]) -> list[int]:
+def owners_of(table: SlotTable, spec: CommandSpec, command: list[bytes]) -> list[int]:
     """Return the group of each key. A malformed command goes to the first group for its error."""
-    group_by_slot = front_end.group_by_slot
+    group_by_slot = table.group_by_slot
     positions = () if is_malformed(spec, command) else spec.key_positions(command)
-    return [group_by_slot[slot_of(command[at])] for at in positions] or [front_end.groups[0]]
+    return [group_by_slot[slot_of(command[at])] for at in positions] or [table.groups[0]]
 
 
 def _differ(owners: list[int]) -> bool:

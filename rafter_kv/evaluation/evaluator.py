@@ -29,16 +29,17 @@ from rafter_kv.machine.effects import (
     SET_LIBRARY,
     pack_effects,
 )
-from rafter_kv.machine.steps import ONLY_KEY, TOGETHER
+from rafter_kv.machine.steps import NOT_STARTED, ONLY_KEY, TOGETHER
 from rafter_kv.machine.wall_times import in_group_time, with_wall_times
 from rafter_kv.results import OK, OUT_OF_MEMORY, Arguments, CommandError, Result
-from rafter_kv.script_requests import CROSS_GROUP, RUN
+from rafter_kv.script_requests import CROSS_GROUP, PEEK, PEEKED_BYTES_MAX, RUN
 from rafter_kv.scripting.functions import Functions, check_library_level, is_flush_mode
 from rafter_kv.scripting.runtime import Program, ScriptStopped, known_script, load_script
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of, slot_of_pattern, slot_ranges
 from rafter_kv.state.databases import split_database
 from rafter_kv.state.scripts import ScriptStore
+from rafter_kv.values.packed_collection import pack
 
 OVERLAY_BYTES_MAX: Final = 2 * WRITTEN_BYTES_MAX
 """The writes and replies of all scripts that share an overlay."""
@@ -86,12 +87,16 @@ class Evaluator(ScriptData):
         """The size of the results that `rewrite` has seen."""
 
     def rewrite(
-        self, commands: Sequence[Arguments], positions: list[int] | None
+        self,
+        commands: Sequence[Arguments],
+        positions: list[int] | None,
+        is_late: Callable[[], bool] = bool,
     ) -> list[Arguments]:
         """Evaluate the writes of a batch; return its commands with effects in place of scripts.
 
         `positions` are those of the writes, None for all. If a script of a transaction needs a
-        coordinator, the whole transaction is refused with CROSS_GROUP.
+        coordinator, the whole transaction is refused with CROSS_GROUP. Outside a transaction, no
+        script starts once the batch `is_late`.
         """
         overlay, rewritten = self.overlay, [*commands]
         first = overlay.savepoint()
@@ -105,6 +110,15 @@ class Evaluator(ScriptData):
                 continue
             if name != RUN and overlay.grown_bytes > 2 * GROWN_BYTES_MAX:
                 continue  # no script will see it: `check_size` stops all that follow
+            # The clock matters only after a pause.
+            if (
+                name == RUN
+                and overlay.fiber.cpu_seconds
+                and commands[0][0] != TOGETHER
+                and is_late()
+            ):
+                rewritten[at] = (REFUSED, NOT_STARTED.encode())
+                continue
             is_replaced = name in (RUN, b"SPOP")
             savepoint = overlay.savepoint() if is_replaced else 0
             result = overlay.whole(self.execute(database, command))
@@ -122,6 +136,8 @@ class Evaluator(ScriptData):
         name = command[0]
         if name in MESSAGES:
             return self.overlay.write(0, command)
+        if name == PEEK:
+            return self._peek(database, command[1])
         if name != RUN:
             return self._execute(database, DATA_COMMANDS[name], command)
         self._savepoint = self.overlay.savepoint()
@@ -137,6 +153,22 @@ class Evaluator(ScriptData):
             line = CROSS_GROUP
         self.overlay.roll_back(self._savepoint)
         return line
+
+    def _peek(self, database: int, key: bytes) -> Result:
+        if self.ahead_ms:
+            return []
+        now_ms = self.overlay.now_ms
+        value, deadline_ms = self.overlay.peek(database, key)
+        if value is None:
+            return [now_ms, 0, 0, None]
+        if (len(value) if isinstance(value, bytes) else value.size_bytes) > PEEKED_BYTES_MAX:
+            return [now_ms]
+        if isinstance(value, bytes):
+            return [now_ms, deadline_ms or 0, 0, value]
+        packed = pack(value)
+        return (
+            [now_ms] if packed is None else [now_ms, deadline_ms or 0, packed.number, packed.data]
+        )
 
     def check_size(self) -> None:
         """Raise ScriptStopped if the overlay has outgrown its limits."""

@@ -75,6 +75,10 @@ class Base:
         """Return a value that the caller may change, and its deadline even if that has passed."""
         raise NotImplementedError
 
+    def peek(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        """Do as `clone` for a caller that only reads the value, and at once."""
+        return self.clone(database, key, now_ms)
+
     def new_member(self, _database: int, _command: Arguments, _now_ms: int, /) -> bytes | None:
         """Return the only member of HSET, SADD or ZADD, if the key is known to exist without it."""
         return None
@@ -106,6 +110,12 @@ class AppliedState(Base):
         clone = value.fork()
         value.readers -= 1
         return clone, keyspace.deadline_ms(key)
+
+    def peek(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
+        """See `Base`. It counts as a use of the key."""
+        keyspace = self._databases.find(database)
+        keyspace.touch(key)
+        return keyspace.look_at(key, now_ms), keyspace.deadline_ms(key)
 
     def new_member(self, database: int, command: Arguments, now_ms: int, /) -> bytes | None:
         """See `Base`."""
@@ -195,6 +205,18 @@ class Overlay:
         if below is None or is_written or spec.find_patterns is not None:
             return self._run(layer, keys, command)
         return self._finished(self.base.read(below, command, self.now_ms))
+
+    def peek(self, database: int, key: bytes) -> tuple[Value | None, int | None]:
+        """Return the current value of a key, for reading, and its deadline."""
+        self.fiber.spend(_CLONE_COST)
+        layer = self._layers.get(database)
+        if layer is None:
+            return self.base.peek(database, key, self.now_ms)
+        if key not in layer.shadowed and layer.below is not None:
+            if key not in layer.deferred:
+                return self.base.peek(layer.below, key, self.now_ms)
+            self._shadow(layer, key)
+        return layer.keyspace.look_at(key, self.now_ms), layer.keyspace.deadline_ms(key)
 
     def execute_on_clones(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
         """Run a command on keys in the overlay itself, even a read, and record nothing."""

@@ -96,6 +96,14 @@ class LocalWorkspaces:
         raise NotImplementedError
 
 
+def _never(_name: str) -> bool:
+    return False
+
+
+def _decline(_request: Arguments, answer: Callable[[Result], None]) -> None:
+    answer([])
+
+
 class ScriptEnvironment:
     """What the scripts of one shard share. `log` takes the level and the text of `redis.log`."""
 
@@ -113,6 +121,10 @@ class ScriptEnvironment:
         self.workspaces: dict[int, LocalWorkspaces] = {}
         """By group, for those that this shard leads."""
         self.running: list[ScriptRun] = []
+        self.buggify: Callable[[str], bool] = _never
+        """Lets the simulator force rare paths."""
+        self.execute_here: Callable[[Arguments, Callable[[Result], None]], None] = _decline
+        """Answers EXECUTE, now or later. The coordinator sets it."""
 
     def kill(self, kind: int) -> int:
         """Have the long-running scripts of a kind stop; return how many there are."""

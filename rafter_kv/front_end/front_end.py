@@ -14,6 +14,7 @@ from mypy_extensions import mypyc_attr
 from rafter_kv.front_end.client_pause import ClientPause
 from rafter_kv.front_end.client_statistics import ClientStatistics
 from rafter_kv.front_end.command_watch import CommandWatch, WatchSettings
+from rafter_kv.front_end.connection_state import ConnectionState, Event
 from rafter_kv.front_end.key_waiter import KeyWaiter
 from rafter_kv.front_end.message_hub import Subscriber
 from rafter_kv.front_end.reply_slot import SilentSlot
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from rafter_core.slices import Slices
-    from rafter_kv.front_end.jobs import JobRunner
     from rafter_kv.front_end.key_waiter import KeyWaits
     from rafter_kv.front_end.message_hub import MessageHub
     from rafter_kv.front_end.queued_commands import QueuedCommands
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.scan_walks import ScanWalks
     from rafter_kv.front_end.topology import ClusterView
     from rafter_kv.front_end.tracked_keys import TrackedKeys
+    from rafter_kv.front_end.transaction import TransactionRunner
     from rafter_kv.front_end.transaction_lanes import TransactionLanes
     from rafter_kv.password import Password
     from rafter_kv.results import Result
@@ -94,23 +95,18 @@ class ClientConnection(Subscriber):
         "file_number",
         "front_end",
         "groups",
-        "is_held",
         "is_killed",
-        "is_login_delayed",
-        "is_reading_paused",
         "last_name",
         "last_seconds",
         "library_name",
         "library_version",
         "local_address",
-        "must_log_in",
         "name",
-        "never_logged_in",
         "peer_address",
         "queued",
         "readonly",
         "silent_count",
-        "unanswered_commands",
+        "state",
         "user",
         "watched",
     )
@@ -140,14 +136,9 @@ class ClientConnection(Subscriber):
         """The commands since MULTI."""
         self.watched: dict[tuple[int, bytes], bytes] = {}
         """The tokens of the keys that WATCH has named, by database and key."""
-        self.must_log_in = False  # it has to log in first: see `require_login`
-        self.never_logged_in = False  # it never logged in, and must: little is kept for it
-        self.is_login_delayed = False
+        self.state = ConnectionState()
         self.is_killed = False
         self.failed_logins = 0
-        self.is_held = False  # later commands wait, mostly for the present one
-        self.is_reading_paused = False
-        self.unanswered_commands = 0  # their replies have not been handed to the transport
         self.note_topology()
 
     def note_topology(self) -> None:
@@ -164,6 +155,28 @@ class ClientConnection(Subscriber):
     @property
     def write_buffer_bytes(self) -> int:
         """Bytes of replies that the client has not taken yet."""
+        raise NotImplementedError
+
+    @property
+    def unanswered_commands(self) -> int:
+        """The commands whose replies have not been handed to the transport."""
+        raise NotImplementedError
+
+    @property
+    def is_reading_paused(self) -> bool:
+        """Whether the socket is not read."""
+        raise NotImplementedError
+
+    @property
+    def is_held(self) -> bool:
+        """Whether later commands wait, mostly for the current one."""
+        return self.state.is_held
+
+    def when_first(self, action: Callable[[], None]) -> None:
+        """Call `action` once the commands of earlier slots are answered.
+
+        The connection must be held. If it is lost before that, `action` is never called.
+        """
         raise NotImplementedError
 
     def require_login(self) -> None:
@@ -248,7 +261,7 @@ class ClientConnection(Subscriber):
 
     def quit(self) -> None:
         """Take no further request and close behind the current reply (QUIT)."""
-        raise NotImplementedError
+        self.state.process(Event.QUIT)
 
     def close_after_replies(self) -> None:
         """Take no further request, answer those that were taken, then close (a draining server)."""
@@ -330,7 +343,7 @@ class ClientRegistry:
             before = connection.user
             user = users.get(before.name)
             is_unlisted = before is INTERNAL or (user is None and before.name == DEFAULT_USER)
-            if connection.must_log_in or is_unlisted:
+            if connection.state.must_log_in or is_unlisted:
                 continue
             if user is not None and user.definition == before.definition:
                 connection.user = user
@@ -396,8 +409,8 @@ class Groups(Protocol):
         """The way of transactions over several groups."""
 
     @property
-    def coordinator(self) -> JobRunner:
-        """Executes what may use the values of several groups."""
+    def coordinator(self) -> TransactionRunner:
+        """Executes transactions."""
 
     def submit(
         self,

@@ -16,6 +16,7 @@ from typing import Final, TypeAlias
 from mypy_extensions import mypyc_attr
 
 from rafter_core.sessions.completion import Completion
+from rafter_core.sessions.outcome import Outcome, Status, status_of
 from rafter_kv.front_end.key_waiter import KeyWaiter
 from rafter_kv.front_end.scan_walks import Slots
 from rafter_kv.front_end.slow_log import shortened
@@ -29,7 +30,9 @@ Combine: TypeAlias = Callable[[list[Result]], Result]
 PENDING: Final[str] = b"+PENDING".decode()
 """Stands for a reply that is put into the slot later. Compared by identity: a decoded string is
 another object than any literal."""
-REPLY_LOST: Final = "-TIMEOUT The transaction was executed, but this reply is lost"
+REPLY_LOST: Final = Outcome(
+    Status.UNKNOWN, "-TIMEOUT The transaction was executed, but this reply is lost"
+)
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -119,6 +122,10 @@ class Replies(Completion):
         For results that hold the only copy of what was taken. Such a slot must also `replans`.
         """
         return False
+
+    def deadline_seconds(self) -> float:
+        """Return the deadline of a request on a lane, or 0 if it has a timeout of its own."""
+        return 0.0
 
     def replans(self) -> bool:
         """Tell whether it takes MOVED as a result, and then submits again by the new slot table.
@@ -281,17 +288,18 @@ def joined_error(results: list[Result], is_write: bool) -> str | None:
     again by themselves. So the first of the parts' errors stands for a write only if all parts
     failed alike; a read changes nothing, and may always be sent again.
     """
-    errors = [result for result in results if type(result) is str and is_error(result)]
+    errors = [result for result in results if isinstance(result, str) and is_error(result)]
     if not errors:
         return None
-    unknown = sum(error.startswith("-TIMEOUT") for error in errors)
+    unknown = sum(status_of(error) is Status.UNKNOWN for error in errors)
     are_alike = len(errors) == len(results) and unknown in (0, len(results))
     if not is_write or are_alike or errors[0] == REPLY_LOST:
         return errors[0]
-    return (
+    return Outcome(
+        Status.UNKNOWN,
         "-TIMEOUT The command may have been executed in part only: "
         f"of {len(results)} groups {len(results) - len(errors)} did their part, "
-        f"{len(errors) - unknown} did not, {unknown} may have or may do it later"
+        f"{len(errors) - unknown} did not, {unknown} may have or may do it later",
     )
 
 

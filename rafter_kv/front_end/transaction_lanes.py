@@ -42,7 +42,7 @@ class TransactionLanes:
         """Of the values that one command copies from its groups, and of those it sends back."""
         self.executing_bytes = 0
         """Of the values that were copied and are being worked on."""
-        self.sought_ms: dict[int, int] = {}
+        self.conflict_ms: dict[int, int] = {}
         """By group, when it last refused to hold keys at once."""
 
     def take(self) -> int:

@@ -26,7 +26,7 @@ from rafter_kv.machine.steps import (
 )
 from rafter_kv.migration.commands import COPY, MIGRATION_COMMANDS, is_well_formed
 from rafter_kv.results import OUT_OF_MEMORY
-from rafter_kv.script_requests import CALL, DIRECT_REQUESTS, PREPARED, RUN, is_direct_request
+from rafter_kv.script_requests import CALL, DIRECT_REQUESTS, PEEK, PREPARED, RUN, is_direct_request
 from rafter_kv.state.databases import DATABASE_NUMBERS, DATABASE_PREFIXES, split_database
 
 REFUSED: Final = b"RAFTER.REFUSED"
@@ -154,6 +154,8 @@ def _is_internal(command: Sequence[bytes], size: int, is_write: bool, head: byte
         return is_write and head == TOGETHER and is_well_formed(command)
     if command[0] == TOGETHER:
         return size % 3 == 1 and all(number in DATABASE_NUMBERS for number in command[1::3])
+    if command[-size] == PEEK:
+        return size == 2 and not is_write and head == CALL
     return command[-size] in (WATCH, VERSION) and size > 1 and not is_write and head != CALL
 
 

@@ -42,7 +42,7 @@ from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.effects import EFFECTS, locked_keys
 from rafter_kv.migration.commands import HANDOVER
 from rafter_kv.results import CHANGED, OK, Result
-from rafter_kv.script_requests import PREPARED, RUN
+from rafter_kv.script_requests import PEEK, PREPARED, RUN
 from rafter_kv.scripting.level1.script_reach import touches_only_keys
 from rafter_kv.state.databases import DATABASE_NUMBERS, Databases, split_database
 from rafter_kv.state.transactions import Hold, Outcome, Transactions
@@ -87,9 +87,12 @@ ABORTED: Final = "-RAFTER.ABORTED"
 HELD: Final = "-RAFTER.HELD"
 """Instead of each result of a HOLD that would have had to wait."""
 BEHIND_SCRIPT: Final = "-BUSY A long-running script holds the keys; nothing was executed"
-"""Replaces TOO_LATE while a script runs. Its limits will end it, so coordinators try again."""
+"""Replaces TOO_LATE while a script runs."""
 TOO_LATE: Final = "-BUSY Other transactions held the keys for too long; nothing was executed"
 """Instead of each result of a HOLD or a DECIDE that has waited for too long."""
+NOT_STARTED: Final = (
+    "-BUSY Other commands took longer than client.request_timeout_seconds; nothing was executed"
+)
 UNKNOWN: Final = "-RAFTER.UNKNOWN"
 """Instead of the results of a FINISH: the group holds nothing for the transaction any more."""
 NO_SPACE: Final = "-BUSY Too many transactions were aborted lately"
@@ -165,9 +168,9 @@ def timing(time_ms: int = 0, wait_ms: int = 0) -> list[bytes]:
     return [TIMING, b"%d" % time_ms, b"%d" % wait_ms]
 
 
-def wait_limit_ms(step: Sequence[Arguments]) -> int:
-    """Return how long a step wants to wait for locks at most; 0 if it does not say."""
-    return int(step[2][2]) if len(step) > 2 and step[2][0] == TIMING else 0
+def wait_limit_ms(step: Sequence[Arguments]) -> int | None:
+    """Return how long a step wants to wait for locks: 0 for no limit, None without TIMING."""
+    return int(step[2][2]) if len(step) > 2 and step[2][0] == TIMING else None
 
 
 def _first_expiry_ms(databases: Databases, watched: Arguments) -> int:
@@ -254,7 +257,7 @@ def keys_of(commands: Sequence[Arguments], count_max: int = 1 << 40) -> dict[byt
         if spec is None:
             if name == HANDOVER:
                 return None
-            if name in (TOGETHER, WATCH):
+            if name in (TOGETHER, WATCH, PEEK):
                 keys.update(dict.fromkeys(command[2::3] if name == TOGETHER else command[1:]))
             elif name == VERSION:
                 keys.update(dict.fromkeys(command[2:]))

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import Trait
+from rafter_kv.front_end.connection_state import Event
 from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, User
 from rafter_kv.results import OK, SYNTAX_ERROR
@@ -77,7 +78,7 @@ def log_in(connection: ClientConnection, user: bytes, attempt: bytes) -> Result:
     if anybody is not None and not anybody.is_restricted:
         return _WRONG_CREDENTIALS
     connection.front_end.login_failed(connection)
-    if connection.never_logged_in:
+    if connection.state.is_stranger:
         return _refuse_later(connection)
     return _refuse_held(connection) if connection.user.is_restricted else _WRONG_CREDENTIALS
 
@@ -108,10 +109,10 @@ def _refuse_later(connection: ClientConnection) -> Result:
     if len(slot.replies) > position + 1:
         # Other commands came in the same read, perhaps more passwords: they are not kept.
         connection.quit()
-    connection.is_login_delayed = True
+    connection.state.process(Event.WRONG_PASSWORD)
 
     def refuse() -> None:
-        connection.is_login_delayed = False
+        connection.state.process(Event.DELAY_OVER)
         deliver((slot,), (position,), (_WRONG_CREDENTIALS,))
 
     connection.call_later(_next_wait_seconds(connection), refuse)

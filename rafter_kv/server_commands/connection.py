@@ -112,7 +112,7 @@ def _hello(connection: ClientConnection, command: list[bytes]) -> Result:
         answer = log_in(connection, *credentials)
         if answer is not None:
             return answer
-    if connection.must_log_in:
+    if connection.state.must_log_in:
         return _NOT_LOGGED_IN
     connection.protocol = protocol
     connection.choose_commands()

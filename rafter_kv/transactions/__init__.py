@@ -1,5 +1,1 @@
-"""Interactive transactions: commands that need the values of several groups, and scripts.
-
-The coordinator, in the client's shard, sends each command to the leader that has its keys. See
-docs/internals/transactions.md.
-"""
+"""Plans and commits transactions in the client's shard: see docs/internals/transactions.md."""

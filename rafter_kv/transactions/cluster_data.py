@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from enum import Enum, auto
 
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.scripts import SOURCE
@@ -18,6 +19,15 @@ from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.state.seeded_random import SeededRandom
 from rafter_kv.transactions.cross_group import Dispatcher, Take
 from rafter_kv.transactions.participants import Participants
+from rafter_kv.transactions.small_values import SmallValues
+
+
+class Prediction(Enum):
+    """Which results a script gets before the leaders have confirmed them: see `SmallValues`."""
+
+    NONE = auto()
+    COPIES = auto()
+    NEW_KEYS = auto()
 
 
 class UnknownScript(Exception):
@@ -32,9 +42,13 @@ class ClusterData(ScriptData):
     """The data of one attempt. `found` has the sources that were looked for in all groups."""
 
     def __init__(
-        self, participants: Participants, found: Mapping[bytes, bytes | None], seed: int
+        self,
+        participants: Participants,
+        found: Mapping[bytes, bytes | None],
+        seed: int,
+        prediction: Prediction,
     ) -> None:
-        self._participants = participants
+        self.participants = participants
         self._tick = participants.fiber.tick
         self._random = SeededRandom(seed)
         self.dispatcher = Dispatcher(participants, self._random)
@@ -45,6 +59,16 @@ class ClusterData(ScriptData):
         self.messages: list[list[bytes]] | None = None
         """Takes the messages of the running script; with None they are among its effects."""
         self._message_bytes = 0
+        self._prediction = prediction
+        self._values: SmallValues | None = None
+        is_eager = prediction is Prediction.NONE
+        self._send = self.dispatcher.queue if is_eager else self.dispatcher.defer
+
+    def submit(self, database: int, spec: CommandSpec, command: list[bytes], take: Take) -> None:
+        """Do as `Dispatcher.submit` for a command outside scripts."""
+        if self._values is not None:
+            self._values.forget(command)
+        self.dispatcher.submit(database, spec, command, take)
 
     def manage(self, spec: CommandSpec, command: list[bytes]) -> Result:
         """Execute a subcommand of SCRIPT or FUNCTION."""
@@ -53,12 +77,14 @@ class ClusterData(ScriptData):
         self._cached, self._functions = {}, None
         if spec.name == b"SCRIPT|FLUSH":
             self._found = None
-        groups = self._participants.front_end.groups
+        groups = self.participants.table.groups
         results = self.dispatcher.ask(0, [(group, [RUN, b"", *command]) for group in groups])
         return COMBINES[spec.routing](results)
 
     def forward(self, group: int, database: int, run: list[bytes], take: Take) -> None:
         """Have the leader of a group evaluate a RUN in its workspace."""
+        if self._values is not None:
+            self._values.forget(None)
         if run[2] in (b"EVAL", b"EVAL_RO"):
             with suppress(CommandError):  # the leader reports it
                 self.keep_script(load_script(run[3], self._tick))
@@ -73,18 +99,23 @@ class ClusterData(ScriptData):
 
     def _ask_coordinator(self, command: list[bytes]) -> Result:
         result: Result = self.dispatcher.ask(
-            0, [(self._participants.coordinator, [RUN, b"", *command])]
+            0, [(self.participants.coordinator, [RUN, b"", *command])]
         )[0]
         return result
 
     def call(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
         """See `ScriptData`."""
-        return self.dispatcher.execute(database, spec, command)
+        if self._prediction is Prediction.NONE:
+            return self.dispatcher.execute(database, spec, command)
+        if self._values is None:
+            guesses = self._prediction is Prediction.NEW_KEYS
+            self._values = SmallValues(self.participants, self.dispatcher, database, guesses)
+        return self._values.execute(database, spec, command)
 
     def publish(self, command: list[bytes]) -> None:
         """See `ScriptData`."""
         if self.messages is None:
-            self.dispatcher.queue(self._participants.coordinator, 0, command, _ignore)
+            self._send(self.participants.coordinator, 0, command, _ignore)
             return
         self._message_bytes += size_of(command)
         if self._message_bytes > WRITTEN_BYTES_MAX:
@@ -117,7 +148,7 @@ class ClusterData(ScriptData):
         if program.name not in self._cached:
             self._cached[program.name] = program
             load = [RUN, b"", b"SCRIPT|LOAD", b"LOAD", program.source]
-            self.dispatcher.queue(self._participants.coordinator, 0, load, _ignore)
+            self._send(self.participants.coordinator, 0, load, _ignore)
 
     def find_function(self, name: bytes) -> Program | None:
         """See `ScriptData`."""
@@ -131,12 +162,12 @@ class ClusterData(ScriptData):
 
     def is_full(self, keys: Sequence[bytes]) -> bool:
         """See `ScriptData`."""
-        groups = {self.dispatcher.group_of(key) for key in keys} or {self._participants.coordinator}
-        return any(self._participants.is_full(group) for group in sorted(groups))
+        groups = {self.dispatcher.group_of(key) for key in keys} or {self.participants.coordinator}
+        return any(self.participants.is_full(group) for group in sorted(groups))
 
     def wall_ms(self) -> int:
         """See `ScriptData`."""
-        return self._participants.now_ms
+        return self.participants.now_ms
 
     def seed(self) -> int:
         """See `ScriptData`."""

@@ -1,192 +1,248 @@
-"""The coordinator of a shard: it decides where each job runs, and which jobs commit together.
-
-A job whose declared keys are in one group is tried there first, as an ordinary batch. Any other
-becomes an interactive transaction. Jobs that share keys queue up and form the next transaction
-together, so contention makes commits larger instead of more.
-"""
+"""The coordinator of a shard: it plans and starts transactions, and decides on retries."""
 
 from __future__ import annotations
 
-from collections import deque
 from functools import partial
 from typing import Final
 
-from rafter_kv.command_spec import Routing
-from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
+from rafter_core.sessions.batch import COMMANDS_MAX
+from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.slices import Work
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.evaluation.script_run import ScriptEnvironment
-from rafter_kv.front_end.front_end import Groups
-from rafter_kv.front_end.jobs import Job
+from rafter_kv.front_end.transaction import Transaction
 from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
-from rafter_kv.machine.steps import TOGETHER
-from rafter_kv.results import OK, Arguments, Result
-from rafter_kv.script_requests import CROSS_GROUP, EFFECTS_LEVEL, RUN, is_logged
+from rafter_kv.machine.steps import BEHIND_SCRIPT, TOGETHER
+from rafter_kv.results import OUT_OF_MEMORY, Arguments, Result
+from rafter_kv.script_requests import CROSS_GROUP
 from rafter_kv.server_commands.scripts import changes_functions
-from rafter_kv.state.databases import with_database
-from rafter_kv.transactions.cross_group import groups_of
-from rafter_kv.transactions.group_commit import GroupCommit
-from rafter_kv.transactions.interactive import InteractiveTransaction, end_job
-from rafter_kv.transactions.level1 import runs_in_log
+from rafter_kv.transactions.contention import (
+    CallLater,
+    ContentionQueue,
+    Member,
+    Round,
+    is_pipeline,
+)
+from rafter_kv.transactions.deadlines import Deadlines
+from rafter_kv.transactions.division import Division, GroupPart
+from rafter_kv.transactions.interactive import InteractiveCommits
+from rafter_kv.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
+from rafter_kv.transactions.planner import Method, Plan, for_leader, may_interact, plan
+from rafter_kv.transactions.single_group import UnitResults, as_block, send_steps
+from rafter_kv.transactions.static_commit import StaticCommit
+from rafter_kv.transactions.versioned_reads import VersionedRead
 
-QUEUES_MAX: Final = 64
-"""Interactive transactions in flight. Each may keep a Lua interpreter."""
-JOBS_MAX: Final = 64
-"""Jobs in one transaction."""
-_COMPARED_KEYS_MAX: Final = 32
-
-
-class _Queue:
-    """Transactions that run one after the other, since their jobs share keys."""
-
-    def __init__(self) -> None:
-        self.transactions: deque[InteractiveTransaction] = deque()
-        self.keys: deque[list[bytes]] = deque()
-        """Of each transaction, the keys that lead further jobs here."""
+PHASE_SECONDS_MIN: Final = 4.0
+"""Backups and large transactions have the timeout, or at least this, for each of their phases."""
+_TOO_MANY_COMMANDS: Final = Outcome(
+    Status.REFUSED,
+    "-EXECABORT Transaction discarded because of: "
+    f"a group has more than {COMMANDS_MAX} commands to execute",
+)
 
 
 class Coordinator:
-    """Implements `rafter_kv.front_end.jobs.JobRunner`. A client has at most one job here."""
+    """Implements `rafter_kv.front_end.transaction.TransactionRunner`."""
 
-    def __init__(self, environment: ScriptEnvironment) -> None:
+    def __init__(
+        self,
+        environment: ScriptEnvironment,
+        timeout_seconds: float = 4.0,
+        call_later: CallLater | None = None,
+    ) -> None:
         self.environment = environment
-        self._front_end = environment.front_end
-        self.commits = GroupCommit(environment.front_end)
-        self._queues: list[_Queue] = []
-        self._by_key: dict[bytes, tuple[_Queue, InteractiveTransaction]] = {}
+        self._front_end = front_end = environment.front_end
+        self.deadlines = deadlines = Deadlines(environment.now_seconds, timeout_seconds)
+        self._queue = ContentionQueue(front_end, deadlines, self._start, self._settle, call_later)
+        self._interactive = InteractiveCommits(environment, deadlines)
 
     def is_needed(self, command: Arguments) -> bool:
-        """See `JobRunner`."""
+        """See `TransactionRunner`."""
         front_end, spec = self._front_end, DATA_COMMANDS.get(command[0])
         if len(front_end.groups) == 1:
             return False
         if spec is None:
-            return changes_functions(command) and front_end.feature_level >= EFFECTS_LEVEL
-        if spec.name in RUNNING_SCRIPTS:
-            if front_end.feature_level >= EFFECTS_LEVEL or not runs_in_log(command):
-                return True
-        elif spec.name in (b"MSETNX", b"MSETEX"):
-            if len(command) > ARGUMENTS_PER_PART_MAX:
-                return True  # to look at all its keys would take long
-        elif spec.routing not in (Routing.TOGETHER, Routing.WAIT):
-            return False
-        groups = groups_of(front_end.group_by_slot, spec, command)
-        return groups is None or len(groups) > 1
+            return changes_functions(command)
+        return may_interact(spec, command, front_end.group_by_slot, front_end.feature_level)
 
-    def submit(self, job: Job) -> None:
-        """See `JobRunner`."""
-        if job.watched:
-            job.regroup(self._front_end.group_by_slot)
-        group = self._only_group(job)
-        if not group:
-            self._enqueue(job)
-            return
-        commands = [[TOGETHER, *job.watched.get(group, ())]]
-        is_write = False
-        for database, command, _ in job.steps:
-            is_script = command[0] in RUNNING_SCRIPTS
-            commands.append(
-                with_database(database, [RUN, job.user, *command] if is_script else command)
-            )
-            is_write = is_write or is_logged(DATA_COMMANDS[command[0]])
-        source = job.slot.connection
-        if len(job.steps) == 1 and not job.is_multi:
-            slot = StepResults(source, group, 1, partial(self._tried, job, [OK]))
-            self._front_end.submit(group, commands[1], is_write, slot, 0)
+    def submit(self, transaction: Transaction) -> None:
+        """See `TransactionRunner`."""
+        front_end = self._front_end
+        chosen = plan(transaction, front_end.table, front_end.feature_level)
+        if not transaction.deadline_seconds:
+            self.deadlines.start(transaction)
+        elif _is_batched_write(chosen) and self.deadlines.has_waited(transaction):
+            chosen.method = Method.INTERACTIVE_COMMIT  # a shared batch would outlast its deadline
+        if not (transaction.steps or transaction.watched):
+            transaction.finish(DONE, [])
+        elif chosen.method is Method.INTERACTIVE_COMMIT:
+            transaction.is_interactive = True
+            self._queue.add(Member(transaction, None))
+        elif chosen.method is Method.SINGLE_GROUP and not chosen.is_divided:
+            self._send(transaction, chosen)
+        elif chosen.is_large:
+            front_end.slices.begin(self._divide(Division(front_end, transaction), chosen))
         else:
-            slot = StepResults(source, group, len(commands), partial(self._tried, job, []))
-            self._front_end.submit_together(group, commands, is_write, slot, 0)
+            for _ in self._divide(Division(front_end, transaction), chosen):
+                pass
 
     def tick(self) -> None:
-        """Renew the leases of the transactions in flight. Call it about every 0.1 s."""
-        self.commits.tick()
-        for queue in self._queues:
-            queue.transactions[0].tick()
+        """Renew leases, and end waits that take too long. Call it about every 0.1 s."""
+        self._queue.tick()
+        self._interactive.tick()
 
-    def _only_group(self, job: Job) -> int:
-        """Return the one group that may be able to execute a job as it is; 0 if there is none."""
-        front_end, found = self._front_end, {*job.watched}
-        if front_end.feature_level < EFFECTS_LEVEL or job.messages is not None:
-            return 0
-        for step in job.steps:
-            spec = DATA_COMMANDS[step.command[0]]
-            is_large = len(step.command) > ARGUMENTS_PER_PART_MAX
-            if spec.name == b"MEMORY|USAGE" or (is_large and spec.name not in RUNNING_SCRIPTS):
-                return 0
-            groups = groups_of(front_end.group_by_slot, spec, step.command)
-            if groups is None or len(found | groups) > 1:
-                return 0
-            found |= groups
-        return min(found, default=front_end.groups[0])
-
-    def _tried(self, job: Job, header: list[Result], _group: int, replies: list[Result]) -> None:
-        outcome, *results = header + replies
-        if CROSS_GROUP in results or (outcome == TRANSACTION_WITHOUT_MEMORY and not job.is_multi):
-            self._enqueue(job)
+    def _settle(
+        self, transaction: Transaction, outcome: Outcome, results: list[Result] | None = None
+    ) -> None:
+        """End a transaction, unless it was not executed and another plan may succeed."""
+        if results is not None:
+            transaction.finish(outcome, results)
+        elif outcome.status is Status.MOVED:
+            self.submit(transaction)
+        elif outcome == CROSS_GROUP or _may_run_in_part(transaction, outcome):
+            transaction.is_interactive = True
+            self.submit(transaction)
+        elif outcome == TRANSACTION_WITHOUT_MEMORY and _is_one_command(transaction):
+            transaction.finish(Outcome(Status.REFUSED, OUT_OF_MEMORY))
         else:
-            end_job(job, outcome, results)
+            transaction.finish(outcome)
 
-    def _enqueue(self, job: Job) -> None:
-        keys: list[bytes] = []
-        for _, first, _ in job.steps[:1]:
-            positions = DATA_COMMANDS[first[0]].key_positions(first)
-            keys = [first[at] for at in positions[:_COMPARED_KEYS_MAX]]
-        if job.slot.needs_outcome():  # its commit outwaits an outage: others must not queue behind
-            keys = [b"\0blocked " + key for key in keys]
-        queue = self._queue_for(keys, job)
-        last = queue.transactions[-1] if queue.transactions else None
-        if last is None or not _may_join(last, job):
-            last = InteractiveTransaction(self.environment, expects_conflict=last is not None)
-            queue.transactions.append(last)
-            queue.keys.append([])
-            if len(queue.transactions) == 1:
-                last.fiber.start_soon(partial(self._run, queue))
-        last.jobs.append(job)
-        queue.keys[-1] += keys
-        for key in keys:
-            self._by_key[key] = queue, last
+    # Without locks ----------------------------------------------------------------------------
 
-    def _queue_for(self, keys: list[bytes], job: Job) -> _Queue:
-        for key in keys:
-            if key in self._by_key:
-                return self._by_key[key][0]
-        if self._queues and _is_pipeline(job):
-            # Pipelines spread over many groups, so those of one loop iteration share the entries.
-            newest = self._queues[-1].transactions[0]
-            if not newest.is_started and _is_pipeline(newest.jobs[0]) and _may_join(newest, job):
-                return self._queues[-1]
-        # At the limit the newest queue grows: the old ones may wait for a group without a leader.
-        if len(self._queues) < QUEUES_MAX:
-            self._queues.append(_Queue())
-        return self._queues[-1]
-
-    def _run(self, queue: _Queue) -> None:
-        """Run the first transaction of a queue, in its fiber, and start the next."""
-        transaction = queue.transactions[0]
-        transaction.run()
-        queue.transactions.popleft()
-        for key in queue.keys.popleft():
-            if key in self._by_key and self._by_key[key][1] is transaction:
-                del self._by_key[key]
-        if queue.transactions:
-            queue.transactions[0].fiber.start_soon(partial(self._run, queue))
+    def _send(self, transaction: Transaction, chosen: Plan) -> None:
+        front_end, steps, group = self._front_end, transaction.steps, chosen.group
+        if transaction.is_small:
+            send_steps(front_end, group, as_block(transaction), b"")
+            return
+        if chosen.is_plain and not transaction.is_atomic and transaction.end is None:
+            send_steps(front_end, group, steps, transaction.user)
+            return
+        commands = [for_leader(step, transaction.user, front_end.feature_level) for step in steps]
+        if chosen.has_scripts and _is_one_command(transaction):
+            result = StepResults(transaction.source, group, 1, partial(self._tried, transaction))
+            front_end.submit(group, commands[0], chosen.is_write, result, 0)
+        elif len(steps) >= COMMANDS_MAX:
+            transaction.finish(_TOO_MANY_COMMANDS)
         else:
-            self._queues.remove(queue)
+            watched = transaction.watched_by_group(front_end.group_by_slot).get(group, [])
+            then = partial(self._sent, transaction)
+            results = UnitResults(transaction.source, len(steps), not chosen.is_plain, then)
+            commands.insert(0, [TOGETHER, *watched])
+            front_end.submit_together(group, commands, chosen.is_write, results, 0)
+
+    def _tried(self, transaction: Transaction, _group: int, results: list[Result]) -> None:
+        self._sent(transaction, DONE, results)
+
+    def _sent(
+        self, transaction: Transaction, outcome: Outcome, results: list[Result] | None
+    ) -> None:
+        if results is not None and CROSS_GROUP in results:
+            self._settle(transaction, Outcome(Status.CONFLICT, CROSS_GROUP))
+        else:
+            self._settle(transaction, outcome, results)
+
+    def _divide(self, division: Division, chosen: Plan) -> Work:
+        front_end, transaction, parts = self._front_end, division.transaction, division.parts
+        yield from division.dividing()
+        if chosen.is_large:
+            self.deadlines.start(transaction)  # it has worked, not waited
+        if front_end.table is not division.table:
+            self._settle(transaction, SLOTS_MOVED)
+        elif any(len(part.commands) >= COMMANDS_MAX for part in parts.values()):
+            transaction.finish(_TOO_MANY_COMMANDS)
+        elif not parts:
+            division.succeed()
+        elif len(parts) == 1 and not is_pipeline(transaction):
+            ((group, part),) = parts.items()
+            then = partial(self._part_sent, division, part)
+            results = UnitResults(transaction.source, len(part.commands), True, then)
+            commands = [[TOGETHER, *part.watched], *part.commands]
+            front_end.submit_together(group, commands, chosen.is_write, results, 0)
+        elif chosen.method is Method.VERSIONED_READ:
+            end = partial(self._read, division)
+            VersionedRead(
+                front_end, parts, transaction.source, end, is_pipeline(transaction)
+            ).begin()
+        else:
+            self._queue.add(Member(transaction, division))
+
+    def _part_sent(
+        self, division: Division, part: GroupPart, outcome: Outcome, results: list[Result] | None
+    ) -> None:
+        if results is None:
+            self._settle(division.transaction, outcome)
+        else:
+            part.deliver(results)
+            division.succeed()
+
+    def _read(self, division: Division, outcome: Outcome) -> None:
+        if outcome is DONE:
+            division.succeed()
+        elif outcome.status in (Status.WATCH_FAILED, Status.UNKNOWN):
+            self._queue.add(Member(division.transaction, division))
+        else:
+            self._settle(division.transaction, outcome)
+
+    # With locks -------------------------------------------------------------------------------
+
+    def _start(self, round_: Round) -> None:
+        if round_.is_interactive:
+            self._interactive.start(round_, partial(self._ended, round_))
+            return
+        front_end, members = self._front_end, round_.members
+        round_.is_open = False
+        divisions = [each.division for each in members if each.division is not None]
+        if any(each.table is not front_end.table for each in divisions):
+            self._ended(round_, SLOTS_MOVED)
+            return
+        parts = divisions[0].parts if len(divisions) == 1 else _merged(divisions)
+        end = partial(self._ended, round_)
+        commit = StaticCommit(front_end.lanes, parts, end, self.deadlines.now_seconds)
+        commit.is_shared = len(members) > 1
+        if divisions[0].is_administrative or members[0].is_large:
+            commit.phase_seconds = max(self.deadlines.timeout_seconds, PHASE_SECONDS_MIN)
+        commit.begin(min([each.transaction.deadline_seconds for each in members]))
+
+    def _ended(self, round_: Round, outcome: Outcome) -> None:
+        """Answer the members of a commit. If one of several may be to blame, each tries alone."""
+        self._queue.ended(round_)
+        status = outcome.status
+        is_retried = status is Status.CONFLICT or (
+            len(round_.members) > 1 and status not in (Status.MOVED, Status.UNKNOWN)
+        )
+        for member in round_.members:
+            if status is Status.DONE:
+                member.succeed()
+            elif is_retried and not self.deadlines.is_expired(member.transaction):
+                member.is_alone = True
+                self._queue.add(member)
+            elif is_retried and not outcome.is_outage and outcome != BEHIND_SCRIPT:
+                member.transaction.finish(EXPIRED)
+            else:
+                self._settle(member.transaction, outcome)
 
 
-def commits_of(groups: Groups) -> GroupCommit:
-    """Return what executes a shard's cross-group transactions that are not interactive."""
-    coordinator = groups.coordinator
-    assert isinstance(coordinator, Coordinator), "there is no other JobRunner"
-    return coordinator.commits
+def _is_batched_write(chosen: Plan) -> bool:
+    return chosen.is_write and chosen.method is Method.SINGLE_GROUP and not chosen.is_divided
 
 
-def _is_pipeline(job: Job) -> bool:
-    return len(job.steps) > 1 and not job.is_multi
+def _is_one_command(transaction: Transaction) -> bool:
+    return len(transaction.steps) == 1 and not transaction.is_atomic
 
 
-def _may_join(transaction: InteractiveTransaction, job: Job) -> bool:
-    """Return whether a job may commit with others. One that watches keys commits alone."""
-    jobs = transaction.jobs
-    return transaction.is_open and len(jobs) < JOBS_MAX and not (job.watched or jobs[0].watched)
+def _may_run_in_part(transaction: Transaction, outcome: Outcome) -> bool:
+    """Tell whether an interactive commit could refuse only some of a transaction's commands."""
+    is_refused = outcome.status is Status.REFUSED
+    return is_refused and is_pipeline(transaction) and not transaction.is_interactive
+
+
+def _merged(divisions: list[Division]) -> dict[int, GroupPart]:
+    """Return parts that execute several transactions one after the other."""
+    merged: dict[int, GroupPart] = {}
+    for division in divisions:
+        for group, part in division.parts.items():
+            if group not in merged:
+                merged[group] = GroupPart()
+            merged[group].extend(part)
+    return merged

@@ -20,7 +20,7 @@ from rafter_kv.state.key_changes import FLUSHED
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.transactions.moves import restoring
-from rafter_kv.transactions.two_phase_commit import TOO_MANY
+from rafter_kv.transactions.outcomes import TOO_MANY
 from rafter_kv.values.collection import Value
 
 TOO_LARGE: Final = (
@@ -66,7 +66,7 @@ class CopiedValues(Base):
         if self._size_bytes > lanes.bytes_max:
             raise ScriptStopped(TOO_LARGE)
         if lanes.executing_bytes > _LARGEST_MAX * lanes.bytes_max:
-            raise ScriptStopped(TOO_MANY)
+            raise ScriptStopped(TOO_MANY.line)
 
     def close(self) -> None:
         """Let other commands have the space."""

@@ -39,9 +39,10 @@ from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import with_database
 from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.seeded_random import SeededRandom
+from rafter_kv.transactions.commit import Commands
 from rafter_kv.transactions.copied_values import TOO_LARGE, CopiedValues, copying_reads
 from rafter_kv.transactions.moves import Move, move_of
-from rafter_kv.transactions.participants import Commands, Participants
+from rafter_kv.transactions.participants import Participants
 
 COPIED_KEYS_MAX = 400_000
 _TOO_MANY_KEYS: Final = "-ERR The command needs too many keys of other groups; nothing was executed"
@@ -59,13 +60,16 @@ class Dispatcher:
         self._participants = participants
         self._fiber = participants.fiber
         self._random = random
-        self._table = participants.front_end.table
-        self._groups = participants.front_end.groups
-        self._group_by_slot = participants.front_end.group_by_slot
+        self._table = participants.table
+        self._groups = self._table.groups
+        self._group_by_slot = self._table.group_by_slot
         self._names_events = participants.front_end.feature_level >= EVENTS_LEVEL
         self._queued: dict[int, Commands] = {}
         self._takers: dict[int, list[Take]] = {}
-        self._queued_bytes = 0
+        self._queued_bytes: dict[int, int] = {}
+        self._total_bytes = 0
+        self._awaited: dict[int, None] = {}
+        """The groups with queued commands that are not deferred."""
 
     def group_of(self, key: bytes) -> int:
         """Return the group that has a key."""
@@ -75,9 +79,11 @@ class Dispatcher:
         """Execute a command that is no script, and return its whole result."""
         is_one_key = len(command) == 2 and spec.routing is Routing.SPLIT_SUM
         position = 1 if is_one_key else ONLY_KEY.get(command[0], 0)
-        if position and not self._queued and size_of(command) < _SHORT_BYTES:
-            key, marked = command[position], with_database(database, command)
-            return self._participants.run_one(self.group_of(key), key, marked)
+        if position and size_of(command) < _SHORT_BYTES:
+            key = command[position]
+            group = self.group_of(key)
+            if group not in self._queued:
+                return self._participants.run_one(group, key, with_database(database, command))
         results: list[Result] = []
         self.submit(database, spec, command, results.append)
         self.flush()
@@ -105,22 +111,30 @@ class Dispatcher:
 
     def queue(self, group: int, database: int, command: list[bytes], take: Take) -> None:
         """Have one group execute a command, after those that were queued for it."""
+        self._awaited[group] = None
+        self.defer(group, database, command, take)
+
+    def defer(self, group: int, database: int, command: list[bytes], take: Take) -> None:
+        """Do as `queue`, but let the command wait for another to its group, or the last flush."""
         size_bytes = size_of(command)
         if size_bytes > self._participants.front_end.lanes.bytes_max:
             raise ScriptStopped(TOO_LARGE)
         self._queued.setdefault(group, []).append(with_database(database, command))
         self._takers.setdefault(group, []).append(take)
-        self._queued_bytes += size_bytes
-        if self._queued_bytes > _ROUND_BYTES:
-            self.flush()
+        self._queued_bytes[group] = self._queued_bytes.get(group, 0) + size_bytes
+        self._total_bytes += size_bytes
+        if self._total_bytes > _ROUND_BYTES:
+            self.flush(is_last=True)
 
-    def flush(self) -> None:
+    def flush(self, is_last: bool = False) -> None:
         """Send the queued commands, and wait for their results."""
-        queued, takers = self._queued, self._takers
-        if queued:
-            self._queued, self._takers, self._queued_bytes = {}, {}, 0
+        groups = [*self._queued] if is_last else [*self._awaited]
+        if groups:
+            self._awaited.clear()
+            queued = {group: self._queued.pop(group) for group in groups}
             for group, results in self._participants.run(queued).items():
-                for take, result in zip(takers[group], results, strict=True):
+                self._total_bytes -= self._queued_bytes.pop(group)
+                for take, result in zip(self._takers.pop(group), results, strict=True):
                     take(result)
 
     def ask(self, database: int, commands: Sequence[tuple[int, list[bytes]]]) -> list[Any]:

@@ -1,260 +1,357 @@
-"""One interactive transaction: it runs its jobs in order, and starts again after a conflict."""
+"""Interactive commits: lock, execute, commit, and start again after a conflict."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
-from rafter_core.sessions.completion import deliver
-from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS, SOURCE
+from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.session import kept_bytes
+from rafter_kv.data_commands.scripts import SOURCE
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.evaluation.script_run import ELAPSED_FACTOR, ScriptEnvironment, ScriptRun, killed
-from rafter_kv.front_end.jobs import Job, Step
-from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
-from rafter_kv.machine.steps import ABORTED, BEHIND_SCRIPT, HELD, TOO_LATE
-from rafter_kv.results import OK, OUT_OF_MEMORY, PagedArray, Result, in_parts
-from rafter_kv.script_requests import CROSS_GROUP, EFFECTS_LEVEL, LOCKED_KEYS_MAX, RUN
+from rafter_kv.evaluation.script_run import ScriptEnvironment
+from rafter_kv.front_end.reply_slot import Answers, CommandSource
+from rafter_kv.front_end.transaction import End, Step
+from rafter_kv.machine.steps import ABORTED, HELD, TOO_LATE
+from rafter_kv.results import Arguments, PagedArray, Result, in_parts
+from rafter_kv.script_requests import CROSS_GROUP, DEADLINES_LEVEL, EFFECTS_LEVEL, EXECUTE
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 from rafter_kv.state.transactions import HOLD_SECONDS_MAX
-from rafter_kv.transactions.cluster_data import ClusterData, UnknownScript
-from rafter_kv.transactions.cross_group import groups_of
+from rafter_kv.transactions import relocation
+from rafter_kv.transactions.cluster_data import ClusterData, Prediction, UnknownScript
+from rafter_kv.transactions.contention import INTERACTIVE_ROUNDS_MAX, Member, Round
+from rafter_kv.transactions.deadlines import Deadlines
 from rafter_kv.transactions.level1 import Level1Participants
-from rafter_kv.transactions.participants import Answer, Failure, LockSet, Participants, Restart
+from rafter_kv.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
+from rafter_kv.transactions.participants import RELOCATE, Failure, LockSet, Participants, Restart
+from rafter_kv.transactions.small_values import MISPREDICTED
+from rafter_kv.transactions.step_runner import StepRunner
 
-RETRY_SECONDS: Final = 10.0
-"""A transaction that has started again and again for this long is refused."""
 _CONFLICTS_MAX: Final = 6
 """After so many attempts it locks whole groups, as its keys seem to change each time."""
+_RENEWALS_MAX: Final = 8
+"""How often a long-running transaction gets a new deadline."""
+_SHARE_OF_TIMEOUT: Final = 8
+"""After one in so many parts of the timeout, the remaining members wait for the next commit."""
+_GUESSING_STEPS_MIN: Final = 4
+_HOME_TICKS: Final = 600
 
 
-class InteractiveTransaction:
-    """Jobs that commit together. More may be added while it `is_open`."""
+class InteractiveCommits:
+    """The interactive commits that run in one shard, for its own clients and for other shards."""
 
-    def __init__(self, environment: ScriptEnvironment, *, expects_conflict: bool) -> None:
+    def __init__(self, environment: ScriptEnvironment, deadlines: Deadlines) -> None:
         self._environment = environment
-        self._front_end = environment.front_end
-        self.fiber = Fiber(self._front_end.slices)
-        self.jobs: list[Job] = []
-        self.is_open = True
-        self.is_started = False
-        # Time for one script of another client and one of its own, each up to its limit.
-        longest_seconds = ELAPSED_FACTOR * environment.cpu_seconds_max + HOLD_SECONDS_MAX
-        self._latest_start_seconds = environment.now_seconds() + 2 * longest_seconds
-        self._table, self._locks = self._front_end.table, LockSet()
-        self._expects_conflict = expects_conflict
-        self._seconds = 1
-        self._forwards_scripts = True
-        """Whether a script among other commands is tried at the leader of its declared keys."""
-        self._found: dict[bytes, bytes | None] = {}
-        # The errors of the scripts that were stopped, by job and step, and of whole jobs.
-        self._stopped: dict[tuple[Job, int], str] = {}
-        self._refused: dict[Job, str] = {}
-        self._participants: Participants | None = None
-        self._running: tuple[ScriptRun, Job, int] | None = None
-        self._last_long: tuple[int, Job, int] | None = None
+        self._deadlines = deadlines
+        self._homes = relocation.Homes()
+        self._running: dict[_InteractiveCommit, None] = {}
+        self._ticks = 0
+        environment.execute_here = self._execute_here
 
-    def run(self) -> None:
-        """Execute the jobs, and end each. Called in `fiber`."""
-        self.is_started = True
-        try:
-            results = self._run_attempts()
-        except Failure as failure:
-            self.is_open = False
-            for job in self.jobs:
-                end_job(job, failure.outcome, [])
-            return
-        for job, of_job in zip(self.jobs, results, strict=True):
-            replies = [self._reply(job, result) for result in of_job]
-            end_job(job, self._refused.get(job, OK), replies)
+    def start(self, round_: Round, end: End) -> None:
+        """Commit the members of a round. Those that it leaves out are moved to `waiting`."""
+        commit = _InteractiveCommit(self._environment, self._deadlines, round_, self._homes)
+        self._running[commit] = None
+        commit.fiber.start_soon(partial(self._run, commit, end))
 
     def tick(self) -> None:
-        """Renew the leases, and let the leaders know of a script that may be killed."""
-        participants = self._participants
-        if participants is None:
+        """Renew the leases of the workspaces."""
+        self._ticks += 1
+        if self._ticks % _HOME_TICKS == 0:
+            self._homes.clear()
+        for commit in [*self._running]:
+            commit.tick()
+
+    def _run(self, commit: _InteractiveCommit, end: End) -> None:
+        outcome = commit.run()
+        del self._running[commit]
+        end(outcome)
+
+    def _execute_here(self, request: Arguments, answer: Callable[[Result], None]) -> None:
+        """Answer EXECUTE."""
+        is_current = int(request[1]) == self._environment.front_end.table.epoch
+        round_ = None
+        if is_current and len(self._running) < INTERACTIVE_ROUNDS_MAX:
+            round_ = relocation.unpack_round(request[-1], self._deadlines)
+        if round_ is None:
+            answer([])
             return
-        if self._running is not None:
-            run, job, at = self._running
-            participants.long_kind = run.long_kind
-            if participants.is_killed:
-                run.is_killed = run.is_killed or self._last_long == (run.long_kind, job, at)
-            elif participants.long_kind:
-                self._last_long = participants.long_kind, job, at
-        participants.renew()
+        round_.expects_conflict = request[3] == b"1"
+        commit = _InteractiveCommit(self._environment, self._deadlines, round_, None)
+        commit.lease_seconds = max(1, min(int(request[2]), HOLD_SECONDS_MAX))
+        self._running[commit] = None
+        commit.fiber.start_soon(partial(self._run, commit, partial(_report, commit, answer)))
 
-    def _run_attempts(self) -> list[list[Result]]:
-        front_end, now_seconds = self._front_end, self._environment.now_seconds
+
+def _report(commit: _InteractiveCommit, answer: Callable[[Result], None], end: Outcome) -> None:
+    answer(commit.report if end is DONE else [end.status.name, end.line])
+
+
+class _InteractiveCommit:
+    """One round. Without `homes` it runs for another shard, and leaves a `report` to commit."""
+
+    def __init__(
+        self,
+        environment: ScriptEnvironment,
+        deadlines: Deadlines,
+        round_: Round,
+        homes: relocation.Homes | None,
+    ) -> None:
+        self._environment = environment
+        self._front_end = front_end = environment.front_end
+        self._deadlines = deadlines
+        self._round = round_
+        self._received = [*round_.members]
+        self._homes = homes
+        self.fiber = Fiber(front_end.slices)
+        self.lease_seconds = 1
+        self.report: list[Any] = []
+        self._table, self._locks = front_end.table, LockSet()
+        self._runner = StepRunner(environment)
+        has_copies = front_end.feature_level >= DEADLINES_LEVEL
+        self._prediction = Prediction.NEW_KEYS if has_copies else Prediction.NONE
+        self._may_relocate = has_copies
         # The same in each attempt, so that a script chooses the same keys again.
-        seed = front_end.lanes.new_number()
-        conflicts, deadline_seconds = 0, 0.0
-        while True:
-            if now_seconds() > self._latest_start_seconds:
-                raise Failure(TOO_LATE)
-            if front_end.table is not self._table:
-                self._table, self._locks = front_end.table, LockSet()
-            coordinator = self._declare_keys()
-            if front_end.table is not self._table:
-                continue
-            kind = Participants if front_end.feature_level >= EFFECTS_LEVEL else Level1Participants
-            participants = kind(front_end, self.fiber, self._locks, coordinator, self._seconds)
-            try:
-                return self._attempt(participants, seed)
-            except ScriptStopped:
-                pass  # the next attempt leaves out what was stopped
-            except UnknownScript as unknown:
-                self._found[unknown.name] = self._look_for(unknown.name)
-            except Restart as restart:
-                conflicts += 1
-                if not deadline_seconds or restart.reason == BEHIND_SCRIPT:
-                    deadline_seconds = now_seconds() + RETRY_SECONDS
-                self._adapt(participants, restart.reason, conflicts)
-                if now_seconds() > deadline_seconds + 2 * self._seconds:
-                    raise Failure(TOO_LATE) from None
-            self.fiber.pause()
+        self._seed = front_end.lanes.new_number()
+        self._found: dict[bytes, bytes | None] = {}
+        self._conflicts = 0
+        self._participants: Participants | None = None
 
-    def _adapt(self, participants: Participants, reason: str, conflicts: int) -> None:
+    def run(self) -> Outcome:
+        """Make attempts while members have time left. Called in `fiber`."""
+        try:
+            while True:
+                members = self._round.members
+                self._postpone([m for m in members if self._deadlines.is_expired(m.transaction)])
+                if not members:
+                    return EXPIRED
+                if self._try():
+                    return DONE
+                self.fiber.pause()
+        except Failure as failure:
+            return failure.outcome
+
+    def tick(self) -> None:
+        """Renew the leases."""
+        if self._participants is not None:
+            self._runner.tick(self._participants)
+            self._participants.renew()
+
+    def _postpone(self, members: list[Member]) -> None:
+        for member in members:
+            self._round.members.remove(member)
+        self._round.waiting[:0] = members
+
+    def _try(self) -> bool:
+        """Make one attempt; return whether it has succeeded. Raises Failure."""
+        front_end = self._front_end
+        if front_end.table is not self._table:
+            if self._homes is None:  # the client's shard may not know the new groups
+                raise Failure(SLOTS_MOVED)
+            self._table, self._locks = front_end.table, LockSet()
+        coordinator = self._declare_keys(self._round.members)
+        if front_end.table is not self._table:
+            return False
+        kind = Participants if front_end.feature_level >= EFFECTS_LEVEL else Level1Participants
+        participants = kind(front_end, self.fiber, self._locks, coordinator, self.lease_seconds)
+        try:
+            self._attempt(participants)
+        except ScriptStopped:
+            return False  # the next attempt leaves out what was stopped
+        except UnknownScript as unknown:
+            self._found[unknown.name] = self._look_for(unknown.name)
+            return False
+        except Restart as restart:
+            self._adapt(participants, restart.reason)
+            return False
+        return True
+
+    def _adapt(self, participants: Participants, reason: str) -> None:
         """Give the next attempt a better chance."""
-        self._expects_conflict = True
-        if participants.is_killed and self._last_long is not None:
-            kind, job, at = self._last_long
-            self._stopped[job, at] = killed(kind).line
+        self._conflicts += 1
+        self._round.expects_conflict = True
+        if participants.is_killed:
+            self._runner.note_kill()
         if reason == ABORTED:
-            self._seconds = min(4 * self._seconds, HOLD_SECONDS_MAX)
+            self.lease_seconds = min(4 * self.lease_seconds, HOLD_SECONDS_MAX)
         elif reason == CROSS_GROUP:
-            self._forwards_scripts = False
-        elif reason == HELD and conflicts >= _CONFLICTS_MAX:
+            self._runner.forwards_scripts = False
+        elif reason == MISPREDICTED:
+            has_guessed = self._prediction is Prediction.NEW_KEYS
+            self._prediction = Prediction.COPIES if has_guessed else Prediction.NONE
+        elif reason == HELD and self._conflicts >= _CONFLICTS_MAX:
             for group in [*self._locks.by_group]:
                 self._locks.add(group, None)
 
-    def _declare_keys(self) -> int:
-        """Add the keys that the jobs name to the lock set, and return the first group."""
-        locks, group_by_slot = self._locks, self._front_end.group_by_slot
-        for job in self.jobs:
-            for step in job.steps:
-                for at in DATA_COMMANDS[step.command[0]].key_positions(step.command):
+    def _declare_keys(self, members: list[Member]) -> int:
+        """Add the keys that members name to the lock set; return the best coordinator group."""
+        locks, group_by_slot, groups = self._locks, self._table.group_by_slot, self._table.groups
+        for member in members:
+            for step in member.transaction.steps:
+                spec = DATA_COMMANDS.get(step.command[0])
+                for at in () if spec is None else spec.key_positions(step.command):
                     key = step.command[at]
                     locks.add(group_by_slot[slot_of(key)], (key,))
                     self.fiber.spend(2)
-            job.regroup(group_by_slot)
-            for group, watched in job.watched.items():
-                locks.add(group, watched[1::3])
-        if len(self._front_end.groups) == 1:  # whose own scripts do not look for locks
-            locks.add(self._front_end.groups[0], None)
+            for key in member.watched:
+                locks.add(group_by_slot[slot_of(key)], (key,))
+        if len(groups) == 1:  # whose own scripts do not look for locks
+            locks.add(groups[0], None)
         elif not locks.by_group:
-            locks.add(self._front_end.groups[0], ())
-        return next(iter(locks.by_group))
+            locks.add(groups[0], ())
+        local = [group for group in locks.by_group if group in self._environment.workspaces]
+        return local[0] if local else next(iter(locks.by_group))
 
-    def _attempt(self, participants: Participants, seed: int) -> list[list[Result]]:
+    # One attempt ------------------------------------------------------------------------------
+
+    def _attempt(self, participants: Participants) -> None:
+        members, homes = self._round.members, self._homes
         self._participants, participants.local = participants, self._environment.workspaces
+        participants.lane.deadline_seconds = _earliest(members)
+        key, self._runner.steps = relocation.home_key(members[0]), 0
         try:
-            participants.lock(in_order=self._expects_conflict)
-            self.is_open = False
-            participants.needs_outcome = any(job.slot.needs_outcome() for job in self.jobs)
-            data = ClusterData(participants, self._found, seed)
-            results = [self._run_job(participants, data, job) for job in self.jobs]
-            try:
-                participants.commit()
-            except ScriptStopped as stop:
-                raise Failure(stop.line) from None
-            return results
+            if homes is None:
+                self._execute(participants)
+                self._hand_back(participants)
+                return
+            home = homes.choose(key, _count_steps(members)) if self._may_relocate else 0
+            if home is None and self._environment.buggify("scripts.relocate"):
+                home = self._table.groups[self._seed // 2 % len(self._table.groups)]
+            if home in self._table.groups and home not in participants.local:
+                self._execute_at(participants, home or 0, homes)
+            else:
+                participants.may_relocate = home is None and relocation.may_relocate(members)
+                self._execute(participants)
+            self._commit(participants)
         finally:
             self._participants = None
             participants.close()
+            if homes is not None:
+                homes.record(key, participants.trips, self._runner.steps)
 
-    def _run_job(self, participants: Participants, data: ClusterData, job: Job) -> list[Result]:
-        if job in self._refused:
-            return []
-        if job.messages:
-            job.messages.clear()  # of an earlier attempt
-        if job.watched:
-            participants.check_watched(job.watched)
-        if job.is_multi and any(_lacks_memory(data, step) for step in job.steps):
-            self._refused[job] = TRANSACTION_WITHOUT_MEMORY
-            return []
-        results: list[Result] = [None] * len(job.steps)
-        stopped_count = len(self._stopped)
+    def _execute(self, participants: Participants) -> None:
+        members, deadlines = self._round.members, self._deadlines
+        declared = len(members)
+        participants.lock(in_order=self._round.expects_conflict)
+        self._round.is_open = False
+        self._declare_keys(members[declared:])
+        prediction = self._prediction
+        pays = _count_steps(members) >= _GUESSING_STEPS_MIN
+        if prediction is Prediction.NEW_KEYS and not (
+            pays or self._environment.buggify("scripts.guess")
+        ):
+            prediction = Prediction.COPIES
+        data = ClusterData(participants, self._found, self._seed, prediction)
+        end_seconds = deadlines.now_seconds() + deadlines.timeout_seconds / _SHARE_OF_TIMEOUT
+        for at, member in enumerate(members):
+            began_seconds = deadlines.now_seconds()
+            if at and began_seconds > end_seconds:
+                self._postpone(members[at:])
+                break
+            try:
+                self._runner.run(data, member)
+            finally:
+                if deadlines.now_seconds() - began_seconds > deadlines.timeout_seconds / 2:
+                    self._renew_deadline(member)
+        participants.may_relocate = False
         try:
-            for at in range(len(job.steps)):
-                self._run_step(data, job, at, results)
-            data.dispatcher.flush()
-        except ScriptStopped as stop:
-            if len(self._stopped) == stopped_count:  # a plain command has reached a limit
-                self._refused[job] = stop.line
-            raise
-        return results
+            data.dispatcher.flush(is_last=True)
+        except ScriptStopped:  # without deferred commands, the limit stops the script to blame
+            raise Restart(MISPREDICTED) from None
 
-    def _run_step(self, data: ClusterData, job: Job, at: int, results: list[Result]) -> None:
-        database, command, _ = step = job.steps[at]
-        spec, take = DATA_COMMANDS[command[0]], partial(results.__setitem__, at)
-        self.fiber.spend(8)
-        if (job, at) in self._stopped:
-            take(self._stopped[job, at])
-        elif _lacks_memory(data, step):
-            take(OUT_OF_MEMORY)
-        elif spec.group != "scripting":
-            data.dispatcher.submit(database, spec, command, take)
-        elif spec.name not in RUNNING_SCRIPTS:
-            take(data.manage(spec, command))
-        else:
-            is_forwarded = self._forwards_scripts and len(job.steps) > 1 and job.messages is None
-            is_forwarded = is_forwarded and not isinstance(self._participants, Level1Participants)
-            groups = groups_of(self._front_end.group_by_slot, spec, command) if is_forwarded else ()
-            if groups and len(groups) == 1:
-                data.forward(min(groups), database, [RUN, job.user, *command], take)
-            else:
-                take(self._run_script(data, job, at))
+    def _renew_deadline(self, member: Member) -> None:
+        """Let a transaction finish that has used its time for running, not for waiting."""
+        member.renewals += 1
+        if member.renewals <= _RENEWALS_MAX:
+            self._deadlines.start(member.transaction)
 
-    def _run_script(self, data: ClusterData, job: Job, at: int) -> Result:
-        data.dispatcher.flush()
-        run = ScriptRun(self._environment, data, self.fiber, job.user)
-        self._running = run, job, at
-        data.messages = None
-        if job.messages is not None:
-            data.messages = job.messages.setdefault(job.steps[at].position, [])
+    def _commit(self, participants: Participants) -> None:
+        members = self._round.members
+        if not members or _earliest(members) <= self._deadlines.now_seconds():
+            raise Restart(TOO_LATE)
+        participants.lane.deadline_seconds = _earliest(members)
+        steps = [step for member in members for step in member.transaction.steps[:1]]
+        participants.needs_outcome = any(step.slot.needs_outcome() for step in steps)
         try:
-            return run.execute(job.steps[at].database, job.steps[at].command)
+            participants.commit()
         except ScriptStopped as stop:
-            self._stopped[job, at] = stop.line
-            raise
-        finally:
-            self._running = None
-            if self._participants is not None:
-                self._participants.long_kind = 0
+            raise Failure(Outcome(Status.REFUSED, stop.line)) from None
+        for member in members:
+            if member.results is not None:
+                pairs = zip(member.transaction.steps, member.results, strict=True)
+                member.results = [self._reply(step, result) for step, result in pairs]
+
+    def _reply(self, step: Step, result: Result) -> Result:
+        """Return a result for the client: a long array is encoded as the client reads it."""
+        if isinstance(result, list) and not step.slot.reads_values():
+            result = self.fiber.finish(in_parts(result))
+        elif isinstance(result, PagedArray):
+            is_read = step.slot.reads_values()
+            result = self.fiber.finish(result.in_slices() if is_read else result.stored())
+        return result
 
     def _look_for(self, name: bytes) -> bytes | None:
         """Return the source of a script that any group has. No lock may be held meanwhile."""
         groups = self._front_end.groups
-        answer = Answer(len(groups), lambda _: self.fiber.wake())
+        answers = Answers(CommandSource(False), len(groups), lambda _: self.fiber.wake())
         for at, group in enumerate(groups):
-            self._front_end.submit(group, [SOURCE, name], False, answer, at)
-        while answer.waiting:
+            self._front_end.submit(group, [SOURCE, name], False, answers, at)
+        while answers.waiting:
             self.fiber.wait()
-        if MOVED in answer.replies:
+        if MOVED in answers.replies:
             return self._look_for(name)
-        return next((source for source in answer.replies if isinstance(source, bytes)), None)
+        return next((source for source in answers.replies if isinstance(source, bytes)), None)
 
-    def _reply(self, job: Job, result: Result) -> Result:
-        """Return a result for the client: a long array is encoded as the client reads it."""
-        if isinstance(result, list) and not job.slot.reads_values():
-            result = self.fiber.finish(in_parts(result))
-        elif isinstance(result, PagedArray):
-            is_read = job.slot.reads_values()
-            result = self.fiber.finish(result.in_slices() if is_read else result.stored())
-        return result
+    # Relocation -------------------------------------------------------------------------------
+
+    def _execute_at(self, participants: Participants, home: int, homes: relocation.Homes) -> None:
+        """Have the leader of a group execute the members, and take over its workspaces."""
+        round_, members = self._round, [*self._round.members]
+        round_.is_open = False
+        report: list[Any] = []
+        if relocation.may_relocate(members):
+            numbers = [self._table.epoch, self.lease_seconds, int(round_.expects_conflict)]
+            packed = relocation.pack_round(members, self._deadlines)
+            report = participants.ask(home, [EXECUTE, *[b"%d" % n for n in numbers], packed])
+        if len(report) == 2:
+            raise Failure(Outcome(Status[report[0]], report[1]))
+        if len(report) < 2:
+            self._may_relocate = False
+            if report:
+                homes.forbid(relocation.home_key(members[0]))
+            raise Restart(RELOCATE)
+        participants.adopt(report[0])
+        self._runner.steps = report[1]
+        self._postpone([member for at, member in enumerate(members) if not report[2][at]])
+        for member, row in zip(members, report[2], strict=True):
+            if row:
+                renewals, line, member.results = row
+                member.outcome = Outcome(Status.REFUSED, line) if member.results is None else DONE
+                if renewals:
+                    self._renew_deadline(member)
+
+    def _hand_back(self, participants: Participants) -> None:
+        """Fill `report`. If the results are too large, the client's shard has to execute again."""
+        members = self._round.members
+        results = [result for each in members for result in each.results or []]
+        is_paged = any(isinstance(result, PagedArray) for result in results)
+        if is_paged or kept_bytes(results) > relocation.BYTES_MAX:
+            self.report = [None]
+        else:
+            rows = [
+                [each.renewals, each.outcome.line, each.results] if each in members else []
+                for each in self._received
+            ]
+            self.report = [participants.hand_over(), self._runner.steps, rows]
 
 
-def _lacks_memory(data: ClusterData, step: Step) -> bool:
-    spec = DATA_COMMANDS[step.command[0]]
-    return "denyoom" in spec.flags and data.is_full(spec.keys(step.command)[:LOCKED_KEYS_MAX])
+def _earliest(members: list[Member]) -> float:
+    return min([each.transaction.deadline_seconds for each in members])
 
 
-def end_job(job: Job, outcome: Result, results: list[Result]) -> None:
-    """Deliver the results of a job if its outcome is OK, and end it."""
-    if outcome == OK or job.end is None:
-        count = len(job.steps)
-        positions = [step.position for step in job.steps]
-        deliver([job.slot] * count, positions, results if outcome == OK else [outcome] * count)
-    if job.end is not None:
-        job.end(outcome)
+def _count_steps(members: list[Member]) -> int:
+    return sum([len(each.transaction.steps) for each in members])

@@ -11,20 +11,22 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
+from rafter_core.sessions.outcome import Outcome, Status
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import Overlay, size_of
 from rafter_kv.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.machine.effects import MESSAGES
-from rafter_kv.machine.steps import HOLD, OTHER, TOGETHER, keys_of
+from rafter_kv.machine.steps import OTHER, keys_of
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.script_requests import RUN
 from rafter_kv.scripting.level1.script_reach import SCRIPTS, learn, stays_in_group
 from rafter_kv.scripting.runtime import known_script
 from rafter_kv.state.databases import split_database, with_database
+from rafter_kv.transactions.commit import Answer, Commands
 from rafter_kv.transactions.copied_values import TOO_LARGE, CopiedValues, copying_reads
-from rafter_kv.transactions.participants import Answer, Commands, Failure, LockSet, Participants
+from rafter_kv.transactions.participants import Failure, LockSet, Participants
 from rafter_kv.values.collection import Value
 
 if TYPE_CHECKING:
@@ -77,29 +79,22 @@ class Level1Participants(Participants):
         self._messages: Commands = []
 
     def _lock(self, groups: list[int], *, may_wait: bool) -> int:
-        answers = [self._hold(group, [], [TOGETHER], may_wait=may_wait) for group in groups]
+        answers = [self._hold(group, [], (), may_wait=may_wait) for group in groups]
         self._wait(answers)
         self._check(answers)
         return self._lanes.now_ms()
 
-    def _hold(self, group: int, reads: Commands, header: list[bytes], *, may_wait: bool) -> Answer:
+    def _hold(self, group: int, reads: Commands, watched: Arguments, *, may_wait: bool) -> Answer:
         """Send a HOLD. Its last read names all keys so far, as it replaces the HOLD before."""
-        self._locks.add(group, keys_of(reads))
-        keys = self._locks.by_group[group]
+        self.locks.add(group, keys_of(reads))
+        keys = self.locks.by_group[group]
         reads = [*reads, *([[b"DBSIZE"]] if keys is None else [[b"EXISTS", *keys]] if keys else [])]
-        if group not in self._prepared:
-            self._prepared.append(group)
-        step = [
-            HOLD,
-            self._name,
-            b"%d" % self.coordinator,
-            b"%d" % (not may_wait),
-            b"%d" % len(reads),
-        ]
-        return self._step(group, [header, step, *reads])
+        return self._commit.prepare(
+            group, reads, may_wait=may_wait, watched=watched, reads=len(reads)
+        )
 
     def _ask(self, group: int, reads: Commands, watched: Arguments = ()) -> list[Result]:
-        answer = self._hold(group, reads, [TOGETHER, *watched], may_wait=False)
+        answer = self._hold(group, reads, watched, may_wait=False)
         self._wait([answer])
         self._check([answer])
         return answer.replies[2 : 2 + len(reads)]
@@ -163,8 +158,8 @@ class Level1Participants(Participants):
         for group, of_group in changes.items():
             commands += [[OTHER, b"%d" % group], *of_group]
         if sum(map(size_of, commands)) > self._lanes.bytes_max:
-            raise Failure(TOO_LARGE)
-        self._decide(self.coordinator, commands, changes)
+            raise Failure(Outcome(Status.REFUSED, TOO_LARGE))
+        self._decide(commands, changes)
         for name, channel, message in self._messages:
             kind = CHANNEL_KINDS[name]
             self.front_end.messages.tell(channel, message, kind)

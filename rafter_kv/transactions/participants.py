@@ -2,33 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Final
 
 from mypy_extensions import mypyc_attr
 
+from rafter_core.sessions.outcome import Outcome, Status
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.script_run import LocalWorkspaces
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.machine.steps import (
-    ABORTED,
-    BEHIND_SCRIPT,
-    DECIDE,
-    FINISH,
     HELD,
-    HOLD,
     TOGETHER,
-    TOO_LATE,
     keys_of,
 )
-from rafter_kv.results import CHANGED, OK, Result
+from rafter_kv.results import CHANGED, Result
 from rafter_kv.script_requests import (
     CALL,
     CLOSE,
-    CROSS_GROUP,
     KILLED,
     LOCKED_KEYS_MAX,
-    LOST,
     OPEN,
     PREPARED,
     RENEW,
@@ -36,21 +28,20 @@ from rafter_kv.script_requests import (
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.slot_table import MOVED
 from rafter_kv.state.transactions import with_hold_seconds
-from rafter_kv.transactions.two_phase_commit import NO_ANSWER, TOO_MANY, is_unknown
+from rafter_kv.transactions.commit import Answer, Commands, Commit, Lane
+from rafter_kv.transactions.outcomes import DONE, NO_ANSWER, TOO_MANY, WATCH_FAILED, outcome_of
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import FrontEnd
 
-Commands: TypeAlias = list[list[bytes]]
-
-_NO_CLIENT: Final = CommandSource(False)
-_TRANSIENT: Final = frozenset(
-    (ABORTED, BEHIND_SCRIPT, CROSS_GROUP, HELD, KILLED, LOST, MOVED, TOO_LATE)
-)
+RELOCATE: Final = "relocate"
+"""The reason of a `Restart` in another shard."""
+TRIPS_MAX: Final = 6
+"""An attempt that may relocate does so after this many round trips to one group."""
 
 
 class Restart(Exception):
-    """The attempt has changed nothing, and another may succeed. `reason` is a leader's answer."""
+    """The attempt has changed nothing, and another may succeed."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
@@ -58,9 +49,9 @@ class Restart(Exception):
 
 
 class Failure(Exception):
-    """The transaction ends with `outcome`: an error, or CHANGED."""
+    """The commit ends with `outcome`."""
 
-    def __init__(self, outcome: Result) -> None:
+    def __init__(self, outcome: Outcome) -> None:
         super().__init__(outcome)
         self.outcome = outcome
 
@@ -82,39 +73,12 @@ class LockSet:
                 self.by_group[group] = None
 
 
-class Answer(Replies):
-    """The results of one request. `then` is called with them when they are complete."""
-
-    __slots__ = ("_then", "is_needed")
-
-    def __init__(self, count: int, then: Callable[[list[Result]], None]) -> None:
-        super().__init__(_NO_CLIENT, count)
-        self._then = then
-        self.is_needed = False
-
-    def needs_outcome(self) -> bool:
-        """See `Replies`."""
-        return self.is_needed
-
-    def reads_values(self) -> bool:
-        """See `Replies`."""
-        return True
-
-    def replans(self) -> bool:
-        """See `Replies`."""
-        return True
-
-    def complete(self) -> None:
-        """See `Replies`."""
-        self._then(self.replies)
-
-
 class _Participant:
     """What the coordinator knows of one workspace."""
 
     __slots__ = ("has_writes", "is_full", "last", "token")
 
-    def __init__(self, token: int, is_full: bool, last: Answer) -> None:
+    def __init__(self, token: int, is_full: bool, last: Answer | None) -> None:
         self.token = token
         self.is_full = is_full
         self.has_writes = False
@@ -138,17 +102,18 @@ class Participants:
         self.fiber = fiber
         self.coordinator = coordinator
         self._lanes = front_end.lanes
-        self._lane = self._lanes.take()
-        if not self._lane:
+        self.table = front_end.table
+        self.lane = Lane(self._lanes, True)
+        if not self.lane.open(self._answered):
             raise Failure(TOO_MANY)
-        self._locks = locks
+        self.locks = locks
         self._number = with_hold_seconds(self._lanes.new_number(), seconds)
         self._name = b"%d" % self._number
+        self._commit = Commit(self.lane, self._number, coordinator)
         self._open: dict[int, _Participant] = {}
-        self._prepared: list[int] = []
-        self._unanswered = 0
-        self._unfinished = 0
-        self._is_closed = False
+        self.trips: dict[int, int] = {}
+        """Counts the calls to each group that another shard leads."""
+        self.may_relocate = False
         self._locked_ms = self._lanes.now_ms()
         self.now_ms = self._locked_ms
         """The timestamp of the transaction, in wall-clock time; fixed by `lock`."""
@@ -166,7 +131,7 @@ class Participants:
         Only the second way waits while it has locks, and only for higher groups: so no two
         transactions wait for each other.
         """
-        groups = sorted(self._locks.by_group)
+        groups = sorted(self.locks.by_group)
         if in_order:
             self.now_ms = max([self._lock([group], may_wait=True) for group in groups])
         else:
@@ -177,9 +142,9 @@ class Participants:
         """Open workspaces, and return the latest time of their leaders."""
         answers: list[Answer] = []
         for group in groups:
-            keys = self._locks.by_group.setdefault(group, {})
+            keys = self.locks.by_group.setdefault(group, {})
             flags = [b"1" if flag else b"0" for flag in (may_wait, keys is None)]
-            answers.append(self._call(group, [[OPEN, self._name, *flags, *(keys or ())]]))
+            answers.append(self.lane.call(group, [[OPEN, self._name, *flags, *(keys or ())]]))
         self._wait(answers)
         latest_ms = 0
         for group, answer in zip(groups, answers, strict=True):
@@ -187,17 +152,17 @@ class Participants:
             if isinstance(opened, list):
                 self._open[group] = _Participant(opened[0], bool(opened[2]), answer)
                 latest_ms = max(latest_ms, opened[1])
-            elif opened in (TOO_LATE, BEHIND_SCRIPT, LOST):
+            elif answer.outcome not in (HELD, MOVED):
                 # The router resends slow requests, so another copy may hold or await the locks.
-                self._call(group, [[CLOSE, self._name, b"0"]])
+                self.lane.call(group, [[CLOSE, self._name, b"0"]])
         self._check(answers)
         return latest_ms
 
     def check_watched(self, watched: Mapping[int, list[bytes]]) -> None:
-        """Fail with CHANGED unless the watched keys are unchanged."""
+        """Raise Failure unless the watched keys are unchanged."""
         results = self.run({group: [[TOGETHER, *keys]] for group, keys in watched.items()})
         if [CHANGED] in results.values():
-            raise Failure(CHANGED)
+            raise Failure(WATCH_FAILED)
 
     def is_full(self, group: int) -> bool:
         """Return whether a node of a group has reached maxmemory."""
@@ -208,7 +173,11 @@ class Participants:
     def run(self, commands: Mapping[int, Commands]) -> dict[int, list[Result]]:
         """Run commands, with their database prefixes, in several groups at the same time."""
         for group, of_group in commands.items():
-            self._locks.add(group, keys_of(of_group))
+            self.locks.add(group, keys_of(of_group))
+            if group not in self.local:
+                self.trips[group] = self.trips.get(group, 0) + 1
+                if self.may_relocate and self.trips[group] > TRIPS_MAX:
+                    raise Restart(RELOCATE)
         new = [group for group in commands if group not in self._open]
         if new:
             self._lock(new, may_wait=False)
@@ -218,10 +187,11 @@ class Participants:
         for group, of_group in commands.items():
             participant = self._open[group]
             header = [CALL, self._name, b"%d" % participant.token, *numbers]
-            participant.last = self._call(group, [header, *of_group])
-            answers.append(participant.last)
+            answers.append(self.lane.call(group, [header, *of_group]))
+            participant.last = answers[-1]
         self._wait(answers)
-        self._check(answers)
+        for answer in answers:
+            _check_call(answer.outcome)
         results: dict[int, list[Result]] = {}
         for group, answer in zip(commands, answers, strict=True):
             state: Any = answer.replies[0]
@@ -238,10 +208,10 @@ class Participants:
         """Do as `run` for one single-key command, directly if this shard leads its group."""
         participant, workspaces = self._open.get(group), self.local.get(group)
         if participant is not None and workspaces is not None:
-            self._locks.add(group, [key])
+            self.locks.add(group, [key])
             results = workspaces.call_here(self._number, participant.token, marked, self.fiber)
             if results:
-                _check_outcome(results[0])
+                _check_call(outcome_of(results[0]))
                 participant.has_writes = bool(results[0])
                 return results[1]
         return self.run({group: [marked]})[group][0]
@@ -253,92 +223,78 @@ class Participants:
     def renew(self) -> None:
         """Extend the leases of the workspaces. Called outside the fiber."""
         for group, participant in self._open.items():
-            if not participant.last.waiting:
+            if participant.last is None or not participant.last.waiting:
                 request = [RENEW, self._name, b"%d" % self.long_kind]
-                participant.last = self._call(group, [request])
+                participant.last = self.lane.call(group, [request])
+
+    def ask(self, group: int, request: list[bytes]) -> list[Any]:
+        """Return the result of a direct request."""
+        answer = self.lane.call(group, [request])
+        self._wait([answer])
+        self._check([answer])
+        result: list[Any] = answer.replies[0]
+        return result
+
+    def hand_over(self) -> list[Any]:
+        """Give up the workspaces without closing them; return the argument for `adopt`."""
+        handed, self._open = self._open, {}
+        rows = [[group, each.token, each.has_writes] for group, each in handed.items()]
+        return [self._number, self.coordinator, rows, [[*each] for each in self.trips.items()]]
+
+    def adopt(self, handed: list[Any]) -> None:
+        """Take over the workspaces of an attempt in another shard, to commit them."""
+        self._number, self.coordinator, rows, trips = handed
+        self._commit.number, self._name = self._number, b"%d" % self._number
+        self.trips = dict(trips)
+        for group, token, has_writes in rows:
+            self._open[group] = _Participant(token, False, None)
+            self._open[group].has_writes = has_writes
 
     def commit(self) -> None:
-        """Commit the writes by two-phase commit, if every workspace has kept its locks.
+        """Commit the writes, if every workspace has kept its locks.
 
         A group that was only read just confirms that, and writes no log entry.
         """
+        commit = self._commit
         writers = [group for group, each in self._open.items() if each.has_writes]
         coordinator = self.coordinator if self.coordinator in writers else max(writers, default=0)
+        commit.coordinator = coordinator
         answers: list[Answer] = []
         for group in [group for group in self._open if group != coordinator]:
             token = b"%d" % self._open.pop(group).token
             if group in writers:
-                self._prepared.append(group)
-                hold = [HOLD, self._name, b"%d" % coordinator, b"1", b"0"]
-                answers.append(self._step(group, [[TOGETHER], hold, [PREPARED, token]]))
+                commit.locking.append(group)
+                answers.append(commit.prepare(group, [[PREPARED, token]], may_wait=False))
             else:
-                answers.append(self._call(group, [[CLOSE, self._name, token]]))
+                answers.append(self.lane.call(group, [[CLOSE, self._name, token]]))
         self._wait(answers)
         self._check(answers)
         if coordinator:
-            self._prepared.append(coordinator)
-            self._decide(coordinator, [[PREPARED, b"%d" % self._open.pop(coordinator).token]], {})
+            commit.locking.append(coordinator)
+            self._decide([[PREPARED, b"%d" % self._open.pop(coordinator).token]], {})
 
-    def _decide(
-        self, coordinator: int, commands: Commands, at_finish: Mapping[int, Commands]
-    ) -> None:
+    def _decide(self, commands: Commands, at_finish: Mapping[int, Commands]) -> None:
         """Have the coordinator group commit, and then the others, without waiting for these."""
-        others = [group for group in self._prepared if group != coordinator]
-        decide = [DECIDE, self._name, *[b"%d" % group for group in others]]
-        answer = self._step(coordinator, [[TOGETHER], decide, *commands])
+        answer = self._commit.decide(commands)
         answer.is_needed = self.needs_outcome
         self._wait([answer])
-        if is_unknown(answer.replies[0]):
-            self._prepared = []  # their leaders will ask the coordinator group
-            raise Failure(answer.replies[0])
+        if answer.outcome.status is Status.UNKNOWN:
+            raise Failure(answer.outcome)
         self._check([answer])
-        self.coordinator, self._prepared, self._unfinished = coordinator, [], len(others)
-        if not others:
-            self._lanes.forget(coordinator, self._number)
-        for group in others:
-            finish = [[TOGETHER], [FINISH, self._name, b"2"], *at_finish.get(group, ())]
-            self._unanswered += 1
-            self._lanes.submit(self._lane, group, finish, Answer(len(finish), self._finished))
-
-    def _finished(self, results: list[Result]) -> None:
-        if results[0] == OK:
-            self._unfinished -= 1
-            if not self._unfinished:
-                self._lanes.forget(self.coordinator, self._number)
-        self._answered(results)
+        self._commit.finish(at_finish, is_awaited=False)
 
     def close(self) -> None:
         """Abort whatever was not committed. Does not wait."""
         still_open, self._open = self._open, {}
+        self.lane.deadline_seconds = 0.0
         for group in still_open:
-            self._call(group, [[CLOSE, self._name, b"0"]])
-        for group in self._prepared:
-            self._step(group, [[TOGETHER], [FINISH, self._name, b"0"]])
-        self._is_closed = True
-        if not self._unanswered:
-            self._lanes.give_back(self._lane)
+            self.lane.call(group, [[CLOSE, self._name, b"0"]])
+        self._commit.abort()
+        self.lane.close()
 
-    # Requests ---------------------------------------------------------------------------------
-
-    def _call(self, group: int, commands: Commands) -> Answer:
-        answer = Answer(len(commands), self._answered)
-        self._unanswered += 1
-        self._lanes.call(self._lane, group, commands, answer)
-        return answer
-
-    def _step(self, group: int, commands: Commands) -> Answer:
-        answer = Answer(len(commands), self._answered)
-        self._unanswered += 1
-        self._lanes.submit(self._lane, group, commands, answer)
-        return answer
-
-    def _answered(self, results: list[Result]) -> None:
-        self._unanswered -= 1
-        self.is_killed = self.is_killed or results[0] == KILLED
-        if not self._is_closed:
-            self.fiber.wake()
-        elif not self._unanswered:
-            self._lanes.give_back(self._lane)
+    def _answered(self, answer: Answer) -> None:
+        self.is_killed = self.is_killed or answer.outcome == KILLED
+        self.fiber.wake()
 
     def _wait(self, answers: list[Answer]) -> None:
         for answer in answers:
@@ -349,13 +305,17 @@ class Participants:
     def _check(self, answers: list[Answer]) -> None:
         """Raise unless all requests have succeeded. None of them can have committed anything."""
         for answer in answers:
-            _check_outcome(answer.replies[0])
+            _check_outcome(answer.outcome)
 
 
-def _check_outcome(outcome: Result) -> None:
-    if isinstance(outcome, str) and outcome != OK:
-        if outcome in _TRANSIENT:
-            raise Restart(outcome)
-        if outcome.startswith("-ERR"):  # a limit of the workspace
-            raise ScriptStopped(outcome)
-        raise Failure(NO_ANSWER if is_unknown(outcome) else outcome)
+def _check_call(outcome: Outcome) -> None:
+    if outcome is not DONE and outcome.status is Status.REFUSED:  # a limit of the workspace
+        raise ScriptStopped(outcome.line)
+    _check_outcome(outcome)
+
+
+def _check_outcome(outcome: Outcome) -> None:
+    if outcome is not DONE:
+        if outcome.status in (Status.CONFLICT, Status.MOVED):
+            raise Restart(outcome.line)
+        raise Failure(NO_ANSWER if outcome.status is Status.UNKNOWN else outcome)

@@ -11,24 +11,32 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.sessions.outcome import Outcome, Status
 from rafter_core.slices import Work
 from rafter_kv.front_end.reply_slot import Answers, CommandSource
+from rafter_kv.front_end.transaction import End
 from rafter_kv.machine.steps import VERSION, keys_of
-from rafter_kv.results import CHANGED, OK, Result, is_error
+from rafter_kv.results import OK, Result, is_error
 from rafter_kv.slot_table import MOVED
 from rafter_kv.state.databases import split_database, with_database
-from rafter_kv.transactions.two_phase_commit import End, GroupPart
+from rafter_kv.transactions.division import GroupPart
+from rafter_kv.transactions.outcomes import (
+    DONE,
+    SLOTS_MOVED,
+    WATCH_FAILED,
+    is_batch_failure,
+    outcome_of,
+)
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
 
-_BATCH_ERRORS: Final = ("-BUSY ", "-CLUSTERDOWN ", "-MISCONF ", "-TIMEOUT ")
 _PAGE_ARGUMENTS: Final = 250
 """A page ends with the command that brings it to so many arguments; also the keys of a VERSION."""
 
 
 class VersionedRead:
-    """Executes parts that only read. It ends with CHANGED if they have to be read under locks.
+    """Executes parts that only read. It ends with WATCH_FAILED if they need locks after all.
 
     With `is_pipeline` a group that is down fails only its own commands.
     """
@@ -51,7 +59,7 @@ class VersionedRead:
         self._pages: list[tuple[int, int, list[bytes], list[Result]]] = []
         self._waiting = 1
         self._is_validating = False
-        self._outcome: Result = OK
+        self._outcome: Outcome = DONE
 
     def begin(self) -> None:
         """Send the first round."""
@@ -63,7 +71,7 @@ class VersionedRead:
             for database, commands in _pages(part.commands):
                 keys = keys_of(commands)
                 if keys is None:
-                    self._outcome = CHANGED
+                    self._outcome = WATCH_FAILED
                     break
                 request = with_database(database, [VERSION, b"", *islice(keys, _PAGE_ARGUMENTS)])
                 replies = self._send(group, [request, *commands])
@@ -90,7 +98,7 @@ class VersionedRead:
     def _send(self, group: int, commands: list[list[bytes]]) -> list[Result]:
         """Submit reads, and return the list that their results will fill."""
         if self._groups.table is not self._table:
-            self._outcome = MOVED
+            self._outcome = SLOTS_MOVED
             return []
         self._waiting += 1
         answers, submit = Answers(self._source, len(commands), self._answered), self._groups.submit
@@ -100,23 +108,23 @@ class VersionedRead:
 
     def _answered(self, replies: list[Result]) -> None:
         if MOVED in replies:
-            self._outcome = MOVED
+            self._outcome = SLOTS_MOVED
         elif is_error(replies[0]):
-            is_down = str(replies[0]).startswith("-CLUSTERDOWN")
+            is_down = outcome_of(replies[0]).status in (Status.UNAVAILABLE, Status.UNSERVED)
             if self._is_validating or not (is_down and self._is_pipeline):
-                self._outcome = replies[0]
+                self._outcome = outcome_of(replies[0])
         elif not self._is_pipeline:
             for reply in replies:  # a page may span batches, and each batch can fail alone
-                if type(reply) is str and reply.startswith(_BATCH_ERRORS):
-                    self._outcome = reply
+                if is_batch_failure(reply):
+                    self._outcome = outcome_of(reply)
         self._waiting -= 1
         if self._waiting:
             return
-        if self._outcome == OK and not self._is_validating:
+        if self._outcome is DONE and not self._is_validating:
             self._is_validating, self._waiting = True, 1
             self._groups.slices.begin(self._validate())
             return
-        if self._outcome == OK:
+        if self._outcome is DONE:
             results: dict[int, list[Result]] = {group: [] for group in self._parts}
             for group, _, _, of_page in self._pages:
                 results[group] += of_page[1:]

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.reply_slot import PENDING, Replies, joined_error
+from rafter_kv.front_end.reply_slot import PENDING, Answers, Replies, joined_error
+from rafter_kv.front_end.transaction import End, Transaction
 from rafter_kv.machine.steps import WATCH
 from rafter_kv.results import OK, Result
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
+from rafter_kv.state.databases import with_database
+from rafter_kv.transactions.outcomes import DONE, WATCH_FAILED, outcome_of
 
 if TYPE_CHECKING:
-    from rafter_kv.front_end.front_end import ClientConnection
+    from rafter_kv.front_end.front_end import ClientConnection, Groups
     from rafter_kv.front_end.reply_slot import ReplySlot
 
 KEYS_MAX: Final = 16384
@@ -37,6 +41,21 @@ def watch_keys(connection: ClientConnection, keys: list[bytes]) -> Result:
     connection.hold()
     _ask(connection, keys, connection.own_slot(), connection.current_position)
     return PENDING
+
+
+def check_tokens(groups: Groups, transaction: Transaction, end: End) -> None:
+    """Read whether the watched keys are unchanged so far. A commit has to check them again."""
+    watched = transaction.watched or {}
+    tokens: list[Result] = [[token] for token in watched.values()]
+    answers = Answers(transaction.source, len(watched), partial(_compare, tokens, end))
+    for at, (database, key) in enumerate(watched):
+        request = with_database(database, [WATCH, key])
+        groups.submit(groups.group_by_slot[slot_of(key)], request, False, answers, at)
+
+
+def _compare(tokens: list[Result], end: End, replies: list[Result]) -> None:
+    error = joined_error(replies, False)
+    end(outcome_of(error) if error else DONE if replies == tokens else WATCH_FAILED)
 
 
 def _ask(connection: ClientConnection, keys: list[bytes], slot: ReplySlot, position: int) -> None:

@@ -139,7 +139,9 @@ class ClientFront:
         self.key_waits = key_waits
         self.lanes = lanes
         self.coordinator = rerouter.coordinator = Coordinator(
-            ScriptEnvironment(self, config.client.script_cpu_seconds, now_seconds, log_script)
+            ScriptEnvironment(self, config.client.script_cpu_seconds, now_seconds, log_script),
+            config.client.request_timeout_seconds,
+            call_later,
         )
         self.messages = messages
         self.request_status = status.request

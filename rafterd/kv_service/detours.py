@@ -15,6 +15,7 @@ from typing import Final, cast
 from rafter_core.sessions.completion import Completion, deliver
 from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
 from rafter_kv.machine.steps import TOO_LATE
+from rafter_kv.script_requests import reserve_seconds
 from rafterd.library.routing.outbound import OutboundBatch, Route
 from rafterd.library.routing.requests import BRIEF_LOCK
 
@@ -158,7 +159,7 @@ class Detours:
         return route
 
     def _is_late(self, outbound: OutboundBatch, now_seconds: float) -> bool:
-        return outbound.deadline_seconds - now_seconds < min(0.5, self._timeout_seconds / 3)
+        return outbound.deadline_seconds - now_seconds < reserve_seconds(self._timeout_seconds)
 
     def _commands_of(self, outbound: OutboundBatch) -> _Commands:
         taken = _Commands(outbound.deadline_seconds - self._timeout_seconds)

@@ -12,7 +12,7 @@ from rafter_core.sessions.batch import Batch, with_expiry
 from rafter_kv.machine.admission import needs_check
 from rafter_kv.machine.batch_rules import without_growth
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import DECIDE, HOLD, TOGETHER, step_of
+from rafter_kv.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times, with_wall_times
 from rafter_kv.results import CHANGED
 from rafter_kv.script_requests import (
@@ -74,6 +74,8 @@ class KvService(GroupService):
     ) -> None:
         super().__init__(replica, machine, clock, counters, scheduler, replies, buggify)
         self.machine = machine
+        self._clock = clock
+        self._timeout_ms = int(1000 * request_timeout_seconds)
         self.locked_keys = LockedKeys(machine, request_timeout_seconds)
         self._lock_reports: LockReports | None = None
         self._may_expire_more = False
@@ -115,6 +117,7 @@ class KvService(GroupService):
         if not (request.is_read or self._accept_write(request)):
             return
         if scripts is not None and not request.is_read:
+            request.start_by_ms = self._clock.elapsed_ms() + (request.left_ms or self._timeout_ms)
             if request.batch.commands[-1][0] == PREPARED:
                 scripts.prepare(request)
             else:
@@ -179,6 +182,13 @@ class KvService(GroupService):
     def free_bytes(self) -> int:
         """Return how much memory the group may still add: see `MemoryClaims`."""
         return self.claims.free_bytes(self.pending_writes())
+
+    def is_late(self, request: Request) -> bool:
+        """Tell whether a write has missed its deadline. Steps that hold locks have none."""
+        if not 0 < request.start_by_ms < self._clock.elapsed_ms() or request.refusal:
+            return False
+        name, number = step_of(request.batch.commands)
+        return not name or (name == DECIDE and not self.locked_keys.is_held(number))
 
     def keep_waiting_alive(self) -> None:
         """Send a keepalive for each request that waits, as it may behind a long script."""
@@ -431,6 +441,8 @@ class KvService(GroupService):
         have, it is refused in the log, since an earlier attempt may have been executed. `now_ms`
         will be the timestamp of the entry.
         """
+        if not request.timestamp_ms and self._chunks is None and self.is_late(request):
+            refuse(request, NOT_STARTED)
         header = request.batch.commands[0]
         if header[0] != TOGETHER or len(header) == 1 or request.timestamp_ms:
             return True

@@ -1,11 +1,17 @@
 """The router of a server's shard: adds transaction lanes, detours and slot table epochs."""
 
-from typing import Any
+from typing import Any, Final
 
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver
-from rafter_kv.machine.steps import FINISH, TOO_LATE, TRANSACTION, step_of
-from rafter_kv.script_requests import EFFECTS_LEVEL, RECALL, has_scripts
+from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.machine.steps import FINISH, NOT_STARTED, TOO_LATE, TRANSACTION, step_of
+from rafter_kv.script_requests import (
+    DEADLINES_LEVEL,
+    EFFECTS_LEVEL,
+    RECALL,
+    has_scripts,
+)
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.kv_service.detours import (
@@ -31,6 +37,9 @@ from rafterd.library.routing.requests import (
     encode_request,
 )
 from rafterd.library.routing.router import UNKNOWN_OUTCOME, Router
+
+_ENTRY_SECONDS: Final = 0.5
+_PRECISION_SECONDS: Final = 0.05
 
 
 class KvRouter(Router):
@@ -81,6 +90,10 @@ class KvRouter(Router):
                 route.epoch = self.epoch
         return not self.is_draining
 
+    def new_deadline(self) -> float:
+        """Return the deadline of a command that arrives now."""
+        return self._now_seconds() + self._request_timeout_seconds
+
     def busy_connections(self) -> set[object]:
         """Return the connections that have unanswered commands, except on lanes."""
         return {each for route in self._busy if route.main for each in connections_on(route)}
@@ -96,7 +109,17 @@ class KvRouter(Router):
 
         It is a batch of writes, and no batch that is not on the same lane delays it.
         """
-        self._take_unit(self._lane_route(lane, group), commands, True, slot, 0)
+        route = self._lane_route(lane, group)
+        self._take_unit(route, commands, True, slot, 0)
+        route.waiting_since_seconds = self._deadline_of(slot) - self._request_timeout_seconds
+
+    def _deadline_of(self, slot: Completion) -> float:
+        """Return when to give up a request on a lane. Each has enough time for one log entry."""
+        now_seconds, timeout_seconds = self._now_seconds(), self._request_timeout_seconds
+        wanted_seconds = slot.deadline_seconds() if isinstance(slot, Replies) else 0.0
+        if wanted_seconds <= now_seconds:
+            return now_seconds + timeout_seconds
+        return max(wanted_seconds, now_seconds + min(timeout_seconds, _ENTRY_SECONDS))
 
     def call_on_lane(
         self, lane: int, group: int, commands: list[list[bytes]], slot: Completion
@@ -105,7 +128,7 @@ class KvRouter(Router):
         route, count = self._lane_route(lane, group), len(commands)
         self.newest_ticket += 1
         batch = Batch(group, route.session, 0, 0, commands, [], NO_WRITES)
-        deadline_seconds = self._now_seconds() + self._request_timeout_seconds
+        deadline_seconds = self._deadline_of(slot)
         outbound = OutboundBatch(
             route, self.newest_ticket, batch, [slot] * count, [*range(count)], deadline_seconds
         )
@@ -228,6 +251,24 @@ class KvRouter(Router):
             return ASIDE if self.feature_level >= EFFECTS_LEVEL else 0
         return route.detour
 
+    def _left_ms(self, outbound: OutboundBatch) -> int:
+        is_lane = outbound.route.main is None
+        if (outbound.is_read and not is_lane) or self.feature_level < DEADLINES_LEVEL:
+            return 0
+        left_seconds = outbound.deadline_seconds - self._now_seconds()
+        is_fresh = left_seconds > self._request_timeout_seconds - _PRECISION_SECONDS
+        return 0 if is_fresh and not is_lane else max(1, int(1000 * left_seconds))
+
+    def _wait_behind(self, outbound: OutboundBatch, now_seconds: float) -> None:
+        """Let the writes of other connections reach their deadline: their clients may resend."""
+        route = outbound.route
+        if now_seconds < route.busy_seconds + _PRECISION_SECONDS:
+            return
+        route.busy_seconds = now_seconds
+        writers = {slot.source for at, slot in enumerate(route.slots) if route.writes[at]}
+        if writers <= {slot.source for each in route.outstanding for slot in each.slots}:
+            route.restart_wait(now_seconds)
+
     def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
         if reply.status is ReplyStatus.RECALLED:
             outbound.recalled_attempt, outbound.locks = reply.attempt, reply.results[0]
@@ -275,6 +316,8 @@ class KvRouter(Router):
     def _unanswered(self, route: Route) -> str:
         if self._now_seconds() < route.locked_seconds + STAY_SECONDS:
             return TOO_LATE
+        if self._now_seconds() < route.busy_seconds + _ENTRY_SECONDS:
+            return NOT_STARTED
         return super()._unanswered(route)
 
 

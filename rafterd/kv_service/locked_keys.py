@@ -17,7 +17,7 @@ from rafter_kv.machine.steps import (
     step_of,
     wait_limit_ms,
 )
-from rafter_kv.script_requests import LOST
+from rafter_kv.script_requests import LOST, reserve_seconds
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.transactions import Hold, hold_seconds
 from rafterd.kv_service.key_locks import STALE_MILLISECONDS, Claim, KeyLocks
@@ -25,8 +25,8 @@ from rafterd.library.routing.batch_forming import BATCH_COMMANDS_MAX
 from rafterd.library.routing.requests import BRIEF_LOCK, Request
 
 WAIT_MILLISECONDS_MAX = 2000
-"""How long a step of a transaction waits for keys. It must not get them when nobody wants them any
-more: then others would wait for nothing. So it is also at most half of a router's timeout."""
+"""How long a step waits for keys if it has no TIMING, or its deadline is unknown. It must not get
+them after its router has given up, so in the latter case it waits at most half of the timeout."""
 KEYS_MAX: Final = 16_384
 """A request with more keys counts as touching the whole group."""
 BRIEF_MILLISECONDS: Final = 100
@@ -47,6 +47,7 @@ class LockedKeys:
         "_locks",
         "_machine",
         "_renewed_ms",
+        "_reserve_ms",
         "_wait_ms",
         "long_script_ms",
     )
@@ -54,6 +55,7 @@ class LockedKeys:
     def __init__(self, machine: KeyedMachine, request_timeout_seconds: float = 4.0) -> None:
         self._machine = machine
         self._wait_ms = min(WAIT_MILLISECONDS_MAX, int(500 * request_timeout_seconds))
+        self._reserve_ms = int(1000 * reserve_seconds(request_timeout_seconds))
         self._locks = KeyLocks()
         # By transaction, how many attempts of its HOLD are admitted or wait, and not applied yet.
         self._admitted: dict[int, int] = {}
@@ -89,8 +91,7 @@ class LockedKeys:
         name, number = step_of(commands)
         request.waits_since_ms = now_ms
         if name:
-            wait_ms = min(self._wait_ms, wait_limit_ms(commands) or self._wait_ms)
-            request.waits_until_ms = now_ms + wait_ms
+            request.waits_until_ms = now_ms + self._wait_of(request, wait_limit_ms(commands))
         if name == HOLD:
             # It may lock some of the keys, or all if an earlier attempt is in the log already.
             is_known = locks.is_held(number)
@@ -121,11 +122,17 @@ class LockedKeys:
         now_ms: int,
     ) -> list[Request]:
         """Do as `admit` for an OPEN, whose locks are in no log entry. None stands for all keys."""
-        request.opens, request.waits_until_ms = number, now_ms + self._wait_ms
+        request.opens, request.waits_since_ms = number, now_ms
+        request.waits_until_ms = now_ms + self._wait_of(request, None)
         if not may_wait and self._locks.would_wait(keys, self._ending):
             refuse(request, HELD)
             return [request]
         return self._locks.hold(request, number, keys, now_ms, may_wait)
+
+    def _wait_of(self, request: Request, limit_ms: int | None) -> int:
+        """Return how long a step keeps its position. A limit of 0 stands for its deadline."""
+        left_ms = max(1, request.left_ms - self._reserve_ms) if request.left_ms else self._wait_ms
+        return min(left_ms, WAIT_MILLISECONDS_MAX if limit_ms is None else limit_ms or left_ms)
 
     def cancel_lock(self, number: int, now_ms: int) -> list[Request]:
         """Refuse a transaction's waiting OPEN, and return the requests whose wait has ended."""
@@ -200,6 +207,13 @@ class LockedKeys:
             elif request.reported_ms + REPORT_MILLISECONDS <= now_ms:
                 request.reported_ms = now_ms
                 reports.append((request, [] if is_brief else self.locks_of(request, now_ms)))
+        for request in self.waiting():  # otherwise its router would take this group for lost
+            is_due = (
+                max(request.reported_ms, request.waits_since_ms) + REPORT_MILLISECONDS <= now_ms
+            )
+            if request.left_ms and request.waits_until_ms and is_due:
+                request.reported_ms = now_ms
+                reports.append((request, []))
         return reports, is_put_off
 
     def locks_of(self, request: Request, now_ms: int) -> list[int]:
@@ -289,7 +303,7 @@ class LockedKeys:
         """Return the requests with refusals in place of the steps that have waited for too long."""
         for request in ready:
             if 0 < request.waits_until_ms < now_ms:
-                has_met_script = self.long_script_ms > request.waits_until_ms - self._wait_ms
+                has_met_script = self.long_script_ms > request.waits_since_ms
                 refuse(request, BEHIND_SCRIPT if has_met_script else TOO_LATE)
         return ready
 

@@ -4,7 +4,8 @@ When a group's slots change, its route is *drained*: it takes no new commands un
 answered. All of them carry the old epoch, so once the group has refused one it refuses the rest.
 Then each connection's refused commands are submitted again, in order and before its later ones.
 They go to one group at a time. A command that now needs several groups goes to the coordinator, and
-so does a stretch of commands that alternates between groups.
+so does a stretch of commands that alternates between groups, or a write that has waited for so long
+that the timeout of another batch would exceed its deadline.
 """
 
 from __future__ import annotations
@@ -16,10 +17,9 @@ from typing import TYPE_CHECKING, Final, cast
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
-from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.transaction import Step, Transaction
 from rafter_kv.machine.steps import ONLY_KEY, TOGETHER, TRANSACTION, keys_of
-from rafter_kv.results import OK
 from rafter_kv.script_requests import RUN, is_run
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
@@ -28,15 +28,16 @@ from rafter_kv.state.databases import split_database
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from rafter_kv.front_end.jobs import JobRunner
-    from rafter_kv.results import Result
+    from rafter_core.sessions.outcome import Outcome
+    from rafter_kv.front_end.transaction import TransactionRunner
     from rafter_kv.slot_table import SlotTable
     from rafterd.kv_service.kv_router import KvRouter
     from rafterd.library.routing.outbound import OutboundBatch
 
 COMMANDS_PER_ROUND: Final = 4096
 """A round begins with no further connection after it has submitted so many commands again."""
-_JOB_COMMANDS_MAX: Final = 256
+_JOINED_COMMANDS_MAX: Final = 256
+_WAIT_SECONDS_MAX: Final = 0.5
 
 
 class _Submission:
@@ -76,9 +77,11 @@ class _Submission:
 class _Backlog:
     """What one connection has submitted and no route has."""
 
-    __slots__ = ("in_flight", "source", "waiting")
+    __slots__ = ("deadline_seconds", "in_flight", "source", "waiting")
 
-    def __init__(self) -> None:
+    def __init__(self, deadline_seconds: float) -> None:
+        self.deadline_seconds = deadline_seconds
+        """That of the first submission; 0 once that was sent, as later ones wait for its reply."""
         self.waiting: deque[_Submission] = deque()
         self.in_flight = 0
         """The submissions that must be answered before the next one is sent."""
@@ -132,7 +135,7 @@ class Rerouter:
         self.table = table
         self.listeners: list[Callable[[SlotTable], None]] = []
         """Called with each new table, before any command is routed by it."""
-        self.coordinator: JobRunner | None = None
+        self.coordinator: TransactionRunner | None = None
         self._draining: set[int] = set()
         self._backlogs: dict[CommandSource, _Backlog] = {}
         self._is_busy = False
@@ -167,7 +170,7 @@ class Rerouter:
 
     def _backlog_of(self, connection: CommandSource) -> _Backlog:
         if connection not in self._backlogs:
-            self._backlogs[connection] = _Backlog()
+            self._backlogs[connection] = _Backlog(self._router.new_deadline())
         return self._backlogs[connection]
 
     def advance(self) -> None:
@@ -185,7 +188,9 @@ class Rerouter:
         refused, router.refused = router.refused, []
         for outbound in sorted(refused, key=lambda each: -each.ticket):
             for each in reversed(_refused_in(outbound)):
-                self._backlog_of(each.slot.connection).waiting.appendleft(each)
+                backlog = self._backlog_of(each.slot.connection)
+                backlog.waiting.appendleft(each)
+                backlog.deadline_seconds = outbound.deadline_seconds
         count, busy = 0, router.busy_connections()
         for connection, backlog in [*self._backlogs.items()]:
             if count >= COMMANDS_PER_ROUND:
@@ -206,9 +211,13 @@ class Rerouter:
             listener(table)
 
     def _continue(self, backlog: _Backlog) -> int:
-        """Submit the first commands of a backlog to one group, or as a job; count them."""
+        """Submit the first commands of a backlog to one group or the coordinator; count them."""
         ready: list[_Submission] = []
         waiting = backlog.waiting
+        deadline_seconds, backlog.deadline_seconds = backlog.deadline_seconds, 0.0
+        has_waited = 0 < deadline_seconds < self._router.new_deadline() - _WAIT_SECONDS_MAX
+        if has_waited and waiting and waiting[0].is_write and not waiting[0].slot.replans():
+            return self._start_transaction(backlog, deadline_seconds)
         while waiting:
             head = waiting[0]
             if head.table is not self.table and head.slot.replans():
@@ -219,7 +228,7 @@ class Rerouter:
                 break
         if waiting and (not ready or self._alternates(ready, waiting)):
             waiting.extendleft(reversed(ready))
-            return self._start_job(backlog)
+            return self._start_transaction(backlog, deadline_seconds)
         is_awaited = bool(waiting) or any(each.has_moved for each in ready)
         for each in ready:
             slot, positions = each.slot, each.positions
@@ -236,13 +245,13 @@ class Rerouter:
         return len(ready)
 
     def _alternates(self, ready: list[_Submission], waiting: deque[_Submission]) -> bool:
-        """Return whether one job is likely to take fewer commits than one group after the other."""
-        if len(waiting) < 3 or 4 * len(ready) > _JOB_COMMANDS_MAX:
+        """Return whether one commit is likely to be faster than one group after the other."""
+        if len(waiting) < 3 or 4 * len(ready) > _JOINED_COMMANDS_MAX:
             return False
-        return all(self._joins_job(ready[0], each) for each in [*ready, *islice(waiting, 3)])
+        return all(self._may_join(ready[0], each) for each in [*ready, *islice(waiting, 3)])
 
-    def _joins_job(self, first: _Submission, later: _Submission) -> bool:
-        if not _may_share_job(first, later) or later.slot.replans():
+    def _may_join(self, first: _Submission, later: _Submission) -> bool:
+        if not _are_of_one_read(first, later) or later.slot.replans():
             return False
         is_plain = not later.is_unit and split_database(later.commands[0])[1][0] in ONLY_KEY
         return is_plain or not self._route(later)
@@ -268,28 +277,32 @@ class Rerouter:
             submission.table, submission.group = table, groups[0]
         return True
 
-    def _start_job(self, backlog: _Backlog) -> int:
+    def _start_transaction(self, backlog: _Backlog, deadline_seconds: float) -> int:
         waiting = backlog.waiting
         taken = [waiting.popleft()]
-        while waiting and len(taken) < _JOB_COMMANDS_MAX:
-            if not self._joins_job(taken[0], waiting[0]):
+        while waiting and len(taken) < _JOINED_COMMANDS_MAX:
+            if not self._may_join(taken[0], waiting[0]):
                 break
             taken.append(waiting.popleft())
         relay = _Relay(backlog, taken, self._router.scheduler.schedule)
-        job, first = Job(relay), taken[0]
+        transaction, first = Transaction(backlog.source, []), taken[0]
+        transaction.deadline_seconds = deadline_seconds
+        transaction.is_atomic = first.has_header or first.is_unit
         for at, marked in enumerate([command for each in taken for command in each.commands]):
             database, command = split_database(marked)
             if command[0] == RUN:
-                job.user, command = command[1], command[2:]
+                transaction.user, command = command[1], command[2:]
             if at or not first.has_header:
-                job.steps.append(Step(database, [*command], at))
+                transaction.steps.append(Step(database, [*command], relay, at))
         if first.has_header:
-            job.is_multi, job.end = True, partial(_end_transaction, relay)
-            if first.commands[0][0] == TOGETHER:
-                job.watched = {first.group: first.commands[0][1:]}
+            transaction.end, header = partial(_end_transaction, relay), first.commands[0]
+            transaction.watched = {
+                (int(header[at]), header[at + 1]): header[at + 2]
+                for at in range(1, len(header) - 2, 3)
+            }
         assert self.coordinator is not None, "slots move only where clients are served"
-        self.coordinator.submit(job)
-        return len(job.steps)
+        self.coordinator.submit(transaction)
+        return len(transaction.steps)
 
 
 def _add(waiting: deque[_Submission], new: _Submission, command: list[bytes], at: int) -> None:
@@ -320,13 +333,11 @@ def _is_script(marked: list[bytes]) -> bool:
     return is_run(marked) or split_database(marked)[1][0] in RUNNING_SCRIPTS
 
 
-def _may_share_job(first: _Submission, later: _Submission) -> bool:
+def _are_of_one_read(first: _Submission, later: _Submission) -> bool:
     """Return whether both are single commands of one read, and so of one user and protocol."""
     is_single = len(first.commands) == len(later.commands) == 1
     return is_single and later.slot is first.slot and not (first.has_header or later.has_header)
 
 
-def _end_transaction(relay: _Relay, outcome: Result) -> None:
-    """Give the header the outcome; and all commands, if none was executed."""
-    count = 1 if outcome == OK else len(relay.replies)
-    deliver([relay] * count, range(count), [outcome] * count)
+def _end_transaction(relay: _Relay, outcome: Outcome) -> None:
+    deliver((relay,), (0,), (outcome,))

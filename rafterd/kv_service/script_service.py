@@ -18,11 +18,12 @@ from rafter_kv.evaluation.overlay import AppliedState, Overlay
 from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.machine.steps import TOGETHER, step_of
+from rafter_kv.machine.steps import NOT_STARTED, TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times
 from rafter_kv.results import Arguments, LongCommand, Result, in_parts
-from rafter_kv.script_requests import KILL, LOST
+from rafter_kv.script_requests import EXECUTE, KILL, LOST
 from rafterd.kv_service.kv_group import KvService
+from rafterd.kv_service.locked_keys import refuse
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.kv_service.workspaces import Workspaces
 from rafterd.library.engine.interfaces import RoundScheduler
@@ -63,6 +64,8 @@ class ScriptService(ScriptHooks):
         self._new_number = environment.front_end.lanes.new_number
         self._fiber: Fiber | None = None
         self._is_ticking = False
+        # The EXECUTE requests in progress, by router and ticket.
+        self._executing: dict[tuple[object, int], Request] = {}
         self._workspaces = Workspaces(service, machine, slices, self._new_number)
         machine.run_read_only = self._run_read_only
 
@@ -109,6 +112,9 @@ class ScriptService(ScriptHooks):
         is_certain = True
         try:
             for request in requests:
+                is_late = partial(self._service.is_late, request)
+                if is_late():
+                    refuse(request, NOT_STARTED)
                 batch = request.batch
                 size_bytes = overlay.written_bytes + evaluator.reply_bytes
                 if not is_certain or size_bytes > ENTRY_BYTES_MAX:
@@ -118,7 +124,7 @@ class ScriptService(ScriptHooks):
                 is_certain = sessions.has_space(batch.session, batch.acknowledged_below, now_ms)
                 if batch.sequence == last + 1 or not is_certain:
                     last_sequences[batch.session] = batch.sequence
-                    request.replace(_evaluated(evaluator, batch))
+                    request.replace(_evaluated(evaluator, batch, is_late))
                 else:  # a duplicate, or there is a gap before it
                     request.replace(_without_writes(batch))
         finally:
@@ -155,9 +161,21 @@ class ScriptService(ScriptHooks):
             kind = int(header[1])
             count = self._environment.kill(kind) + self._workspaces.kill(kind)
             self._service.answer(request, ReplyStatus.DONE, [count])
-        else:
-            self._keep_ticking()
+            return
+        self._keep_ticking()
+        if header[0] != EXECUTE:
             self._workspaces.receive(request, self._evaluator)
+            return
+        first = self._executing.setdefault((request.origin, request.ticket), request)
+        first.attempt = max(first.attempt, request.attempt)
+        if first is request:
+            self._environment.workspaces[self._replica.group] = self._workspaces
+            self._environment.execute_here(header, partial(self._executed, request))
+
+    def _executed(self, request: Request, report: Result) -> None:
+        if self._executing.get((request.origin, request.ticket)) is request:
+            del self._executing[request.origin, request.ticket]
+            self._service.answer(request, ReplyStatus.DONE, [report])
 
     def lock_wait_ended(self, request: Request) -> None:
         """See `ScriptHooks`."""
@@ -186,6 +204,8 @@ class ScriptService(ScriptHooks):
         if self._fiber is not None:
             self._fiber.cancel()
         self._workspaces.clear()
+        for request in [*self._executing.values()]:
+            self._executed(request, LOST)
         self._environment.workspaces.pop(self._replica.group, None)
 
     def _keep_ticking(self) -> None:
@@ -203,7 +223,9 @@ class ScriptService(ScriptHooks):
         service.keep_time()
         if self.is_evaluating or workspaces.has_long_script:
             service.keep_waiting_alive()
-        if self.is_evaluating or not service.locked_keys.is_idle:
+        for request in self._executing.values():
+            service.keep_alive(request)
+        if self.is_evaluating or self._executing or not service.locked_keys.is_idle:
             self._keep_ticking()
 
 
@@ -215,10 +237,10 @@ def _may_follow(request: Request) -> bool:
     return request.size_bytes <= ENTRY_BYTES_MAX
 
 
-def _evaluated(evaluator: Evaluator, batch: Batch) -> Batch:
+def _evaluated(evaluator: Evaluator, batch: Batch, is_late: Callable[[], bool]) -> Batch:
     if evaluator.ahead_ms:
         batch = with_group_times(batch, evaluator.ahead_ms)
-    return batch.with_commands(evaluator.rewrite(batch.commands, batch.write_positions))
+    return batch.with_commands(evaluator.rewrite(batch.commands, batch.write_positions, is_late))
 
 
 def _without_writes(batch: Batch) -> Batch:

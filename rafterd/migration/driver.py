@@ -12,14 +12,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.log_event import LogEvent
 from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import (
     BEHIND_SCRIPT,
-    DECIDE,
     FINISH,
-    HOLD,
     MIGRATE,
     RESOLVE,
     TOO_LATE,
@@ -39,6 +36,7 @@ from rafter_kv.migration.commands import (
 from rafter_kv.migration.export import CHUNK_BYTES, Export
 from rafter_kv.slot_table import MigrationReport
 from rafter_kv.state.table.hashing import BUCKET_COUNT
+from rafter_kv.transactions.commit import Answer, Commit
 from rafter_kv.version import PACKED_LEVEL
 from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN
 from rafterd.library.routing.router import DISK_FULL
@@ -83,7 +81,7 @@ class Driver:
         self._term = self._replica.node.term
         self._attempt = self._term * ATTEMPTS_MAX
         self._chunks = self._polls = 0
-        self._in_flight: deque[StepResults] = deque()
+        self._in_flight: deque[Answer] = deque()
         self._is_cancelled = migration.is_cancelled
         self.report = MigrationReport(migration.number)
         self._fiber = Fiber(host.engine.slices)
@@ -105,7 +103,7 @@ class Driver:
     def close(self) -> None:
         """Stop wherever it is."""
         self._fiber.cancel()
-        self._steps.close()
+        self._steps.lane.close()
 
     def _sleep(self, polls: int) -> None:
         end = self._polls + polls
@@ -168,13 +166,13 @@ class Driver:
             else:
                 return epoch
 
-    def _submit(self, group: int, name: bytes, *arguments: int | bytes) -> StepResults:
+    def _submit(self, group: int, name: bytes, *arguments: int | bytes) -> Answer:
         number = self._migration.number
         command = words(name, number, self._attempt, *arguments)
         return self._steps.send(group, words(MIGRATE, number), command)
 
     def _execute(self, group: int, name: bytes, *arguments: int | bytes) -> list[Any]:
-        result: list[Any] = self._steps.wait(group, self._submit(group, name, *arguments))
+        result: list[Any] = self._steps.wait(self._submit(group, name, *arguments))
         return result
 
     def _sweep(self, group: int) -> int:
@@ -263,7 +261,7 @@ class Driver:
 
     def _wait_for_chunks(self, left: int) -> None:
         while len(self._in_flight) > left:
-            self._steps.wait(self._target, self._in_flight.popleft())
+            self._steps.wait(self._in_flight.popleft())
 
     # The handover -----------------------------------------------------------------------------
 
@@ -273,26 +271,21 @@ class Driver:
         Groups are locked in ascending order, as by all transactions. An empty one has no others.
         """
         source, target, after = self._source, self._target, self._migration.after
-        number = self._host.lanes.new_number()
-        prepared: list[int] = []
+        commit = Commit(self._steps.lane, self._host.lanes.new_number(), target)
         try:
             for group in (target, source) if self._is_target_empty else sorted((source, target)):
-                prepared.append(group)
                 command = words(HANDOVER, after.epoch, self._attempt, group, after.pack())
-                self._steps.call(group, words(HOLD, number, target, 0, 0), command)
+                self._steps.wait(commit.prepare(group, [command], may_wait=True))
             if not self._send_last_changes(export, 2 * chunks_max):
                 return False
-            prepared.clear()  # from here on, only the target's log can tell the outcome
-            self._steps.call(target, words(DECIDE, number, source))
+            self._steps.wait(commit.decide([]))
         except StepError as error:
-            if prepared and error.line in (TOO_LATE, BEHIND_SCRIPT):
+            if error.line in (TOO_LATE, BEHIND_SCRIPT):
                 return False
             raise
         finally:
-            for group in prepared:
-                self._steps.send(group, words(FINISH, number, 0))
-        self._steps.call(source, words(FINISH, number, 1))
-        self._host.lanes.forget(target, number)
+            commit.abort()
+        self._steps.wait(commit.finish({}, is_awaited=True)[0])
         return True
 
     def _send_last_changes(self, export: Export, chunks_max: int) -> bool:

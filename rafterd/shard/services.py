@@ -345,6 +345,7 @@ class ShardServices:
         )
 
     def _make_data_groups(self) -> DataGroups:
+        self.front.coordinator.environment.buggify = self.host.buggify
         return DataGroups(
             config=self._config,
             shared=self._shared,

@@ -4,6 +4,7 @@ import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -20,7 +21,7 @@ class Limited:
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.client = connect(node.client_port, seconds=60.0)
+        self.client: Any = connect(node.client_port, seconds=60.0)
         self._empty_bytes = 0
         self._empty_bytes = self.growth("VmRSS")
         self.peak_bytes = 0

@@ -129,8 +129,10 @@ class Shard(RoundScheduler):
         self.coordinator = Coordinator(
             script_environment(
                 self.lanes, self.slices, cluster.now_seconds, len(cluster.members), self.router
-            )
+            ),
+            cluster.timeout_steps * STEP_SECONDS,
         )
+        self.coordinator.environment.buggify = lambda _name: cluster.generator.random() < 0.4
         self.unfinished = InDoubtTransactions(self.lanes, self.services)
         self.answers = ReplySender(self.endpoint, self.router, self)
         self.replies = Replies(self, self.answers)
@@ -352,7 +354,7 @@ class Operation:
         """How many tokens the string held right after this operation, None if unknown."""
         if type(self.result) is int:
             return self.result // TOKEN_BYTES
-        if self.token or type(self.result) is str or not self.replied:
+        if self.token or isinstance(self.result, str) or not self.replied:
             return None
         return len(self.result or b"") // TOKEN_BYTES
 
@@ -587,7 +589,7 @@ def check_history(operations: list[Operation], value: bytes) -> None:
         result, token = operation.result, operation.token
         if token and type(result) is int:
             assert position.get(token) == operation.point, f"acknowledged and lost: {operation}"
-        elif token and type(result) is str and not result.startswith("-TIMEOUT"):
+        elif token and isinstance(result, str) and not result.startswith("-TIMEOUT"):
             assert result.startswith(("-CLUSTERDOWN", "-BUSY")), operation
             assert token not in position, f"executed in spite of its error: {operation}"
         elif not token and operation.point is not None:

@@ -26,18 +26,13 @@ from typing import Any
 
 import click
 
-from rafter_kv.front_end.jobs import Job, Step
+from rafter_kv.front_end import transaction as record
 from rafter_kv.front_end.reply_slot import Replies
-from rafter_kv.machine.steps import WATCH
-from rafter_kv.results import Result
+from rafter_kv.machine.steps import ABORTED, TOO_LATE, WATCH
+from rafter_kv.results import Result, finish
 from rafter_kv.slots import group_by_slot, slot_of
-from rafter_kv.transactions.interactive import RETRY_SECONDS
-from rafter_kv.transactions.two_phase_commit import (
-    GroupPart,
-    execute_across,
-    execute_among_others,
-    execute_in_group,
-)
+from rafter_kv.transactions.division import Division
+from rafter_kv.transactions.static_commit import StaticCommit
 from rafter_kv.version import FEATURE_LEVEL
 from rafterd.kv_service import locked_keys
 from tests.daemon.fakes import FakeConnection
@@ -55,8 +50,7 @@ from tests.sim.scripts import cancel_fibers
 SHARDS = {1: 2, 2: 1, 3: 2, 4: 1}
 MEMBERS: dict[int, tuple[int, ...]] = {1: (1, 2, 3), 2: (2, 3, 4), 3: (1, 3, 4)}
 FAULT_STEPS = 250
-RETRY_STEPS_MAX = int(3 * RETRY_SECONDS / STEP_SECONDS)
-"""Coordinators retry after conflicts, and further jobs queue behind those that do."""
+RETRY_STEPS_MAX = 10 * REQUEST_TIMEOUT_STEPS
 STEP_WAITS_MILLISECONDS = int(1000 * REQUEST_TIMEOUT_STEPS * STEP_SECONDS / 2)
 """What a step waits for keys: half as long as routers wait for an answer."""
 TABLE = group_by_slot(len(MEMBERS))
@@ -123,33 +117,30 @@ class Transaction:
     def _begin(self, tokens: dict[Place, bytes], values: dict[Place, bytes]) -> None:
         """Have it executed, if the watched keys have these tokens and values still."""
         self._watched = values
-        parts: dict[int, GroupPart] = {}
-        for (group, key), token in tokens.items():
-            parts.setdefault(group, GroupPart()).watched += [b"0", key, token]
-        if self.is_job:
-            job = Job(self._results, None, self._ended)
-            job.steps = [Step(0, command, at) for at, command in enumerate(self._commands)]
-            job.watched = {group: part.watched for group, part in parts.items()}
-            job.is_multi = self.watches or self._cluster.generator.random() < 0.5
-            self.client.shard.coordinator.submit(job)
+        generator, results, shard = self._cluster.generator, self._results, self.client.shard
+        steps = [record.Step(0, command, results, at) for at, command in enumerate(self._commands)]
+        transaction = record.Transaction(results.connection, steps, self._ended)
+        transaction.watched = {(0, key): token for (_, key), token in tokens.items()}
+        transaction.is_atomic = self.watches or not self.is_job or generator.random() < 0.5
+        is_plain_write = bool(self.appends) and not (self.is_job or tokens)
+        transaction.is_small = is_plain_write and generator.random() < 0.7
+        if not is_plain_write or transaction.is_small:
+            shard.coordinator.submit(transaction)
             return
-        for at, place in enumerate(self._places):
-            part = parts.setdefault(place[0], GroupPart())
-            part.add(self._commands[at], place in self.appends, self._results, at)
-        shard: Any = self.client.shard
-        if len(parts) == 1:
-            ((group, part),) = parts.items()
-            if any(part.writes) and not part.watched and self._cluster.generator.random() < 0.7:
-                replies = _Small(part, self._ended)
-                execute_among_others(shard.router, group, part.commands, replies)
+        # The results of appends are not checked, so they may as well be known in advance.
+        division = Division(shard.coordinator.environment.front_end, transaction)
+        finish(division.dividing())
+        for part in division.parts.values():
+            part.is_foreseen = all(command[0] == b"APPEND" for command in part.commands)
+        now_seconds = self._cluster.now_seconds
+
+        def end(outcome: Result) -> None:
+            if outcome == "+OK":
+                division.succeed()
             else:
-                execute_in_group(shard.router, group, part, FakeConnection(), self._ended)
-        else:
-            if self._cluster.generator.random() < 0.5:
-                # What appends return is not looked at: as well it could be known before.
-                for part in parts.values():
-                    part.is_foreseen = all(part.writes)
-            execute_across(shard, parts, FakeConnection(), self._ended)
+                self._ended(TOO_LATE if outcome == ABORTED else outcome)
+
+        StaticCommit(shard.lanes, division.parts, end, now_seconds).begin(now_seconds() + 1)
 
     def _ended(self, outcome: Result) -> None:
         assert not self.replied, "a transaction ends once"
@@ -179,21 +170,6 @@ class Transaction:
 class _Results(Replies):
     def complete(self) -> None:
         pass
-
-
-class _Small(Replies):
-    """The replies of a transaction that is executed among other commands."""
-
-    def __init__(self, part: GroupPart, end: Callable[[Result], None]) -> None:
-        super().__init__(FakeConnection(), len(part.commands) + 1)
-        self._part = part
-        self._end = end
-
-    def complete(self) -> None:
-        *results, outcome = self.replies
-        if outcome == "+OK":
-            self._part.deliver(results)
-        self._end(outcome)
 
 
 class _Watched(Replies):

@@ -66,7 +66,7 @@ from rafter_transport.tls_session import TlsSession
 from rafter_transport.tls_stream import TlsStream
 from rafterd.config.parameters import PARSERS, parameter_values
 from rafterd.config.schema import Config
-from tests.kv.fake_lanes import FakeLanes
+from tests.kv.fake_lanes import FakeLanes, as_of_router
 from tests.kv.fibers import run_in
 
 if TYPE_CHECKING:
@@ -353,7 +353,7 @@ class FakeFrontEnd:
 
     def execute(self, group: int, command: list[bytes], now_ms: int) -> Result:
         if self.failure_of(group) is not None:
-            return self.failure
+            return as_of_router(self.failure)
         number, plain = split_database(command)
         if plain[0] == REFUSED:
             return plain[1].decode()
@@ -504,7 +504,7 @@ class FakeServer:
             # A loop cannot be closed with connections; those just accepted begin in its next turns.
             for _ in range(TURNS_TO_CLOSE):
                 for connection in list(self.front_end.clients.connections.values()):
-                    cast("Any", connection)._transport.abort()
+                    cast("Any", connection)._flow.abort()
                 await asyncio.sleep(0)
 
         asyncio.run_coroutine_threadsafe(stop(), self.loop).result()

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from rafter_core.sessions.completion import deliver
+from rafter_core.sessions.outcome import Outcome, Status
 from rafter_kv.evaluation.evaluator import Evaluator
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.front_end.reply_slot import Replies
@@ -21,6 +22,7 @@ from rafter_kv.script_requests import (
     CLOSE,
     CROSS_GROUP,
     EFFECTS_LEVEL,
+    EXECUTE,
     KILL,
     LOST,
     OPEN,
@@ -33,6 +35,13 @@ from tests.kv.fibers import run_in
 
 if TYPE_CHECKING:
     from tests.kv.fake_front_end import FakeFrontEnd
+
+
+def as_of_router(result: Result) -> Result:
+    """Give the text of an outage the type that a router gives it."""
+    statuses = {"-TIMEOUT": Status.UNKNOWN, "-CLUSTERDOWN": Status.UNAVAILABLE}
+    status = statuses.get(str(result).partition(" ")[0])
+    return result if status is None else Outcome(status, str(result))
 
 
 class FakeLanes(TransactionLanes):
@@ -83,13 +92,18 @@ class FakeLanes(TransactionLanes):
         refusals = self.refusals.get(step or commands[0][0])
         results: list[Result]
         if refusals:
-            results = [refusals.pop(0)] * count
+            results = [as_of_router(refusals.pop(0))] * count
             if step or commands[0][0] == CLOSE:
                 self._close(group, number or int(commands[0][1]))
         elif commands[0][0] == TOGETHER:
             results = fit_results(self._step(group, commands), count)
         elif self._front.failure_of(group) is not None:
-            results = [self._front.failure] * count
+            results = [as_of_router(self._front.failure)] * count
+        elif commands[0][0] == EXECUTE:
+            self.traffic.append((group, commands, []))
+            execute = self._front.coordinator.environment.execute_here
+            execute(commands[0], lambda report: deliver([slot], [0], [report]))
+            return
         else:
             results = self._answer(group, commands)
         self.traffic.append((group, commands, results))

@@ -19,13 +19,21 @@ MUTANTS = (
     Mutant(
         "overtakes-in-another-group",
         "commands for one group are sent while earlier ones for another group are unanswered",
-        (Change(ORDER + "end_run", "(is_same or self._slots[0] is slot)", "True"),),
+        (Change(ORDER + "_start", "(group and is_same)", "group"),),
         NO_FAULTS,
     ),
     Mutant(
         "pipeline-scattered",
         "a pipeline goes to its groups at once, without a transaction",
-        (Change(ORDER + "_start", "elif only:", "elif only or is_pipeline:"),),
+        (
+            Change(
+                ORDER + "_start",
+                "front_end.coordinator.submit(transaction)",
+                "each_alone = [[s] for s in run] if all(s.hash_slot >= 0 for s in run) else [run]\n"
+                "    for steps in each_alone:\n"
+                "        front_end.coordinator.submit(Transaction(self._connection, steps))",
+            ),
+        ),
         NO_FAULTS,
     ),
     Mutant(

@@ -7,7 +7,7 @@ from tests.mutants.patching import Change
 from tests.sim.plans import quick_with_transactions
 
 STEPS = "tests/kv/machine/test_steps.py::"
-ACROSS = "tests/kv/transactions/test_two_phase_commit.py::"
+ACROSS = "tests/kv/transactions/test_static_commit.py::"
 HELD_KEYS = "tests/daemon/kv_service/test_locked_keys.py::"
 DETOURS = "tests/daemon/kv_service/test_detours.py::"
 REPORTS = "tests/daemon/kv_service/test_lock_reports.py::"
@@ -44,9 +44,9 @@ MUTANTS = (
         "home decides although one of the others does not hold its keys yet",
         (
             Change(
-                "rafter_kv.transactions.two_phase_commit:_Across._held",
-                "len(self._holding) < len(self._others)",
-                "False",
+                "rafter_kv.transactions.static_commit:StaticCommit._prepared",
+                "self._participants[len(self._commit.locking) :]",
+                "[]",
             ),
         ),
         Script(
@@ -58,8 +58,8 @@ MUTANTS = (
         "home is told to forget a transaction that one of the others may not have finished",
         (
             Change(
-                "rafter_kv.transactions.two_phase_commit:_Across._finished",
-                "if self._failure is None:",
+                "rafter_kv.transactions.commit:Commit._finished",
+                "if answer.outcome.status is Status.DONE:",
                 "if True:",
             ),
         ),

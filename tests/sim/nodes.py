@@ -203,7 +203,7 @@ class SimNode:
     def _buggify(self, point: str) -> bool:
         if point == "reads.small_batch":  # most batches are small here
             return self.plan.buggify_chance > 0
-        is_seldom_reached = point.startswith("migration.")
+        is_seldom_reached = point.startswith(("migration.", "scripts."))
         if self.world.chance(0.4 if is_seldom_reached else self.plan.buggify_chance):
             self.world.tally[f"buggify {point}"] += 1
             return True

@@ -99,12 +99,6 @@ class Plan:
         return self.has_moves and not self.ends_alone
 
     @property
-    def locks_outlast_waits(self) -> bool:
-        """Whether a lock, which lasts three entries, can exceed the configured wait for it."""
-        entry_seconds = self.sync_seconds[1] + 2 * self.delay_seconds[1]
-        return 3 * entry_seconds > float(self.settings["client.request_timeout_seconds"]) / 2
-
-    @property
     def has_leases(self) -> bool:
         """Whether leaders answer reads by leases."""
         return self.settings.get("raft.read_mode") == "lease"

@@ -635,10 +635,6 @@ class Cluster:
     def _await_backup(self, backup: Backup) -> None:
         if self._live_groups() == self._groups() and self._is_level_raised:
             self.world.wait(2 * DRAIN_SECONDS, lambda: backup.is_whole)
-            if not backup.is_whole and self.plan.locks_outlast_waits:
-                # -BUSY is the correct reply for as long as other transactions run.
-                self._finish_clients()
-                self.world.wait(DRAIN_SECONDS, lambda: backup.is_whole)
             if not backup.is_whole:
                 self.world.violated("no backup can be taken, long after the last fault")
 

@@ -125,6 +125,7 @@ class Route:
         "arrivals",
         "avoid_node",
         "avoid_term",
+        "busy_seconds",
         "commands",
         "connections",
         "detour",
@@ -202,6 +203,8 @@ class Route:
         """The first commands were recalled. No others join their batch, or they might starve."""
         self.locked_seconds = float("-inf")
         """When a batch was last known to wait for a lock."""
+        self.busy_seconds = float("-inf")
+        """When the leader was last known to work on a long batch."""
         self.doubt_seconds = 0.0
         """Until when a batch that has timed out may still wait at the leader."""
         self.swept_seconds = 0.0

@@ -19,7 +19,8 @@ from rafterd.library.placement import node_of
 REQUEST_FIELDS: Final = 2
 """Fields of a REQUEST item before those of its batch."""
 _PLAIN_FIELDS: Final = 9
-"""The epoch may follow them: alone, with a detour, or with the two numbers of a confirmation."""
+"""The epoch may follow them: alone, with a detour, or with the two numbers of a confirmation.
+From level 3, all four may follow, and then the remaining time."""
 BRIEF_LOCK: Final = 0
 """The only result of BLOCKED and RECALLED lists the position of each command that touches a locked
 key, followed by the transaction that has the lock; or by this, if the lock is young."""
@@ -61,6 +62,9 @@ class Request:
 
     Reads may have a `confirmation`: the id and the term of the follower in the router's shard, at a
     time after all of them began. They see the keys as of `admitted_ms`, when they were queued.
+
+    `left_ms` is how much longer its router waits, or 0 for about the whole timeout. A write does
+    not start after `start_by_ms` on the leader's monotonic clock.
     """
 
     __slots__ = (
@@ -74,12 +78,14 @@ class Request:
         "is_read",
         "keys",
         "keys_batch",
+        "left_ms",
         "opens",
         "origin",
         "prepares",
         "refusal",
         "reported_ms",
         "size_bytes",
+        "start_by_ms",
         "ticket",
         "timestamp_ms",
         "waits_since_ms",
@@ -107,6 +113,7 @@ class Request:
         self.has_scripts = False
         self.timestamp_ms = 0
         self.admitted_ms = 0
+        self.left_ms = self.start_by_ms = 0
         self.keys: dict[bytes, None] | None = None
         self.keys_batch: Batch | None = None
 
@@ -172,7 +179,9 @@ def not_executed(request: Request, status: ReplyStatus, leader: int, term: int) 
 def encode_request(request: Request) -> list[Any]:
     """Return the REQUEST item: ticket, attempt, batch, and any epoch, detour or confirmation."""
     item = [request.ticket, request.attempt, *request.batch.to_wire(pack_item)]
-    if request.detour:
+    if request.left_ms:
+        item += [request.epoch, request.detour, *(request.confirmation or (0, 0)), request.left_ms]
+    elif request.detour:
         item += [request.epoch, request.detour]
     elif request.confirmation is not None:
         item += [request.epoch, *request.confirmation]
@@ -232,6 +241,14 @@ def _request(item: list[Any], batch: Batch, origin: tuple[int, int]) -> Request:
         request.epoch, request.detour = item[-2], item[-1]
     elif len(item) > _PLAIN_FIELDS:
         numbers = item[_PLAIN_FIELDS:]
+        if len(numbers) == 5 and _are_numbers(numbers):
+            request.epoch, request.left_ms, request.detour = (
+                numbers[0],
+                numbers.pop(),
+                numbers.pop(1),
+            )
+            if not numbers[1]:
+                return request
         if len(numbers) != 3 or not _are_numbers(numbers):
             raise PayloadError("a request's epoch, follower and term are integers of at least 0")
         if node_of(numbers[1]) != origin[0]:

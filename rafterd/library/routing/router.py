@@ -35,6 +35,7 @@ from typing import Any, Final
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver
+from rafter_core.sessions.outcome import Outcome, Status
 from rafter_core.slices import look_through_new_objects
 from rafter_transport.payload import Channel
 from rafterd.library.counters import Counter
@@ -69,23 +70,33 @@ ATTEMPTS_BY_TIME: Final = 4
 LONG_REPLY_SHARE: Final = 0.1
 """A reply whose pages have come for this part of the timeout is long: it delays other commands."""
 
-NO_LEADER: Final = "-CLUSTERDOWN No Raft leader for this key's group; nothing was executed"
-DAMAGED: Final = (
+NO_LEADER: Final = Outcome(
+    Status.UNAVAILABLE, "-CLUSTERDOWN No Raft leader for this key's group; nothing was executed"
+)
+DAMAGED: Final = Outcome(
+    Status.UNSERVED,
     "-CLUSTERDOWN This key's group is not served: its log on this node is damaged, see the "
-    "server's own log; nothing was executed"
+    "server's own log; nothing was executed",
 )
-REMOVED: Final = (
-    "-CLUSTERDOWN This node was removed from the cluster: connect to another; nothing was executed"
+REMOVED: Final = Outcome(
+    Status.UNSERVED,
+    "-CLUSTERDOWN This node was removed from the cluster: connect to another; nothing was executed",
 )
-UNKNOWN_OUTCOME: Final = (
-    "-TIMEOUT The outcome is unknown: the command may have been executed, or may be later"
+UNKNOWN_OUTCOME: Final = Outcome(
+    Status.UNKNOWN,
+    "-TIMEOUT The outcome is unknown: the command may have been executed, or may be later",
 )
-READ_LOST: Final = (
+READ_LOST: Final = Outcome(
+    Status.UNKNOWN,
     "-TIMEOUT The leader changed while a later write of this connection was in flight; "
-    "the read was not answered"
+    "the read was not answered",
 )
-DISK_FULL: Final = "-MISCONF The disk of the group's leader is full; nothing was executed"
-TOO_MANY_SESSIONS: Final = "-BUSY The group has too many client sessions; nothing was executed"
+DISK_FULL: Final = Outcome(
+    Status.REFUSED, "-MISCONF The disk of the group's leader is full; nothing was executed"
+)
+TOO_MANY_SESSIONS: Final = Outcome(
+    Status.REFUSED, "-BUSY The group has too many client sessions; nothing was executed"
+)
 
 _REFUSALS: Final = {ReplyStatus.REFUSED: TOO_MANY_SESSIONS, ReplyStatus.DISK_FULL: DISK_FULL}
 _ENDS_SESSION: Final = (ReplyStatus.REFUSED, ReplyStatus.EXPIRED, ReplyStatus.DISK_FULL)
@@ -344,6 +355,7 @@ class Router:
         batch = self._request_in_place(outbound) if asks_index else outbound.batch
         request = Request(batch, outbound.ticket, outbound.attempt + 1, None)
         request.epoch, request.detour = outbound.epoch, self._detour_of(outbound)
+        request.left_ms = self._left_ms(outbound)
         if outbound.is_read and node != self._node:
             request.confirmation = self._confirmation(outbound, node)
         if target == (self._node, self._shard):
@@ -473,7 +485,7 @@ class Router:
         outbound.first_page_seconds = outbound.first_page_seconds or now_seconds
         if now_seconds - outbound.first_page_seconds < timeout_seconds * LONG_REPLY_SHARE:
             return
-        outbound.route.restart_wait(now_seconds)
+        self._wait_behind(outbound, now_seconds)
         if reply.results and target is not None:
             self._arriving[target] = min(ticket, self._arriving.get(target, ticket))
 
@@ -489,7 +501,7 @@ class Router:
                 outbound.newest_ahead = outbound.newest_ahead or self.newest_ticket
                 if ticket <= outbound.newest_ahead:
                     outbound.prolong(now_seconds, self._request_timeout_seconds)
-                    outbound.route.restart_wait(now_seconds)
+                    self._wait_behind(outbound, now_seconds)
         self._arriving.clear()
 
     def _finish(self, outbound: OutboundBatch, results: list[Any]) -> None:
@@ -636,6 +648,14 @@ class Router:
     def _detour_of(self, outbound: OutboundBatch) -> int:
         """Return the number under which the leader keeps this batch in order with others."""
         return outbound.route.detour
+
+    def _left_ms(self, outbound: OutboundBatch) -> int:  # noqa: ARG002
+        """Return `Request.left_ms` for an attempt that is sent now."""
+        return 0
+
+    def _wait_behind(self, outbound: OutboundBatch, now_seconds: float) -> None:
+        """Give the unsent commands of a route more time, since its leader is working."""
+        outbound.route.restart_wait(now_seconds)
 
     def _take_lock_report(self, outbound: OutboundBatch, reply: Reply) -> None:
         """Handle BLOCKED or RECALLED."""

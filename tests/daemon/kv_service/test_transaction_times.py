@@ -8,7 +8,8 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.machine.steps import TOO_LATE
 from rafter_kv.results import CHANGED
-from rafter_kv.transactions.two_phase_commit import GroupPart, execute_across
+from rafter_kv.transactions.division import GroupPart
+from rafter_kv.transactions.static_commit import StaticCommit
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.lock_bench import CLIENTS, COORDINATOR, LockBench
 
@@ -29,11 +30,14 @@ class Bench(LockBench):
         results = FakeConnection().slot(2)
         parts[1].watched = [*watched]
         for at, line in enumerate((first, second)):
-            parts[at + 1].add(line.encode().split(), True, results, at)
+            parts[at + 1].add(line.encode().split(), results, at)
         shard: Any = self.shards[CLIENTS, 0]
-        execute_across(
-            shard, parts, slot.connection, lambda end: deliver([slot], [0], [end]), is_shared
+        now_seconds = self.now_seconds
+        commit = StaticCommit(
+            shard.lanes, parts, lambda end: deliver([slot], [0], [end]), now_seconds
         )
+        commit.is_shared = is_shared
+        commit.begin(now_seconds() + 5)
         return slot
 
 

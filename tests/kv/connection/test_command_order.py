@@ -66,7 +66,7 @@ def test_at_maxmemory_only_the_commands_that_add_data_are_refused() -> None:
         client.front.full_groups = {client.front.group_of(b"b")}
         client.lanes.refusals[HOLD] = [TRANSACTION_WITHOUT_MEMORY]
         replies = client.pipeline("DEL a", "SET b 1", "MSET a 2 b 2", "GET a")
-        assert replies == [1, OUT_OF_MEMORY, TRANSACTION_WITHOUT_MEMORY, None]
+        assert replies == [1, OUT_OF_MEMORY, OUT_OF_MEMORY, None]
 
 
 def test_with_order_per_group_only_multi_key_commands_are_transactions() -> None:

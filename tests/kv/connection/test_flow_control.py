@@ -125,11 +125,13 @@ def test_a_client_is_not_refused_because_its_writes_wait_for_the_server(server: 
     with connected(server) as client, ThreadPoolExecutor(1) as sender:
         connection: Any = next(iter(front_end.clients.connections.values()))
         client.send(GET * 12)
-        until(lambda: connection._unread is not None)
+        until(lambda: connection._flow.unread is not None)
         server.call(front_end.hold)
         sent = sender.submit(client.send, SET * 12)
         until(
-            lambda: server.call(lambda: connection.is_reading_paused and not connection._held_data)
+            lambda: server.call(
+                lambda: connection.is_reading_paused and not connection._flow.unparsed
+            )
         )
         server.call(connection.refuse_requests)  # as the watch does after a stall
         server.call(front_end.release)
@@ -179,8 +181,14 @@ def test_a_large_output_buffer_arrives_whole_before_the_end(
         connection: Any = next(iter(front_end.clients.connections.values()))
         client.send(GET * count)
         until(lambda: len(front_end.submitted) > count)
-        until(lambda: server.call(lambda: connection._unread is not None or not connection._slots))
-        assert server.call(connection._transport.get_write_buffer_size) <= limit + 2 * len(REPLY)
+        until(
+            lambda: server.call(
+                lambda: connection._flow.unread is not None or not connection._replies.slots
+            )
+        )
+        assert server.call(connection._flow.transport.get_write_buffer_size) <= limit + 2 * len(
+            REPLY
+        )
         if end == "shutdown":
             client.socket.shutdown(socket.SHUT_WR)
         else:

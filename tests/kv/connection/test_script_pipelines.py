@@ -34,3 +34,11 @@ def test_a_failed_commit_is_the_reply_of_each_command_in_it() -> None:
         error = "-CLUSTERDOWN no leader"
         client.lanes.refusals[DECIDE] = [error]
         assert client.pipeline(BOTH, "SET b 5", BOTH, "GET b") == [error, error, error, None]
+
+
+def test_an_error_of_a_script_is_not_taken_for_an_outage() -> None:
+    for groups in (1, 4):
+        with connected(groups) as client:
+            for text in ("TIMEOUT of a job", "CLUSTERDOWN elsewhere", "RAFTER.MOVED x"):
+                failing = script(f"return redis.error_reply('{text}')", "a")
+                assert client.pipeline(failing, "SET b 1", "PUBLISH c x") == [f"-{text}", OK, 0]

@@ -11,7 +11,7 @@ import pytest
 from rafter_core.slices import STEPS_PER_TURN, Slices
 from rafter_kv.command_spec import Joining, Routing
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, Split, _LargeGather
+from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, LargeGather, Split
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import CommandError, Result
 from rafter_kv.state.databases import Databases
@@ -175,7 +175,7 @@ def test_the_parts_of_a_command_that_is_answered_are_freed_over_many_turns() -> 
     parts = [[b"SADD", b"k", *[member] * 254] for _ in range(100)]
     split = Split(Joining.SUM)
     split.by_group[1] = parts
-    gather = _LargeGather(slot, 0, split, True, front_end.slices)
+    gather = LargeGather(slot, 0, split, True, front_end.slices)
     del parts
     gather.replies = [1] * 100
     gather.complete()

@@ -1,6 +1,7 @@
 import pytest
 
 from rafter_core.sessions.completion import deliver
+from rafter_core.sessions.outcome import Outcome, Status
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.front_end.reply_slot import (
     PENDING,
@@ -49,7 +50,7 @@ def test_an_error_in_one_part_is_the_result_of_all() -> None:
 
 NO_LEADER = "-CLUSTERDOWN no leader; nothing was executed"
 DISK_FULL = "-MISCONF disk full; nothing was executed"
-UNKNOWN = "-TIMEOUT The outcome is unknown"
+UNKNOWN = Outcome(Status.UNKNOWN, "-TIMEOUT The outcome is unknown")
 
 
 @pytest.mark.parametrize(

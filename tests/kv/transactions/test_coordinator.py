@@ -1,29 +1,28 @@
-"""Where jobs run, and which of them commit together."""
+"""Where transactions run, and which of them commit together."""
 
 import random
 from queue import SimpleQueue
 
-from rafter_kv.front_end.jobs import Job, Step
+from rafter_kv.front_end.reply_slot import Answers, CommandSource
+from rafter_kv.front_end.transaction import Step, Transaction
 from rafter_kv.machine.steps import DECIDE
 from rafter_kv.results import OK, Result
-from rafter_kv.transactions.coordinator import JOBS_MAX
+from rafter_kv.transactions.contention import INTERACTIVE_MEMBERS_MAX
 from rafter_kv.transactions.copied_values import TOO_LARGE
-from rafter_kv.transactions.participants import Answer
 from tests.kv.transactions.kit import Client, connected, script
 
 COUNT = script("redis.call('incr', 'b') return redis.call('incr', 'a')", "a b")
 
 
 def submit_at_once(client: Client, commands: list[list[bytes]]) -> list[Result]:
-    """Submit each command as the job of another client."""
+    """Submit each command as the transaction of another client."""
     answers: SimpleQueue[list[Result]] = SimpleQueue()
-    slot = Answer(len(commands), answers.put)
+    slot = Answers(CommandSource(False), len(commands), answers.put)
 
     def submit() -> None:
         for position, command in enumerate(commands):
-            job = Job(slot)
-            job.steps.append(Step(0, [*command], position))
-            client.front.coordinator.submit(job)
+            step = Step(0, [*command], slot, position)
+            client.front.coordinator.submit(Transaction(slot.connection, [step]))
 
     client.server.call(submit)
     return answers.get(timeout=60)
@@ -40,13 +39,15 @@ def test_a_script_that_leaves_its_group_takes_effect_once() -> None:
         assert client.pipeline([*COUNT[:2], b"1", b"{b}"], "MGET a b") == [1, [b"1", b"1"]]
 
 
-def test_jobs_that_share_keys_commit_together_and_in_order() -> None:
+def test_transactions_that_share_keys_commit_together_and_in_order() -> None:
     with connected() as client:
-        assert submit_at_once(client, [COUNT] * (JOBS_MAX + 2)) == [*range(1, JOBS_MAX + 3)]
+        assert submit_at_once(client, [COUNT] * (INTERACTIVE_MEMBERS_MAX + 2)) == [
+            *range(1, INTERACTIVE_MEMBERS_MAX + 3)
+        ]
         assert len(client.requests(DECIDE)) == 2
 
 
-def test_a_job_at_a_limit_does_not_fail_those_that_commit_with_it() -> None:
+def test_a_transaction_at_a_limit_does_not_fail_those_that_commit_with_it() -> None:
     with connected() as client:
         client.run([b"SET", b"c", random.Random(1).randbytes(2000)])
         client.lanes.bytes_max = 1000

@@ -44,7 +44,7 @@ def test_an_aborted_transaction_asks_for_more_time() -> None:
 
 def test_endless_conflicts_lock_whole_groups_and_end_with_an_error() -> None:
     with connected() as client:
-        client.front.coordinator.environment.now_seconds = count().__next__
+        client.front.coordinator.deadlines.now_seconds = count(1, 0.25).__next__
         client.lanes.refusals[OPEN] = [HELD] * 100
         assert client.pipeline(BOTH, "DBSIZE") == [TOO_LATE, 0]
         assert client.requests(OPEN)[-1][1][2:] == [b"1", b"1"]

@@ -7,6 +7,7 @@ import pytest
 from rafter_core.sessions.completion import deliver
 from rafter_kv.machine.steps import DECIDE, TOO_LATE, VERSION
 from rafter_kv.slots import slot_of
+from tests.kv.fake_lanes import as_of_router
 from tests.kv.transactions.kit import Client, connected
 
 
@@ -84,7 +85,7 @@ def test_a_transaction_is_not_answered_in_part_if_one_of_its_batches_fails(error
 
         def failing(group: int, command: list[bytes], is_write: bool, slot: Any, at: int) -> None:
             if command == [b"GET", b"b"]:
-                deliver([slot], [at], [error])
+                deliver([slot], [at], [as_of_router(error)])
             else:
                 submit(group, command, is_write, slot, at)
 

@@ -7,13 +7,14 @@ from collections import deque
 import pytest
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.jobs import Job, Step
 from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.front_end.transaction import Step, Transaction
 from rafter_kv.front_end.transaction_lanes import TransactionLanes
-from rafter_kv.results import Result
+from rafter_kv.results import Result, finish
 from rafter_kv.slots import group_by_slot, slot_of
 from rafter_kv.transactions.coordinator import Coordinator
-from rafter_kv.transactions.two_phase_commit import GroupPart, execute_across
+from rafter_kv.transactions.division import Division
+from rafter_kv.transactions.static_commit import StaticCommit
 from tests.daemon.fakes import FakeConnection, script_environment
 from tests.daemon.script_bench import ScriptBench
 
@@ -80,15 +81,15 @@ def execute(lanes: Lanes, texts: list[str], way: str) -> list[Result]:
     words = [text.encode().split() for text in texts]
     slot, outcomes = _Results(FakeConnection(), len(words)), list[Result]()
     environment = script_environment(lanes, lanes.benches[1].fibers, lambda: 0.0, 2)
+    steps = [Step(0, [*PREFIXES.get(way, ()), *each], slot, at) for at, each in enumerate(words)]
+    transaction = Transaction(slot.connection, steps, outcomes.append)
+    transaction.is_interactive = way != "parts"
     if way == "parts":
-        parts = {1: GroupPart(), 2: GroupPart()}
-        for position, command in enumerate(words):
-            parts[TABLE[slot_of(command[1])]].add(command, True, slot, position)
-        execute_across(environment.front_end, parts, FakeConnection(), outcomes.append)
+        division = Division(environment.front_end, transaction)
+        finish(division.dividing())
+        StaticCommit(lanes, division.parts, lambda _: division.succeed(), float).begin(4.0)
     else:
-        job = Job(slot, None, outcomes.append)
-        job.steps = [Step(0, [*PREFIXES[way], *each], at) for at, each in enumerate(words)]
-        Coordinator(environment).submit(job)
+        Coordinator(environment).submit(transaction)
     lanes.run()
     assert outcomes == ["+OK"]
     return slot.replies

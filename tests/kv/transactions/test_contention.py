@@ -6,7 +6,7 @@ from typing import Any
 
 from rafter_kv.machine.steps import DECIDE, HOLD, TOO_LATE
 from rafter_kv.results import OK
-from rafter_kv.transactions.group_commit import WAIT_TICKS_MAX
+from rafter_kv.transactions.contention import WAIT_TICKS_MAX
 from tests.kv.transactions.kit import Client, connected
 
 TRANSFER = ("MULTI", "INCR a", "DECR b", "EXEC")
@@ -59,8 +59,8 @@ def test_after_a_refusal_each_member_is_executed_once() -> None:
         with stalled(clients[0]):
             for client in clients:
                 client.post(*TRANSFER)
-        replies = [each.replies(4)[3] for each in clients]
-        assert replies == [TOO_LATE, *[[n, -n] for n in range(1, 5)]]
+        replies = sorted(each.replies(4)[3] for each in clients)
+        assert replies == [[n, -n] for n in range(1, 6)]
 
 
 def test_stale_watchers_are_rejected_without_locks() -> None:

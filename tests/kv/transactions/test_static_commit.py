@@ -9,21 +9,20 @@ from rafter_core.state_machine import Update
 from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import (
-    ABORTED,
     DECIDE,
     FINISH,
     HELD,
     HOLD,
     RESULT,
-    TOGETHER,
     TOO_LATE,
     UNKNOWN,
 )
-from rafter_kv.results import CHANGED, OK, Result, is_error
-from rafter_kv.transactions.two_phase_commit import GroupPart, execute_across, execute_in_group
+from rafter_kv.results import CHANGED, OK, Result
+from rafter_kv.transactions.division import GroupPart
+from rafter_kv.transactions.static_commit import StaticCommit
 from tests.daemon.fakes import FakeConnection
 from tests.kv.fake_front_end import FakeFrontEnd
-from tests.kv.fake_lanes import FakeLanes
+from tests.kv.fake_lanes import FakeLanes, as_of_router
 
 
 class Places(Replies):
@@ -33,51 +32,6 @@ class Places(Replies):
 
     def complete(self) -> None:
         self.is_complete = True
-
-
-class Groups(FakeFrontEnd):
-    """Keeps what is submitted together, for the test to answer."""
-
-    def submit_together(
-        self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
-    ) -> None:
-        self.taken = group, commands, is_write
-        self.slot = slot
-        assert first == 0
-
-    def answer(self, results: list[Result]) -> None:
-        self.slot.replies[:] = results
-        self.slot.complete()
-
-
-def part_of(places: Places, *writes: bool) -> GroupPart:
-    part = GroupPart()
-    for position, is_write in enumerate(writes):
-        part.add([b"%d" % position], is_write, places, len(writes) - 1 - position)
-    return part
-
-
-@pytest.mark.parametrize(("writes", "is_write"), [((False, False), False), ((False, True), True)])
-def test_one_group_gets_all_commands_behind_a_header(
-    writes: tuple[bool, ...], is_write: bool
-) -> None:
-    groups, places, outcomes = Groups(), Places(FakeConnection(), 2), list[Result]()
-    part = part_of(places, *writes)
-    part.watched += [b"0", b"key", b"token"]
-    execute_in_group(groups, 3, part, FakeConnection(), outcomes.append)
-    assert groups.taken == (3, [[TOGETHER, b"0", b"key", b"token"], [b"0"], [b"1"]], is_write)
-    groups.answer([OK, b"first", b"second"])
-    assert outcomes == [OK]
-    assert places.is_complete
-    assert places.replies == [b"second", b"first"]
-
-
-def test_what_the_header_is_refused_for_is_the_outcome_of_all() -> None:
-    groups, places, outcomes = Groups(), Places(FakeConnection(), 2), list[Result]()
-    execute_in_group(groups, 3, part_of(places, True, True), FakeConnection(), outcomes.append)
-    groups.answer([CHANGED] * 3)
-    assert outcomes == [CHANGED]
-    assert places.waiting == 2
 
 
 class Lanes(FakeLanes):
@@ -116,9 +70,10 @@ class Lanes(FakeLanes):
         """Answer the steps under way, with +OK or the outcome of each; return group and step."""
         steps, self.steps = self.steps, []
         for at, (_, commands, slot) in enumerate(steps):
-            outcome = outcomes[at] if at < len(outcomes) else OK
+            outcome = as_of_router(outcomes[at]) if at < len(outcomes) else OK
             results: list[Result] = [command[-1] for command in commands]
             slot.replies = [OK, *results[1:]] if outcome == OK else [outcome] * len(commands)
+            slot.waiting = 0
             slot.complete()
         return [(group, commands[1]) for group, commands, _ in steps]
 
@@ -127,7 +82,7 @@ class Across:
     """A transaction of the groups 3, 5 and, if there are three, 4."""
 
     def __init__(self, *groups: int, command: bytes = b"GET") -> None:
-        self.front = Groups()
+        self.front = FakeFrontEnd()
         self.lanes = self.front.lanes = Lanes(self.front)
         self.places = Places(FakeConnection(), len(groups))
         self.outcomes: list[Result] = []
@@ -135,8 +90,9 @@ class Across:
         for position, group in enumerate(groups):
             parts[group] = GroupPart()
             words = [command, b"%d" % group, *([b"v"] if command == b"SET" else [])]
-            parts[group].add(words, command == b"SET", self.places, position)
-        execute_across(self.front, parts, FakeConnection(), self.outcomes.append)
+            parts[group].add(words, self.places, position)
+        self.now_seconds = 0.0
+        StaticCommit(self.lanes, parts, self.outcomes.append, lambda: self.now_seconds).begin(4.0)
 
 
 def test_home_decides_when_the_others_hold_their_keys_and_they_finish_then() -> None:
@@ -174,14 +130,11 @@ def test_keys_are_freed_if_home_refuses(outcome: str) -> None:
     assert across.places.waiting == 2
 
 
-def test_a_transaction_that_others_have_given_up_is_tried_again() -> None:
+def test_it_is_not_decided_after_its_deadline() -> None:
     across = Across(3, 5)
-    for _ in range(16):
-        assert not across.outcomes
-        across.lanes.answer()  # and, but for the first time, that the keys are free
-        across.lanes.answer(ABORTED)
-    assert across.lanes.numbers == 16
-    assert is_error(across.outcomes[0])
+    across.now_seconds = 4.0
+    across.lanes.answer()
+    assert (across.outcomes, across.lanes.answer()) == ([TOO_LATE], [(3, [FINISH, b"1", b"0"])])
 
 
 def test_without_an_answer_to_a_hold_nothing_is_executed() -> None:
@@ -231,8 +184,8 @@ def test_a_lost_reply_of_an_executed_transaction_is_told_in_its_place() -> None:
 )
 def test_a_result_is_foreseen_if_it_is_ok_whatever_there_is(line: str, is_so: bool) -> None:
     part = GroupPart()
-    part.add([b"SET", b"k", b"1"], True, Places(FakeConnection(), 1), 0)
-    part.add(line.encode().split(), True, Places(FakeConnection(), 1), 0)
+    part.add([b"SET", b"k", b"1"], Places(FakeConnection(), 1), 0)
+    part.add(line.encode().split(), Places(FakeConnection(), 1), 0)
     assert part.is_foreseen == is_so
     machine = KeyValueMachine()
     for index, before in enumerate(("DEL k", "SET k 1", "HSET k f v", "SET k 1 EX 1"), 1):
@@ -261,9 +214,9 @@ def test_the_client_need_not_wait_for_others_whose_results_are_foreseen(
 
 
 def test_too_many_transactions_are_refused_at_once() -> None:
-    front, outcomes = Groups(), list[Result]()
+    front, outcomes = FakeFrontEnd(), list[Result]()
     lanes = front.lanes = Lanes(front)
     lanes.free = 0
     lanes.take = lambda: 0  # type: ignore[method-assign]
-    execute_across(front, {1: GroupPart(), 2: GroupPart()}, FakeConnection(), outcomes.append)
+    StaticCommit(lanes, {1: GroupPart(), 2: GroupPart()}, outcomes.append, float).begin(4.0)
     assert str(outcomes[0]).startswith("-BUSY")

@@ -1,0 +1,93 @@
+"""Routers and leaders keep the deadlines of requests, and waiters keep their positions."""
+
+from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.machine.steps import NOT_STARTED, TOO_LATE
+from rafterd.library.routing.requests import Reply, ReplyStatus
+from tests.daemon.fakes import FakeConnection
+from tests.daemon.kv_service.test_script_service import COUNT, SLOW_COUNT, evaluating
+from tests.daemon.lock_bench import CLIENTS, LockBench
+from tests.daemon.router_bench import leading
+from tests.daemon.script_bench import ScriptBench
+
+
+def test_a_write_that_has_waited_too_long_behind_a_script_is_refused() -> None:
+    bench = evaluating(SLOW_COUNT)
+    bench.send("script", COUNT)
+    bench.send("plain", "INCR k")
+    bench.wait(4.1)
+    bench.send("in time", "INCR k")
+    assert bench.settle() == {"long": 1, "script": NOT_STARTED, "plain": NOT_STARTED, "in time": 2}
+    bench.check_follower()
+
+
+def test_no_script_of_a_batch_starts_after_the_deadline() -> None:
+    bench = ScriptBench()
+    bench.send("both", SLOW_COUNT, COUNT)
+    bench.turn()
+    bench.wait(4.1)
+    assert bench.settle() == {"both": NOT_STARTED}
+    assert bench.read("GET k") == [b"1"]
+
+
+def test_keepalives_do_not_extend_the_wait_of_unsent_writes() -> None:
+    bench = leading()
+    bench.send("INCR a")
+    bench.send("INCR a")
+    sent, slot = bench.taken(), FakeConnection().slot()
+    bench.router.submit(1, [b"INCR", b"b"], True, slot, 0)
+    for _ in range(110):
+        for each in sent:
+            keepalive = Reply(each.request.ticket, 1, ReplyStatus.DONE, 0, [], False, 2, 5)
+            bench.router.receive_reply(keepalive)
+        bench.now_seconds += 0.1
+        bench.router.tick()
+    assert slot.replies == [NOT_STARTED]
+
+
+class Bench(LockBench):
+    """The keys b, c and a are in the groups 1, 2 and 3."""
+
+    timeout_steps = 400
+
+    def transact(self, *commands: list[bytes]) -> ReplySlot:
+        slot = FakeConnection().slot(len(commands))
+        steps = [Step(0, command, slot, at) for at, command in enumerate(commands)]
+        self.shards[CLIENTS, 0].coordinator.submit(Transaction(slot.connection, steps))
+        return slot
+
+
+def test_waiters_get_a_lock_in_their_order_however_long_it_lasts() -> None:
+    bench = Bench()
+    bench.lock(7, "b")
+    first = bench.transact([b"INCR", b"b"], [b"INCR", b"c"])
+    bench.wait(1.5)
+    second = bench.transact([b"INCR", b"b"], [b"INCR", b"c"])
+    bench.wait(1.2)
+    bench.send_step("FINISH 7 0")
+    assert [bench.results(first), bench.results(second)] == [[1, 1], [2, 2]]
+
+
+def test_a_lock_wait_ends_before_the_deadline() -> None:
+    bench = Bench()
+    bench.lock(7, "b")
+    slots = [
+        bench.transact([b"MSET", b"b", b"1", b"c", b"1"]),
+        bench.transact([b"EVAL", b"redis.call('SET', 'c', 1)", b"2", b"b", b"c"]),
+    ]
+    bench.wait(4.0)
+    assert [each.replies for each in slots] == [[TOO_LATE]] * 2
+    bench.send_step("FINISH 7 0")
+    bench.wait(1.0)
+    assert bench.results(bench.send("GET c", group=2)) == [None]
+
+
+def test_calls_on_a_large_value_need_no_round_trips() -> None:
+    bench = Bench()
+    bench.shards[CLIENTS, 0].coordinator.environment.buggify = lambda _name: False
+    bench.results(bench.send("RPUSH b" + " x" * 1000))
+    source = b"for _ = 1, 300 do redis.call('RPUSH', 'b', redis.call('INCR', 'c')) end return 1"
+    slot = bench.transact([b"EVAL", source, b"2", b"b", b"c"])
+    bench.wait(1.0)  # fifty round trips
+    assert slot.replies == [1]
+    assert bench.results(bench.send("RPOP b")) == [b"300"]
