@@ -376,6 +376,18 @@ class CommandError(Exception):
         self.line = line
 
 
+def word_at(command: Arguments, at: int) -> bytes:
+    """Return `command[at]`. Compiled code is much faster for a tuple or list than any sequence."""
+    word: bytes
+    if isinstance(command, list):
+        word = command[at]
+        return word
+    if isinstance(command, tuple):
+        word = command[at]
+        return word
+    return command[at]
+
+
 def is_error(result: Result) -> bool:
     """Tell whether a command failed. A bulk string that starts with "-" is no error."""
     return isinstance(result, str) and result.startswith("-")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from binascii import crc_hqx
 from collections.abc import Callable
 from functools import partial
 from time import monotonic
@@ -34,13 +33,12 @@ from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.results import wrong_arity
 from rafter_kv.script_requests import EFFECTS_LEVEL
-from rafter_kv.slots import SLOT_COUNT, slot_of
+from rafter_kv.slots import slot_of
 from rafter_kv.version import FEATURE_LEVEL
 
 _LEVEL_POLL_SECONDS: Final = 0.02
 _LEVEL_POLLS_MAX: Final = 250
 """A client waits for a higher feature level for five seconds in all."""
-_SLOT_MASK: Final = SLOT_COUNT - 1
 
 
 class CommandDispatcher:
@@ -123,7 +121,7 @@ class CommandDispatcher:
             track(connection, commands)
         if connection.answers_for_shard:
             note_keys(connection, commands)
-        self._choose_order(connection)
+        only_group = self._choose_order(connection)
         while True:
             order = self.order
             is_alone = self._is_barrier(connection, commands[0])
@@ -136,7 +134,7 @@ class CommandDispatcher:
                 order.fence()
                 order = None
             slot = replies.begin_slot(connection, commands, request_bytes)
-            count, answered = self._fill(connection, slot, order, is_alone)
+            count, answered = self._fill(connection, slot, order, is_alone, only_group)
             is_over = count == len(commands) or state.is_held or slot.is_last
             if state.is_held:
                 self.held = commands[count:]
@@ -181,12 +179,15 @@ class CommandDispatcher:
             self.turn = None
             action()
 
-    def _choose_order(self, connection: ClientConnection) -> None:
-        if len(connection.front_end.groups) > 1 and is_ordered(connection):
+    def _choose_order(self, connection: ClientConnection) -> int:
+        """Set `order`, and return the only group of the cluster, or 0."""
+        groups = connection.front_end.groups
+        if len(groups) > 1 and is_ordered(connection):
             if self.order is None:
                 self.order = CommandOrder(connection, self._replies.slots)
         elif self.order is not None and not self._replies.slots:
             self.order = None
+        return groups[0] if len(groups) == 1 else 0
 
     def _is_barrier(self, connection: ClientConnection, command: list[bytes]) -> bool:
         may_wait = self.order is not None or self._messages is not None
@@ -198,6 +199,7 @@ class CommandDispatcher:
         slot: ReplySlot,
         order: CommandOrder | None,
         is_alone: bool,
+        only_group: int,
     ) -> tuple[int, int]:
         """Dispatch the commands that fit a slot; return how many, and how many are answered."""
         groups, commands = connection.groups, slot.requests
@@ -228,13 +230,11 @@ class CommandDispatcher:
                 sample_command(sampler, connection, command, commands)
                 if name is not slot.command:
                     slot.note(position, name)
-                key = command[key_position]
-                # The body of slot_of for keys without a hash tag, without the call.
-                number = slot_of(key) if b"{" in key else crc_hqx(key, 0) & _SLOT_MASK
-                if order is None:
-                    submit(group_by_slot[number], command, is_write, slot, position)
+                if order is not None:
+                    order.add(command, slot_of(command[key_position]), slot, position)
                 else:
-                    order.add(command, number, slot, position)
+                    group = only_group or group_by_slot[slot_of(command[key_position])]
+                    submit(group, command, is_write, slot, position)
                 continue
             ahead = position - answered if order is None else 0
             if position and (

@@ -292,7 +292,9 @@ def _becomes_transaction(spec: CommandSpec, slot: ReplySlot) -> bool:
 
 
 def owners_of(table: SlotTable, spec: CommandSpec, command: list[bytes]) -> list[int]:
-    """Return the group of each key. A malformed command goes to the first group for its error."""
+    """Return the group of each key, or the only one. A malformed command gets the first."""
+    if len(table.groups) == 1:
+        return [table.groups[0]]
     group_by_slot = table.group_by_slot
     positions = () if is_malformed(spec, command) else spec.key_positions(command)
     return [group_by_slot[slot_of(command[at])] for at in positions] or [table.groups[0]]

@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator, Sized
 from typing import Any, Final
 
 import msgpack
+import msgspec
 from mypy_extensions import mypyc_attr
 
-from rafter_core.sessions.batch import pack_commands
 from rafter_kv.algorithms.doubles import parse_double
 from rafter_kv.algorithms.patterns import parse_pattern
 from rafter_kv.command_spec import CommandSpec, Trait
@@ -47,6 +47,7 @@ from rafter_kv.values.sorted_set import UNSORTED_MAX, SortedSet
 ARGUMENT_BYTES: Final = 32
 """What an argument of a write counts besides its length."""
 COMMAND_COST: Final = 8
+_encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
 _CLONE_COST: Final = 32
 _CHUNK_BYTES: Final = 64 << 10
 _BYTES_PER_STEP: Final = 512
@@ -280,7 +281,7 @@ class Overlay:
     def savepoint(self) -> int:
         """Return the present position in the recorded writes."""
         if self._unpacked:
-            self._chunks.append(pack_commands(self._unpacked))
+            self._chunks.append(_encode(self._unpacked))
             self._unpacked, self._packed_bytes = [], self.written_bytes
         return len(self._chunks)
 

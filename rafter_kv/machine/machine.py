@@ -25,6 +25,7 @@ from rafter_core.sessions.session import BatchStatus, Session
 from rafter_core.slices import slice_end
 from rafter_core.state_machine import Update
 from rafter_kv.costs import Incremental
+from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import run_inline
 from rafter_kv.data_commands.newer_payloads import NEWER_LEVEL
 from rafter_kv.data_commands.sort import MAX_BYTES_LEVEL
@@ -57,6 +58,7 @@ from rafter_kv.results import (
     PagedArray,
     Result,
     finish,
+    word_at,
 )
 from rafter_kv.script_requests import RUN
 from rafter_kv.state.databases import split_database
@@ -289,10 +291,10 @@ class KeyValueMachine(MachineState):
         databases, now_ms = self._databases, self._transactions.timestamp_ms or self._timestamp_ms
         for marked in commands[len(results) : end]:
             keyspace = databases.first
-            if _set_plainly(keyspace, marked):
+            if _set_plainly(keyspace, marked, now_ms):
                 results.append(OK)
                 continue
-            command, name = marked, marked[0]
+            command, name = marked, word_at(marked, 0)
             operation = OPERATIONS.get(name)
             if operation is None:
                 if name == REFUSED:
@@ -314,7 +316,7 @@ class KeyValueMachine(MachineState):
             if isinstance(result, LongResult):
                 results.append(result)
                 return False
-            results.append(self._replies.take(command[0], result, len(results)))
+            results.append(self._replies.take(word_at(command, 0), result, len(results)))
             if self.is_late():
                 return False
         return True
@@ -340,19 +342,22 @@ class KeyValueMachine(MachineState):
             self._watch.collect(self._databases)
 
 
-def _set_plainly(keyspace: KeySpace, command: Arguments) -> bool:
-    """Execute a command if it is a SET without options; tell whether it is.
-
-    Compiled code takes the items of a tuple or a list much faster than those of any sequence.
-    """
-    if isinstance(command, tuple):
-        if len(command) == 3 and command[0] == b"SET":
-            keyspace.put(command[1], command[2], b"set")
-            return True
-    elif isinstance(command, list) and len(command) == 3 and command[0] == b"SET":
-        keyspace.put(command[1], command[2], b"set")
+def _set_plainly(keyspace: KeySpace, command: Arguments, now_ms: int) -> bool:
+    """Execute a command if it is a SET with at most an ordinary TTL; tell whether it is."""
+    if word_at(command, 0) != b"SET":
+        return False
+    if len(command) == 3:
+        keyspace.put(word_at(command, 1), word_at(command, 2), b"set")
         return True
-    return False
+    unit = word_at(command, 3)
+    if len(command) != 5 or unit not in (b"EX", b"PX"):
+        return False
+    key, amount = word_at(command, 1), parse_integer(word_at(command, 4))
+    if amount is None or not 0 < amount < 1 << 30:
+        return False
+    keyspace.put(key, word_at(command, 2), b"set", now_ms + amount * (1000 if unit == b"EX" else 1))
+    keyspace.notify(b"expire", key)
+    return True
 
 
 def _logged_positions(batch: Batch | None) -> list[int] | None:

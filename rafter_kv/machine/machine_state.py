@@ -26,6 +26,7 @@ from rafter_kv.results import (
     LongResult,
     PagedArray,
     Result,
+    word_at,
 )
 from rafter_kv.script_requests import RUN
 from rafter_kv.scripting.level1.engine import ScriptEngine
@@ -284,13 +285,13 @@ class MachineState(KeyedMachine):
         results: list[Result] = []
         for marked in commands:
             command, keyspace = marked, self._databases.first
-            if marked[0][:1] == b"@":
+            name = word_at(marked, 0)
+            if name.startswith(b"@"):
                 database, command = split_database(marked)
-                keyspace = self._databases.find(database)
-            name = command[0]
+                keyspace, name = self._databases.find(database), command[0]
             try:
                 if name == b"GET":
-                    text = keyspace.read_text(command[1], now_ms)
+                    text = keyspace.read_text(word_at(command, 1), now_ms)
                     if text is None or isinstance(text, bytes):
                         results.append(text)
                         continue

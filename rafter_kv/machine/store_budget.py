@@ -10,7 +10,7 @@ from typing import Final
 from rafter_kv.command_spec import Operation, Trait
 from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.machine.growth import COPYING, take_destination
-from rafter_kv.results import Arguments, LongCommand, Result
+from rafter_kv.results import Arguments, LongCommand, Result, word_at
 from rafter_kv.state.databases import Databases
 from rafter_kv.state.keyspace import KeySpace
 
@@ -42,7 +42,7 @@ class StoreBudget:
         self, operation: Operation, keyspace: KeySpace, command: Arguments, now_ms: int
     ) -> Result:
         """Execute a data command, or return TOO_MUCH_STORED. Raises CommandError."""
-        name = command[0]
+        name = word_at(command, 0)
         if name in COPYING:
             spec = DATA_COMMANDS[name]
             sources = spec.keys(command)

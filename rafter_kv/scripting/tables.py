@@ -11,6 +11,8 @@ from rafter_kv.scripting.similar_strings import SAMPLED_BYTES_MIN, SimilarString
 VALUE_BYTES: Final = 64
 """About what a value takes in Lua, besides the bytes of a string."""
 _SHORT_VALUES_MAX: Final = 32
+_ASSIGNED_VALUES_MAX: Final = 6
+"""Assigning so many costs less than the type checks of `table_from`."""
 _UNWATCHED_STRINGS_MAX: Final = 256
 
 
@@ -48,7 +50,12 @@ class Tables(TableBuilder):
                 size += self.admit(value)
             if size > SMALL_BYTES:
                 self._meter.check_memory(size)
-            return self._table_from(values)
+            if len(values) > _ASSIGNED_VALUES_MAX:
+                return self._table_from(values)
+            table = self._table_from()
+            for index, value in enumerate(values):
+                table[index + 1] = value
+            return table
         # Not from a generator: `admit` may call Lua, which clears the stack under `table_from`.
         table = self._table_from()
         for index, value in enumerate(values):

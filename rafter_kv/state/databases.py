@@ -10,7 +10,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence, Sized
 from typing import Final
 
-from rafter_kv.results import Arguments
+from rafter_kv.results import Arguments, word_at
 from rafter_kv.state.key_changes import FLUSHED
 from rafter_kv.state.key_usage import KeyUsage, UsageRules
 from rafter_kv.state.keyspace import KeySpace, Siblings
@@ -32,7 +32,8 @@ _NUMBERS: Final = {mark: number for number, mark in enumerate(DATABASE_PREFIXES)
 
 def split_database(command: Arguments) -> tuple[int, Arguments]:
     """Return the database of a command, and the command as it is in database 0."""
-    number = _NUMBERS.get(command[0], 0)
+    name = word_at(command, 0)
+    number = _NUMBERS.get(name, 0) if name.startswith(b"@") else 0
     return (number, command[1:]) if number else (0, command)
 
 

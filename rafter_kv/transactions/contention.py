@@ -17,9 +17,9 @@ from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.front_end.transaction import Transaction
 from rafter_kv.machine.steps import TRANSACTION, keys_of
 from rafter_kv.results import Result
-from rafter_kv.transactions.deadlines import Deadlines
 from rafter_kv.transactions.division import Division
 from rafter_kv.transactions.outcomes import DONE, EXPIRED
+from rafter_kv.transactions.timeouts import Deadlines
 from rafter_kv.transactions.watching import check_tokens
 
 if TYPE_CHECKING:
@@ -132,6 +132,8 @@ class Round:
         """Once it has ended: how many have to wait so that the next begins at once."""
         self.is_open = True
         self.expects_conflict = False
+        self.spans_groups = True
+        """Whether it uses several groups; until that is known, whether its predecessor did."""
 
     def accepts(self, member: Member) -> bool:
         """Return whether a member may follow the others. Watched keys are checked first."""
@@ -179,6 +181,11 @@ class ContentionQueue:
             check_tokens(self._groups, member.transaction, partial(self._checked, member))
         else:
             self._enqueue(member)
+
+    def is_contended(self, script: list[bytes]) -> bool:
+        """Tell whether cross-group scripts of this shard are using the first key of a script."""
+        round_ = self._by_key.get(script[3]) if len(script) > 3 else None
+        return round_ is not None and round_.is_interactive and round_.spans_groups
 
     def ended(self, round_: Round) -> None:
         """Start the successor of a round, before its members are answered."""
@@ -264,7 +271,7 @@ class ContentionQueue:
                 self.add(member)
             else:
                 successor = successor or self._open_round(member)
-                successor.expects_conflict = True
+                successor.expects_conflict, successor.spans_groups = True, round_.spans_groups
                 self._join(successor, member)
 
     def _take_waiting(self, round_: Round) -> list[Member]:

@@ -24,13 +24,13 @@ from rafter_kv.transactions.contention import (
     Round,
     is_pipeline,
 )
-from rafter_kv.transactions.deadlines import Deadlines
 from rafter_kv.transactions.division import Division, GroupPart
 from rafter_kv.transactions.interactive import InteractiveCommits
 from rafter_kv.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
 from rafter_kv.transactions.planner import Method, Plan, for_leader, may_interact, plan
 from rafter_kv.transactions.single_group import UnitResults, as_block, send_steps
 from rafter_kv.transactions.static_commit import StaticCommit
+from rafter_kv.transactions.timeouts import Deadlines
 from rafter_kv.transactions.versioned_reads import VersionedRead
 
 PHASE_SECONDS_MIN: Final = 4.0
@@ -74,6 +74,8 @@ class Coordinator:
             self.deadlines.start(transaction)
         elif _is_batched_write(chosen) and self.deadlines.has_waited(transaction):
             chosen.method = Method.INTERACTIVE_COMMIT  # a shared batch would outlast its deadline
+        if chosen.has_scripts and self._queue.is_contended(transaction.steps[0].command):
+            chosen.method = Method.INTERACTIVE_COMMIT  # its group is likely to refuse it
         if not (transaction.steps or transaction.watched):
             transaction.finish(DONE, [])
         elif chosen.method is Method.INTERACTIVE_COMMIT:

@@ -24,12 +24,12 @@ from rafter_kv.state.transactions import HOLD_SECONDS_MAX
 from rafter_kv.transactions import relocation
 from rafter_kv.transactions.cluster_data import ClusterData, Prediction, UnknownScript
 from rafter_kv.transactions.contention import INTERACTIVE_ROUNDS_MAX, Member, Round
-from rafter_kv.transactions.deadlines import Deadlines
 from rafter_kv.transactions.level1 import Level1Participants
 from rafter_kv.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
 from rafter_kv.transactions.participants import RELOCATE, Failure, LockSet, Participants, Restart
 from rafter_kv.transactions.small_values import MISPREDICTED
 from rafter_kv.transactions.step_runner import StepRunner
+from rafter_kv.transactions.timeouts import Deadlines
 
 _CONFLICTS_MAX: Final = 6
 """After so many attempts it locks whole groups, as its keys seem to change each time."""
@@ -73,7 +73,9 @@ class InteractiveCommits:
 
     def _execute_here(self, request: Arguments, answer: Callable[[Result], None]) -> None:
         """Answer EXECUTE."""
-        is_current = int(request[1]) == self._environment.front_end.table.epoch
+        front_end = self._environment.front_end
+        has_level = front_end.feature_level >= DEADLINES_LEVEL  # nodes learn it at different times
+        is_current = has_level and int(request[1]) == front_end.table.epoch
         round_ = None
         if is_current and len(self._running) < INTERACTIVE_ROUNDS_MAX:
             round_ = relocation.unpack_round(request[-1], self._deadlines)
@@ -274,6 +276,7 @@ class _InteractiveCommit:
         if not members or _earliest(members) <= self._deadlines.now_seconds():
             raise Restart(TOO_LATE)
         participants.lane.deadline_seconds = _earliest(members)
+        self._round.spans_groups = participants.count > 1
         steps = [step for member in members for step in member.transaction.steps[:1]]
         participants.needs_outcome = any(step.slot.needs_outcome() for step in steps)
         try:

@@ -125,6 +125,11 @@ class Participants:
         self.needs_outcome = False
         """Whether the decision is awaited beyond the usual timeout: see `Replies`."""
 
+    @property
+    def count(self) -> int:
+        """The number of open workspaces."""
+        return len(self._open)
+
     def lock(self, *, in_order: bool) -> None:
         """Lock the known keys: at once if they are free, or group by group, waiting for each.
 

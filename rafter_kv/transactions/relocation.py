@@ -17,7 +17,7 @@ from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.front_end.transaction import Step, Transaction
 from rafter_kv.state.databases import DATABASES
 from rafter_kv.transactions.contention import Member, Round, size_of
-from rafter_kv.transactions.deadlines import Deadlines
+from rafter_kv.transactions.timeouts import Deadlines
 
 BYTES_MAX: Final = 1 << 20
 """The commands of a relocated commit, and its results."""

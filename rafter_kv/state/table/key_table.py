@@ -185,6 +185,8 @@ class KeyTable:
         if not fits(key, kind, data, deadline_ms):
             return False
         pages = self.pages
+        if pages.overwrite(kind, data, deadline_ms):
+            return True
         slot = slot_of(key) if pages.at < 0 else slot_at(pages.page, pages.at)
         return pages.replace(encode(self._code, slot, key, kind, data, deadline_ms))
 

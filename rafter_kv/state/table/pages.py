@@ -25,6 +25,7 @@ from rafter_kv.state.table.records import (
     select_slots,
     slot_at,
     split_by_code,
+    with_data,
 )
 from rafter_kv.values.kinds import STRING_KIND
 from rafter_kv.values.untracked import untracked
@@ -203,13 +204,23 @@ class PageTable:
             bucket.pages[self._index] = page + record
         else:
             old_ms = self._count(bucket, page, at, -1)
-            bucket.pages[self._index] = b"".join((page[:at], record, page[end_of(page, at) :]))
+            bucket.pages[self._index] = b"%b%b%b" % (page[:at], record, page[end_of(page, at) :])
         if record:
             new_ms = self._count(bucket, record, 0, 1)
         if old_ms != new_ms:
             self._change_deadline(bucket, old_ms, new_ms)
         bucket.balance()
         return True
+
+    def overwrite(self, kind: int, data: bytes, deadline_ms: int) -> bool:
+        """Do as `replace` if the header at the cursor stays as it is; return whether it does."""
+        page, at = self.page, self.at
+        if at < 0 or kind_at(page, at) != kind or deadline_at(page, at) != deadline_ms:
+            return False
+        changed = with_data(page, at, data)
+        if changed is not None:
+            self.buckets[self._number].pages[self._index] = changed
+        return changed is not None
 
     def first_due(self) -> tuple[int, int, bytes]:
         """Return the lowest (deadline, bucket, key). Some record must have a deadline."""

@@ -53,8 +53,10 @@ def encode(code: int, slot: int, key: bytes, kind: int, data: bytes, deadline_ms
     if deadline_ms:
         word += 0x8000 + _EXPIRING_HEADER_BYTES
         low, high = deadline_ms & 0xFFFFFFFF, deadline_ms >> 32
-        return _expiring_header(code, word, slot, len(key), low, high) + key + data
-    return _header(code, word + _HEADER_BYTES, slot, len(key)) + key + data
+        header = _expiring_header(code, word, slot, len(key), low, high)
+    else:
+        header = _header(code, word + _HEADER_BYTES, slot, len(key))
+    return b"%b%b%b" % (header, key, data)
 
 
 def find(page: bytes, code: int, key: bytes) -> int:
@@ -109,6 +111,12 @@ def value_at(page: bytes, at: int) -> Value:
     """Return a string or a new `PackedCollection`."""
     data, kind = page[_key_offset(page, at) + page[at + 6] : end_of(page, at)], kind_at(page, at)
     return data if kind == STRING_KIND else PackedCollection(kind, data)
+
+
+def with_data(page: bytes, at: int, data: bytes) -> bytes | None:
+    """Return the page with other data in a record; None unless that has the same length."""
+    begin, end = _key_offset(page, at) + page[at + 6], end_of(page, at)
+    return b"%b%b%b" % (page[:begin], data, page[end:]) if end - begin == len(data) else None
 
 
 def offsets(page: bytes) -> list[int]:

@@ -7,8 +7,8 @@ import pytest
 
 from rafter_kv.machine.steps import ABORTED, DECIDE
 from rafter_kv.script_requests import EXECUTE, LOST
-from rafter_kv.transactions.deadlines import Deadlines
 from rafter_kv.transactions.relocation import BYTES_MAX, unpack_round
+from rafter_kv.transactions.timeouts import Deadlines
 from tests.kv.transactions.kit import Client, connected, script
 
 PUSHES = "for _ = 1, 20 do redis.call('rpush', 'b', 'x') end local n = redis.call('incr', 'a') "
@@ -51,3 +51,12 @@ def test_memory_limits_and_databases_travel_with_it() -> None:
 def test_a_malformed_request_is_declined(step: Any) -> None:
     packed = msgspec.msgpack.encode([(1.0, b"", False, [], [step])])
     assert unpack_round(packed, Deadlines(float, 4.0)) is None
+
+
+def test_a_node_that_has_not_learned_the_feature_level_declines() -> None:
+    packed = msgspec.msgpack.encode([(9.0, b"", False, [], [(0, COUNT)])])
+    with connected(level=1) as client:
+        reports: list[Any] = []
+        execute = client.front.coordinator.environment.execute_here
+        client.server.call(lambda: execute([EXECUTE, b"0", b"1", b"0", packed], reports.append))
+        assert reports == [[]]

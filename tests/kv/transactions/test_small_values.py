@@ -52,6 +52,6 @@ def test_random_scripts_have_the_same_results_with_and_without_copies() -> None:
             assert copying.run(line) == without.run(line)
 
 
-def _is_repeatable(command: list[bytes]) -> bool:
+def _is_repeatable(command: tuple[bytes, ...]) -> bool:
     name = command[0].upper()
     return b"RAND" not in name and name not in (b"SPOP", b"MEMORY", b"SCAN", b"KEYS")

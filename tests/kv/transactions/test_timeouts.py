@@ -8,7 +8,10 @@ from rafter_kv.machine.steps import ABORTED, DECIDE, TOO_LATE
 from tests.kv.transactions.kit import Line, connected, script
 from tests.kv.transactions.test_contention import crowd, stalled
 
-WRITES = ["MSET a 1 b 1", script("redis.call('incr', 'a') return redis.call('incr', 'b')", "a b")]
+WRITES: list[Line] = [
+    "MSET a 1 b 1",
+    script("redis.call('incr', 'a') return redis.call('incr', 'b')", "a b"),
+]
 
 
 @pytest.mark.parametrize("line", WRITES)
