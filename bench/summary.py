@@ -1,6 +1,6 @@
 """The README's table: rafter in default settings with ordinary clients, beside etcd and Redis.
 
-Also prints the CPU time per command, and what follows from it for larger clusters.
+Also prints the CPU time per command.
 """
 
 from __future__ import annotations
@@ -24,9 +24,6 @@ CONTENDERS = {
     LEADER: ("rafter", Settings(route="leader")),
     "Redis": ("redis", Settings()),
 }
-CORES = 16
-FORWARDED_SHARE = 2 / 3
-"""Of the commands of clients at all three nodes."""
 
 Medians = Mapping[Row, Mapping[str, Run]]
 
@@ -50,7 +47,7 @@ def main() -> None:
         f"{method} of {options.seconds:g} s. All servers and "
         f"clients share {machine()}. Other work on the machine used {other_cores:.1f} cores."
     )
-    tables = {"rates": rates(medians, note), "cpu": cpu(medians), "projection": projection(medians)}
+    tables = {"rates": rates(medians, note), "cpu": cpu(medians)}
     publish(tables, options.update)
 
 
@@ -107,22 +104,6 @@ def cpu(medians: Medians) -> str:
             figures = (f"{each:.1f}" for each in (run.p50_ms, run.p99_ms, run.cpu_us))
             rows.append([f"{row.title}: {title}", *figures, *roles])
     columns = ("", "p50 ms", "p99 ms", "CPU µs", "leader's shard", "each follower's", "all others")
-    return markdown(columns, rows)
-
-
-def projection(medians: Medians) -> str:
-    """Return the rates at which the measured CPU time per command would fill larger machines."""
-    rows = []
-    for row, of in medians.items():
-        if ALL in of:
-            direct_us = of[LEADER].cpu_us
-            forwarded_us = direct_us + max(0.0, of[ALL].cpu_us - direct_us) / FORWARDED_SHARE
-            limits = [1 / of[LEADER].process_cpu_us[0]]
-            limits += [nodes * CORES / us for nodes in (3, 9) for us in (direct_us, forwarded_us)]
-            rows.append([row.title, *(_rounded(1e6 * limit, 2) for limit in limits)])
-    columns = ["projection, commands per second", "one group"]
-    for nodes in (3, 9):
-        columns += [f"{nodes} nodes of {CORES} cores: direct", "forwarded"]
     return markdown(columns, rows)
 
 

@@ -11,7 +11,6 @@ def test_the_table_of_the_readme_equals_that_of_the_performance_page() -> None:
     assert [*page] == [
         "rates",
         "cpu",
-        "projection",
         "dataset",
         "large-group",
         "migration",

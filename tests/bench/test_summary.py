@@ -1,8 +1,8 @@
-"""The arithmetic of the README's table and of the projection."""
+"""The arithmetic of the README's table."""
 
 from bench.compare.load import Run
 from bench.compare.rows import Row
-from bench.summary import ALL, LEADER, cpu, median, projection, rates
+from bench.summary import ALL, LEADER, cpu, median, rates
 
 RUN = Run(12_345, 1, 2, cpu_us=48, load_cpu_us=0, other_cores=0, process_cpu_us=(25, 9, 11))
 MEDIANS = {Row("set", "SET", 64): {LEADER: RUN, ALL: RUN._replace(rate=9000, cpu_us=80)}}
@@ -15,7 +15,3 @@ def test_the_median_is_the_run_with_the_middle_rate() -> None:
 def test_rates_have_three_digits_and_cpu_is_divided_by_role() -> None:
     assert "| SET | 9,000 | 12,300 |  |  |" in rates(MEDIANS, "")
     assert "at the leader | 1.0 | 2.0 | 48.0 | 25.0 | 10.0 | 3.0 |" in cpu(MEDIANS)
-
-
-def test_the_projection_charges_forwarding_to_every_command() -> None:
-    assert "| SET | 40,000 | 1,000,000 | 500,000 | 3,000,000 | 1,500,000 |" in projection(MEDIANS)
