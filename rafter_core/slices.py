@@ -18,7 +18,6 @@ STEPS_PER_TURN: Final = 1024
 STEPS_PER_SLICE: Final = 128
 """About how many steps a generator does between two yields."""
 TURN_SECONDS: Final = 0.0005
-_TURNS_PER_COLLECTION: Final = 8
 
 
 def _no_time() -> float:
@@ -44,7 +43,7 @@ class Slices:
         self._is_scheduled = False
         self._is_running = False
         self._is_closed = False
-        self._long_turns = 0  # consecutive turns that have left work
+        self._is_long = False  # whether the last turn has left work
 
     def begin(self, work: Work) -> None:
         """Start a piece of work, and finish it at once if this turn has enough steps left."""
@@ -89,10 +88,10 @@ class Slices:
         self._is_scheduled = False
         self._steps_left = STEPS_PER_TURN
         self.give_time()
-        if self._long_turns % _TURNS_PER_COLLECTION == _TURNS_PER_COLLECTION - 1:
+        if self._is_long:
             look_through_new_objects()
         self._run()
-        self._long_turns = self._long_turns + 1 if self._works else 0
+        self._is_long = bool(self._works)
 
     def _run(self) -> None:
         works = self._works

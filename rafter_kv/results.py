@@ -35,7 +35,7 @@ The same values travel between shards and nodes by msgpack and lie in the sessio
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar, cast
 
 from rafter_core.long_bytes import Assembly
 from rafter_core.sessions.session import ITEM_BYTES, StreamedResult, item_bytes, kept_bytes
@@ -378,13 +378,10 @@ class CommandError(Exception):
 
 def word_at(command: Arguments, at: int) -> bytes:
     """Return `command[at]`. Compiled code is much faster for a tuple or list than any sequence."""
-    word: bytes
     if isinstance(command, list):
-        word = command[at]
-        return word
+        return cast("bytes", command[at])
     if isinstance(command, tuple):
-        word = command[at]
-        return word
+        return cast("bytes", command[at])
     return command[at]
 
 

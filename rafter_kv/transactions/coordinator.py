@@ -13,7 +13,7 @@ from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.transaction import Transaction
 from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
-from rafter_kv.machine.steps import BEHIND_SCRIPT, TOGETHER
+from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import OUT_OF_MEMORY, Arguments, Result
 from rafter_kv.script_requests import CROSS_GROUP
 from rafter_kv.server_commands.scripts import changes_functions
@@ -219,7 +219,7 @@ class Coordinator:
             elif is_retried and not self.deadlines.is_expired(member.transaction):
                 member.is_alone = True
                 self._queue.add(member)
-            elif is_retried and not outcome.is_outage and outcome != BEHIND_SCRIPT:
+            elif is_retried and not outcome.is_outage:
                 member.transaction.finish(EXPIRED)
             else:
                 self._settle(member.transaction, outcome)

@@ -138,11 +138,9 @@ class ClientFront:
         self.slices = slices
         self.key_waits = key_waits
         self.lanes = lanes
-        self.coordinator = rerouter.coordinator = Coordinator(
-            ScriptEnvironment(self, config.client.script_cpu_seconds, now_seconds, log_script),
-            config.client.request_timeout_seconds,
-            call_later,
-        )
+        scripts = ScriptEnvironment(self, config.client.script_cpu_seconds, now_seconds, log_script)
+        timeout_seconds = config.client.request_timeout_seconds
+        self.coordinator = rerouter.coordinator = Coordinator(scripts, timeout_seconds, call_later)
         self.messages = messages
         self.request_status = status.request
         guard = QuorumGuard(status, map_requests, node_requests)

@@ -12,6 +12,7 @@ from compiling.compiler import NotCompiled
 from tests.compiling.project import ROOT, Project
 
 NEEDED_BY_NO_COMMAND = {"__init__", "log_event", "memory_storage", "trace", "sessions.__init__"}
+NOT_COMPILABLE = {"sessions.outcome"}  # a native class cannot inherit from str
 
 
 def test_a_missing_compiler_is_a_reason(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -39,7 +40,10 @@ def test_all_that_is_to_be_compiled_exists() -> None:
 def test_the_core_is_compiled_but_for_what_no_command_needs() -> None:
     core = ROOT / "rafter_core"
     modules = {".".join(path.relative_to(core).parts)[:-3] for path in core.rglob("*.py")}
-    assert set(compiler.chosen_modules(ROOT)["rafter_core"]) == modules - NEEDED_BY_NO_COMMAND
+    assert (
+        set(compiler.chosen_modules(ROOT)["rafter_core"])
+        == modules - NEEDED_BY_NO_COMMAND - NOT_COMPILABLE
+    )
 
 
 def test_every_package_of_the_wheel_may_have_compiled_modules() -> None:

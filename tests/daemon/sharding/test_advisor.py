@@ -53,7 +53,7 @@ def test_requested_moves_fit_the_current_memory_of_every_node() -> None:
         world.nodes[1].machine.databases.open(0).put(b"%d" % number, bytes(3000))
     assert advisor.plan_even(table, 2, members) == [advisor.next_even(table, 2, members)]
     assert advisor.next_even(table, 1, members) is None
-    world.nodes[2].shared.set_counter(0, Counter.MEMORY_USED_BYTES, 98 * MIB)
+    world.nodes[2].shared.set_counter(0, Counter.MEMORY_USED_BYTES, 92 * MIB)  # 2 MiB usable
     world.seconds += 1
     assert len(advisor.plan_even(table, 2, members) or ()) == 3
     world.nodes[2].shared.set_counter(0, Counter.MEMORY_USED_BYTES, 101 * MIB)
