@@ -24,6 +24,7 @@ _CONFLICTS: Final = (ABORTED, BEHIND_SCRIPT, CROSS_GROUP, HELD, KILLED, LOST, NO
 _BY_LINE: Final = {
     **{line: Outcome(Status.CONFLICT, line) for line in _CONFLICTS},
     **{each.line: each for each in (DONE, SLOTS_MOVED, WATCH_FAILED)},
+    BEHIND_SCRIPT: EXPIRED,
 }
 
 
