@@ -308,11 +308,15 @@ def say(line: str) -> None:
     sys.stdout.flush()
 
 
+def _widen_race() -> None:
+    for _ in range(SPINS_MAX):
+        pass
+
+
 def _prepare_sleep_looking_early(self: RingConsumer) -> bool:
     if not self.is_empty:
         return False
-    for _ in range(SPINS_MAX):
-        pass
+    _widen_race()
     self._words[ring._CONSUMER_SLEEPS] = 1
     return True
 

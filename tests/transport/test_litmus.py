@@ -1,5 +1,7 @@
 """The litmus of the rings, in short; `make litmus` runs a million rounds."""
 
+import multiprocessing
+
 import pytest
 
 from rafter_transport import ring
@@ -14,19 +16,44 @@ def test_no_wake_up_is_lost_and_no_frame_torn(capsys: pytest.CaptureFixture[str]
     assert capsys.readouterr().out.splitlines()[-1] == "20000 rounds, 0 lost, 0 torn"
 
 
-def test_a_producer_that_wakes_nobody_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ring, "_wake", lambda *_: False)
+@pytest.fixture
+def let_producer_push(monkeypatch):
+    """Hold the producer back until the consumer's process calls the result, whatever the timing."""
+    allowed, pushed = multiprocessing.Event(), multiprocessing.Event()
+
+    def produce(player, _rounds):
+        player.leave(litmus.PRODUCER_WORD)
+        assert allowed.wait(60)
+        player.push_or_sleep(player.frame(0))
+        pushed.set()
+
+    def allow():
+        allowed.set()
+        assert pushed.wait(60)
+
+    monkeypatch.setattr(litmus, "PHASES", [(produce, *litmus.PHASES[0][1:])])
     monkeypatch.setattr(litmus, "SLEEP_SECONDS", 0.05)
     monkeypatch.setattr(litmus, "GRACE_SECONDS", 0.01)
-    assert litmus.main(["--rounds", "1000", "--seed", "1"]) == 1
+    return allow
 
 
-def test_a_consumer_that_looks_before_it_says_that_it_sleeps_is_found_out(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(litmus, "SLEEP_SECONDS", 0.05)
-    monkeypatch.setattr(litmus, "GRACE_SECONDS", 0.01)
-    assert litmus.main(["--rounds", "10000", "--seed", "1", "--looking-early"]) == 1
+@pytest.mark.parametrize(("wake", "status"), [(ring._wake, 0), (lambda *_: False, 1)])
+def test_a_missing_wake_up_is_detected(monkeypatch, let_producer_push, wake, status):
+    prepare_sleep = ring.RingConsumer.prepare_sleep
+
+    def sleep_before_the_push(consumer):
+        assert prepare_sleep(consumer)
+        let_producer_push()
+        return True
+
+    monkeypatch.setattr(ring.RingConsumer, "prepare_sleep", sleep_before_the_push)
+    monkeypatch.setattr(ring, "_wake", wake)
+    assert litmus.main(["--rounds", "1"]) == status
+
+
+def test_a_consumer_that_sets_its_flag_too_late_is_detected(monkeypatch, let_producer_push):
+    monkeypatch.setattr(litmus, "_widen_race", let_producer_push)
+    assert litmus.main(["--rounds", "1", "--looking-early"]) == 1
 
 
 def test_a_damaged_frame_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
