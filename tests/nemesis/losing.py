@@ -6,6 +6,7 @@ Only one node at a time has lost its data: of two there may have been no third c
 from __future__ import annotations
 
 import contextlib
+import re
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -35,6 +36,7 @@ def losing_data(ground: Ground, lost: Node, *, is_empty_first: bool) -> Iterator
         incarnation = until(
             lambda: _known_to_all(others_of(ground, lost), lost), f"all nodes know node {lost.node}"
         )
+        until(lambda: _update_peers(others_of(ground, lost), lost), "a node has given a token")
         lost.kill()
         try:
             _empty(lost.data_directory)
@@ -75,12 +77,25 @@ def _known_to_all(others: list[Node], node: Node) -> object:
     return known.pop() if len(known) == 1 else None
 
 
+def _update_peers(others: list[Node], node: Node) -> bool:
+    """Give a node a token if its configuration names removed nodes, as the manual says."""
+    text = node.config_path.read_text()
+    if {*map(int, re.findall(r'"(\d+)@', text))} <= {each.node for each in (node, *others)}:
+        return True
+    with connect(others[0].client_port) as client:
+        _, token, peers = client.execute_command("RAFTER.NODE", "TOKEN", node.node)
+    lines = f"[cluster]\njoin = {[each.decode() for each in peers]}\ntoken = {token.decode()!r}"
+    text = re.sub(r"(?m)^(id|groups|replication|initial|join|token) = .*\n", "", text)
+    node.config_path.write_text(text.replace("[cluster]", lines.replace("'", '"')))
+    return True
+
+
 def _give_up(others: list[Node], node: Node, incarnation: object) -> bool:
     """Ask each of the others in turn, until one says that it is done, or was."""
     for other in others:
         client = connect(other.client_port)
         try:
-            client.execute_command("RAFTER.REPLACE", node.node, incarnation, "FORCE")  # type: ignore[no-untyped-call]
+            client.execute_command("RAFTER.REPLACE", node.node, incarnation, "FORCE")
         except redis.ResponseError as error:
             if "any more" in str(error):
                 return True
