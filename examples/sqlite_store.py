@@ -1,10 +1,11 @@
 """A replicated SQLite database on three nodes: `python sqlite_store.py`.
 
-The database of each node is a file. It is written in one transaction with the index of the last
-command, so a node that starts again goes on where it was.
+Each node stores the index of the last command in the same transaction as the data, so a restart
+continues from there. All nodes need the same version of SQLite.
 """
 
 import asyncio
+import hashlib
 import json
 import os
 import sqlite3
@@ -14,11 +15,32 @@ from pathlib import Path
 from rafterd import Node, NodeConfig
 
 PEERS = {1: "127.0.0.1:22851", 2: "127.0.0.1:22861", 3: "127.0.0.1:22871"}
-DIFFERENT_ON_EACH_NODE = {
+NONDETERMINISTIC = {
     "random", "randomblob", "date", "time", "datetime", "julianday", "strftime", "unixepoch",
-    "current_date", "current_time", "current_timestamp", "last_insert_rowid", "changes",
+    "timediff", "current_date", "current_time", "current_timestamp", "last_insert_rowid", "changes",
     "total_changes", "sqlite_version",
 }  # fmt: skip
+# These would end our transaction, or create state that snapshots do not contain.
+FORBIDDEN = {
+    sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT, sqlite3.SQLITE_PRAGMA,
+    sqlite3.SQLITE_ATTACH, sqlite3.SQLITE_CREATE_VTABLE, sqlite3.SQLITE_CREATE_TEMP_TRIGGER,
+}  # fmt: skip
+LOCAL_FAULTS = ("SQLITE_IOERR", "SQLITE_CORRUPT", "SQLITE_BUSY", "SQLITE_CANTOPEN")
+STEPS_MAX = 20_000_000
+BYTES_MAX = 16 << 20
+
+
+def authorize(action, first, second, database, _trigger):
+    is_table = action not in (sqlite3.SQLITE_READ, sqlite3.SQLITE_UPDATE)
+    is_ours = first == "applied" or (second == "applied" and is_table)
+    is_temporary = action == sqlite3.SQLITE_INSERT and database == "temp"
+    is_random = action == sqlite3.SQLITE_FUNCTION and second.lower() in NONDETERMINISTIC
+    is_refused = action in FORBIDDEN or is_ours or is_temporary or is_random
+    return sqlite3.SQLITE_DENY if is_refused else sqlite3.SQLITE_OK
+
+
+def refuse(*_):
+    raise ValueError("the result would differ between nodes")
 
 
 class Database:
@@ -29,46 +51,82 @@ class Database:
         self.connection = self.connect()
 
     def connect(self):
-        connection = sqlite3.connect(self.path, check_same_thread=False, isolation_level=None)
-        connection.execute(
-            "CREATE TABLE IF NOT EXISTS applied (only INTEGER PRIMARY KEY, position)"
+        # Without a statement cache, each statement counts its steps from zero.
+        connection = sqlite3.connect(
+            self.path, check_same_thread=False, isolation_level=None, cached_statements=0
         )
-        connection.execute("INSERT OR IGNORE INTO applied VALUES (1, 0)")
-        connection.set_authorizer(self.authorize)
+        connection.executescript("""
+            -- Only COMMIT writes, so a full disk is never taken for the error of a statement.
+            PRAGMA journal_mode = WAL; PRAGMA cache_spill = OFF; PRAGMA temp_store = MEMORY;
+            CREATE TABLE IF NOT EXISTS applied (only INTEGER PRIMARY KEY, position);
+            INSERT OR IGNORE INTO applied VALUES (1, 0);
+        """)
+        for name in NONDETERMINISTIC:  # column defaults bypass the authorizer
+            connection.create_function(name, -1, refuse)
         return connection
-
-    @staticmethod
-    def authorize(action, _first, name, *_):
-        is_refused = action == sqlite3.SQLITE_FUNCTION and name.lower() in DIFFERENT_ON_EACH_NODE
-        return sqlite3.SQLITE_DENY if is_refused else sqlite3.SQLITE_OK
 
     def applied_index(self):
         return self.connection.execute("SELECT position FROM applied").fetchone()[0]
 
     def apply_at(self, index, commands):
-        self.connection.execute("BEGIN")
-        results = [self.execute(*json.loads(command)) for command in commands]
+        results, aborted = [], {}
+        self.connection.execute("BEGIN IMMEDIATE")
+        while (at := len(results)) < len(commands):
+            results.append(aborted.get(at) or self.execute(commands[at]))
+            if not self.connection.in_transaction:  # as after INSERT OR ROLLBACK: redo the others
+                aborted[at], results = results[at], []
+                self.connection.execute("BEGIN IMMEDIATE")
         self.connection.execute("UPDATE applied SET position = ?", (index,))
         self.connection.execute("COMMIT")
         return results
 
-    def execute(self, statement, parameters):
-        """Return rows, or a text that says what was wrong: the same on every node."""
+    def execute(self, command):
+        """Return rows or an error message, the same on every node."""
         self.connection.execute("SAVEPOINT command")
         try:
-            return [list(row) for row in self.connection.execute(statement, parameters)]
-        except sqlite3.Error as error:
-            self.connection.execute("ROLLBACK TO command")
-            return str(error)
+            return self.rows(*json.loads(command))
+        except (sqlite3.Error, ValueError, TypeError, OverflowError, RecursionError) as error:
+            if getattr(error, "sqlite_errorname", "").startswith(LOCAL_FAULTS):
+                raise  # the other nodes have executed it, so this replica must stop
+            if self.connection.in_transaction:
+                self.connection.execute("ROLLBACK TO command")
+            return str(error) or "failed"
         finally:
-            self.connection.execute("RELEASE command")
+            if self.connection.in_transaction:
+                self.connection.execute("RELEASE command")
+
+    def rows(self, statement, parameters=()):
+        connection, cursor, rows, size = self.connection, self.connection.cursor(), [], 0
+        connection.set_authorizer(authorize)
+        connection.set_progress_handler(lambda: True, STEPS_MAX)
+        connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, BYTES_MAX)
+        try:
+            for row in cursor.execute(statement, parameters):
+                rows.append(list(row))
+                size += 64 + len(repr(row))
+                if size > BYTES_MAX:
+                    raise ValueError("the result is too large")
+        finally:
+            cursor.close()
+            connection.set_authorizer(None)
+            connection.set_progress_handler(None, 0)
+        return rows
 
     def query(self, question):
         self.connection.execute("PRAGMA query_only = 1")
         try:
-            return [list(row) for row in self.connection.execute(*question)]
+            return self.rows(*question)
         finally:
             self.connection.execute("PRAGMA query_only = 0")
+
+    def digest(self):
+        digest = hashlib.sha256()
+        for line in self.connection.iterdump():
+            digest.update(line.encode())
+        return digest.digest()
+
+    def reset(self):
+        self.restore([])
 
     def snapshot(self):
         yield self.connection.serialize()
@@ -92,7 +150,8 @@ async def run(me):
     directory.mkdir(parents=True, exist_ok=True)
     config = NodeConfig(node_id=me, peers=PEERS, data=directory / "rafter")
     async with Node(config) as node:
-        group = await node.open_group(1, lambda: Database(directory / "store.sqlite"))
+        path = directory / "store.sqlite"
+        group = await node.create_group(1, lambda: Database(path), threaded=True)
 
         async def execute(statement, *parameters):
             return await group.propose(json.dumps([statement, parameters]).encode(), timeout=30)

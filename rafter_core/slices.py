@@ -18,6 +18,8 @@ STEPS_PER_TURN: Final = 1024
 STEPS_PER_SLICE: Final = 128
 """About how many steps a generator does between two yields."""
 TURN_SECONDS: Final = 0.0005
+WAITING: Final = -(1 << 30)
+"""Work yields this to be suspended until `Slices.wake`."""
 
 
 def _no_time() -> float:
@@ -39,6 +41,7 @@ class Slices:
         self._call_soon = call_soon
         self._on_error = on_error
         self._works: deque[Work] = deque()
+        self._waiting: list[Work] = []
         self._steps_left = STEPS_PER_TURN
         self._is_scheduled = False
         self._is_running = False
@@ -60,6 +63,12 @@ class Slices:
         if not self._is_closed:
             self._works.append(work)
             self._schedule()
+
+    def wake(self) -> None:
+        """Resume all work that has yielded WAITING."""
+        waiting, self._waiting = self._waiting, []
+        for work in waiting:
+            self.begin_soon(work)
 
     def give_time(self, seconds: float = TURN_SECONDS) -> None:
         """Let the time of this turn end so long from now."""
@@ -83,6 +92,7 @@ class Slices:
         """Stop all work, and start none from now on."""
         self._is_closed = True
         self._works.clear()
+        self._waiting.clear()
 
     def _turn(self) -> None:
         self._is_scheduled = False
@@ -101,7 +111,10 @@ class Slices:
                 work = works.popleft()
                 steps = next(work, None)
                 if steps is not None and not self._is_closed:
-                    works.append(work)
+                    if steps == WAITING:
+                        self._waiting.append(work)
+                    else:
+                        works.append(work)
                     self._steps_left -= max(1, steps)
                 if self.is_late():
                     self._steps_left = 0

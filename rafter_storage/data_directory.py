@@ -75,6 +75,11 @@ class DataDirectory:
             raise DataDirectoryError(f"cannot use the data directory {path}: {error}") from error
 
     @property
+    def lock_descriptor(self) -> int:
+        """The descriptor that holds the lock, or -1."""
+        return -1 if self._descriptor is None else self._descriptor
+
+    @property
     def identity_path(self) -> Path:
         """The file with the identity."""
         return self.path / IDENTITY_NAME

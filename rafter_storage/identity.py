@@ -95,7 +95,7 @@ class Identity(NamedTuple):
                 created = configured._replace(incarnation=draw())
                 _create(directory, created)
                 return created
-            found = _load(directory)
+            found = read_identity(directory)
             _check(directory, found, configured)
             # An earlier start may have been killed between its rename and its sync.
             directory.files.sync_directory(directory.path)
@@ -124,7 +124,7 @@ def check_identity(directory: DataDirectory, configured: Identity) -> Identity |
         if directory.files.status(directory.identity_path) is None:
             _check_unused(directory)
             return None
-        found = _load(directory)
+        found = read_identity(directory)
         _check(directory, found, configured)
     except OSError as error:
         raise DataDirectoryError(
@@ -175,7 +175,7 @@ def _encode(identity: Identity) -> bytes:
     return json.dumps(fields, indent=2).encode() + b"\n"
 
 
-def _load(directory: DataDirectory) -> Identity:
+def read_identity(directory: DataDirectory) -> Identity:
     """Read the identity, and check its format, checksum and values."""
     files, path = directory.files, directory.identity_path
     descriptor = files.open(path, os.O_RDONLY)

@@ -138,6 +138,10 @@ class Exchanger:
         """The port that the peer listener is bound to."""
         return self._listener.port
 
+    def listening_descriptors(self) -> list[int]:
+        """Return the descriptors of all sockets on the peer port."""
+        return self._listener.descriptors()
+
     def serve_lane(self, lane: Lane, open_lane: OpenLane) -> None:
         """Accept connections of a further lane. Called before `start`."""
         self._listener.lanes[lane] = open_lane

@@ -164,6 +164,11 @@ class SocketLink:
         sockname = self._transport.get_extra_info("sockname")
         return bool(sockname == self._transport.get_extra_info("peername"))
 
+    def descriptor(self) -> int:
+        """Return the descriptor of the socket, or -1."""
+        stream = None if self._transport is None else self._transport.get_extra_info("socket")
+        return -1 if stream is None else int(stream.fileno())
+
     def round_trip_seconds(self) -> float | None:
         """Return the round-trip time that the kernel has measured, None if there is none."""
         if self._transport is None:

@@ -111,6 +111,13 @@ class Listener:
         """The number of open connections, with or without a finished handshake."""
         return len(self._connections)
 
+    def descriptors(self) -> list[int]:
+        """Return the descriptors of the listening and the accepted sockets."""
+        listening = () if self._server is None else self._server.sockets
+        return [each.fileno() for each in listening] + [
+            each.link.descriptor() for each in self._connections
+        ]
+
     async def start(self, host: str, port: int) -> None:
         """Bind and accept; port 0 takes a free port. Raises OSError that names the address."""
         try:

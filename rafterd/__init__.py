@@ -16,7 +16,7 @@ __version__ = "0.1.0"
 def __getattr__(name: str) -> Any:  # noqa: ANN401 - each name has its own type
     """Return a public name, or as `__all__` the list of them."""
     # Nearly all are types. A lowercase name is usually a module, such as `rafterd.logs`.
-    if name[0].isupper() or name == "read_export":
+    if name[0].isupper() or name in ("read_export", "import_group", "recover_groups"):
         exported = vars(import_module(f"{__name__}.public"))
         if name in exported:
             return exported[name]

@@ -14,6 +14,7 @@ from rafter_kv.command_line.printing import PrintingGroup, complain, printable
 from rafter_kv.compilation import describe
 from rafterd import __version__, logs
 from rafterd.commands.cert import cert
+from rafterd.commands.library import library
 from rafterd.commands.snapshot import snapshot
 from rafterd.commands.wal import wal
 from rafterd.config.describe import help_text, to_toml
@@ -135,6 +136,7 @@ def main(
 
 
 main.add_command(cert)
+main.add_command(library)
 main.add_command(wal)
 main.add_command(snapshot)
 

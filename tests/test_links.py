@@ -3,6 +3,7 @@
 import re
 from pathlib import Path
 
+from rafterd.prometheus import PREFIX
 from tests.daemon.supervisor import metrics_page
 from tests.test_tidy import MARKDOWN_LINK, ROOMS, ROOT, text_files
 
@@ -67,7 +68,7 @@ def test_metrics_named_in_guides_exist() -> None:
     name = re.compile(r"\b(rafter_\w+?)(?:_sum|_count)?\b")
     named = {each for page in DOCS.glob("guides/*.md") for each in name.findall(page.read_text())}
     info_fields = {"rafter_compiled"}
-    assert named - {*name.findall(metrics_page.page()), *ROOMS} == info_fields
+    assert named - {*name.findall(metrics_page.page()), *ROOMS, PREFIX} == info_fields
 
 
 def test_only_headings_are_anchors(tmp_path: Path) -> None:

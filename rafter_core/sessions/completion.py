@@ -17,6 +17,10 @@ class Completion:
         self.replies: list[Any] = [None] * count
         self.waiting = count
 
+    def is_patient(self, _now_seconds: float, /) -> bool:
+        """Return whether the caller still waits after the router's request timeout."""
+        return False
+
     def complete(self) -> None:
         """Continue, now that every result has arrived."""
         raise NotImplementedError

@@ -17,11 +17,11 @@ from rafterd.boot import ShardBoot
 from rafterd.integrity.examiner import UNKNOWN, Examiner
 from rafterd.integrity.group_check import GroupCheck
 from rafterd.integrity.stored_files import StoredFiles
-from rafterd.integrity.verdict import ALARM, INCOMPLETE, OK, REBUILDING, Verdict
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.counters import Counter
 from rafterd.library.engine.replica import Replica
 from rafterd.library.placement import shard_of_group
+from rafterd.library.repair.verdict import ALARM, INCOMPLETE, OK, REBUILDING, Verdict
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 

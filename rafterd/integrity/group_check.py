@@ -10,10 +10,10 @@ from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import Result, is_error
 from rafter_kv.state.table.hashing import BUCKET_COUNT
 from rafterd.integrity.examiner import FILES, KEYS, UNKNOWN, WORKING, map_query
-from rafterd.integrity.verdict import INCOMPLETE, Verdict, judge, partition
 from rafterd.kv_service.lanes import NO_CLIENT
 from rafterd.library.engine.replica import Replica
 from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.library.repair.verdict import INCOMPLETE, Verdict, judge, partition
 
 PART_BYTES: Final = 32 << 20
 """The amount of data that is frozen at a time."""

@@ -16,11 +16,11 @@ from rafter_core.entries import Entry
 from rafter_core.errors import ConfChangeError, DecodeError
 from rafter_kv.command_line.printing import announce, complain, printable
 from rafter_kv.slots import slot_ranges
-from rafter_storage.data_directory import IDENTITY_NAME
 from rafter_storage.errors import StorageError
 from rafter_storage.identity import OtherIdentityError
 from rafter_transport.addresses import format_address
 from rafterd.cluster_map.records import NodeRecord
+from rafterd.commands.data_owner import path_as_owner
 from rafterd.config.schema import Config
 from rafterd.library.placement import SYSTEM_GROUP
 from rafterd.recovery.recovery import Recovery, open_recovery
@@ -49,7 +49,7 @@ def run_recovery(config: Config, *, is_dry: bool, is_agreed: bool, is_forced: bo
         complain("rafterd: recover requires confirmation: it needs a terminal, or --yes")
         return EXIT_USAGE
     try:
-        path = _path_as_owner(Path(os.path.realpath(config.node.data_dir)))
+        path = path_as_owner(Path(os.path.realpath(config.node.data_dir)))
         with open_recovery(config, path, dt.datetime.now(dt.UTC)) as recovery:
             if recovery.is_alone:
                 click.echo(f"{_ALONE.format(config.node.id)} already: start it.")
@@ -93,7 +93,7 @@ def run_skip(config: Config, group: int, index: int, *, is_dry: bool, is_agreed:
         return is_agreed or click.confirm("Skip it?", abort=True)
 
     try:
-        path = _path_as_owner(Path(os.path.realpath(config.node.data_dir)))
+        path = path_as_owner(Path(os.path.realpath(config.node.data_dir)))
         if skip_entry(config, path, group, index, confirm):
             announce(f"Skipped. Do the same on every replica of group {group} before any starts.\n")
     except OtherIdentityError as error:
@@ -118,24 +118,6 @@ def _is_wanted(node: int, objections: list[str], is_agreed: bool, is_forced: boo
         if not click.confirm("Proceed anyway?"):
             return False
     return is_agreed or click.confirm(f"Make node {node} the only member of the cluster?")
-
-
-def _path_as_owner(path: Path) -> Path:
-    """Return the path of the data directory; if root runs this, go on as the owner of the data.
-
-    New files must belong to the user of the service, which has no name to log in with. That user
-    may have no way to the directory but through the service: so it is entered here.
-    """
-    identity = path / IDENTITY_NAME
-    if os.geteuid() or not identity.exists():
-        return path
-    owner = identity.stat()
-    if not owner.st_uid:
-        return path
-    os.chdir(path.parent)
-    os.setegid(owner.st_gid)
-    os.seteuid(owner.st_uid)
-    return Path(path.name)
 
 
 def _is_terminal() -> bool:

@@ -22,8 +22,9 @@ from rafter_kv.state.transactions import Hold, Outcome
 from rafter_storage.file_system import FileSystem
 from rafter_storage.salvage import Salvaged
 from rafter_storage.snapshot_reader import SnapshotReader
+from rafterd.library.repair.sole_member import entries_to_apply
 from rafterd.library.snapshot.taker import IMAGE_NAME
-from rafterd.recovery.sole_member import CannotRecover, entries_to_apply
+from rafterd.recovery.sole_member import CannotRecover
 
 _BEFORE_SLOTS: Final = (FrameKind.HEADER, FrameKind.SESSION, FrameKind.TRANSACTION, FrameKind.PIECE)
 

@@ -23,7 +23,7 @@ from rafter_storage.data_directory import (
     DataDirectory,
     shard_directory,
 )
-from rafter_storage.errors import DataDirectoryError, StorageError
+from rafter_storage.errors import DataDirectoryError
 from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem, replace_file
 from rafter_storage.identity import Identity, check_identity
 from rafter_storage.layout_writer import GroupCopy, LayoutWriter
@@ -35,16 +35,19 @@ from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.cluster_map.records import MapState, create_map_command
 from rafterd.config.schema import Config
 from rafterd.library.placement import SYSTEM_GROUP, shard_of_group
+from rafterd.library.repair.sole_member import (
+    install_layout,
+    membership_at_end,
+    rewritten,
+    without_others,
+)
 from rafterd.recovery.holdings import may_have_migrated, read_holding
 from rafterd.recovery.slot_plan import SlotPlan
 from rafterd.recovery.sole_member import (
     AloneMap,
     ForcedSlots,
     map_at_end,
-    membership_at_end,
     own_replica,
-    rewritten,
-    without_others,
 )
 from rafterd.shard.spare_map import load_spare
 from rafterd.shard.startup import initial_membership
@@ -154,18 +157,13 @@ class Recovery:
                 proposals += plan.proposals(found.group)
             shard = shards[shard_of_group(found.group, target.shards)]
             shard.append(rewritten(found.salvaged, own_id, proposals))
-        try:
+        with install_layout(self._directory, target):
             self._writer.write(shards, self._live_bytes)
             self._write_report()
             # Such a replica is newer than the old map, and no member of anything there.
             marks = ReplicaMarks(self._directory.path, self._directory.files)
             for group, own_id in replicas.items():
                 marks.store(group, ReplicaMark(own_id, is_gone=False))
-        except (OSError, StorageError):
-            remove_other_layouts(self._directory, self._identity.layout)
-            raise
-        target.store(self._directory)
-        remove_other_layouts(self._directory, target.layout)
 
     def _write_report(self) -> None:
         groups: list[dict[str, int | str]] = []

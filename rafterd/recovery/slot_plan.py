@@ -19,8 +19,8 @@ from rafter_kv.migration.commands import ADOPT, LAST_ATTEMPT, prepared_handover
 from rafter_kv.results import Arguments
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import SLOT_COUNT
+from rafterd.library.repair.sole_member import Proposal
 from rafterd.recovery.holdings import Copy, Holding
-from rafterd.recovery.sole_member import Proposal
 
 _MISSING: Final = "have no data here, and begin empty in group {}."
 _PARTIAL: Final = (

@@ -1,29 +1,20 @@
-"""The log entries that make this node the only member of a group, and give up all other nodes.
-
-Raft changes a membership by a majority, which is gone. So these entries are written to the log of a
-stopped node as committed, behind all that it has. A start applies them like any others, and so does
-every node that gets the log later.
-"""
+"""The changes of the cluster map that give up all nodes but this one."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable
 from typing import NamedTuple
 
 import msgspec
 
-from rafter_core.changer import change_membership, leave_joint
-from rafter_core.conf_change import Change, ChangeKind, ConfChange, decode, encode
-from rafter_core.entries import Entry, EntryKind, HardState
-from rafter_core.membership import Membership
+from rafter_core.entries import EntryKind
 from rafter_core.state_machine import Update
 from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL
 from rafter_kv.slot_table import MIGRATIONS_LEVEL, SlotTable
 from rafter_kv.version import FEATURE_LEVEL
 from rafter_storage.file_system import FileSystem
 from rafter_storage.identity import draw_incarnation
-from rafter_storage.layout_writer import GroupCopy
-from rafter_storage.salvage import PAGE_BYTES, Salvaged
+from rafter_storage.salvage import Salvaged
 from rafter_storage.snapshot_reader import SnapshotReader
 from rafterd.cluster_map.layout import (
     ForgetNode,
@@ -58,32 +49,12 @@ from rafterd.cluster_map.sharding import CreateGroups, ForceTable
 from rafterd.cluster_map.sharding_changes import possible_members
 from rafterd.config.schema import Config
 from rafterd.library.placement import SYSTEM_GROUP, replica_on
+from rafterd.library.repair.sole_member import Proposal, entries_to_apply
 from rafterd.library.snapshot.taker import IMAGE_NAME
-
-TERMS_AHEAD = 1000
-"""How far the term rises: above those that the lost nodes may have reached without this one."""
-
-Proposal = tuple[EntryKind, bytes]
 
 
 class CannotRecover(Exception):
     """The groups cannot go on with this node alone; the text says why."""
-
-
-def membership_at_end(group: Salvaged, founding: Membership) -> Membership:
-    """Return the configuration after the last entry of a group, whether that is committed or not.
-
-    `founding` is the one that the group began with.
-    """
-    if group.snapshot is not None:
-        membership = group.snapshot.membership
-    else:
-        membership = group.metadata.membership_at(0) or founding
-    for entry in entries_to_apply(group):
-        if entry.kind in (EntryKind.CONFIG_CHANGE, EntryKind.CONFIG_CHANGE_V2):
-            change = decode(entry.kind, entry.payload)
-            membership = change_membership(membership, change).membership
-    return membership
 
 
 def map_at_end(group: Salvaged, files: FileSystem) -> MapState:
@@ -96,24 +67,6 @@ def map_at_end(group: Salvaged, files: FileSystem) -> MapState:
         if entry.kind is EntryKind.NORMAL:
             machine.update([Update(entry.index, entry.payload, None)])
     return machine.state
-
-
-def without_others(
-    membership: Membership, own_id: int, guessed: Sequence[int] = ()
-) -> list[Proposal]:
-    """Return the changes, each a simple one, after which `own_id` is the only member.
-
-    That also holds for a replica that replays the log with `guessed` as the initial members.
-    """
-    changes: list[ConfChange] = []
-    if membership.is_joint:
-        changes.append(ConfChange())
-        membership = leave_joint(membership).membership
-    if guessed or own_id not in membership.voters:
-        changes.append(ConfChange((Change(ChangeKind.ADD_VOTER, own_id),)))
-    others = sorted({*membership.nodes, *guessed} - {own_id})
-    changes += [ConfChange((Change(ChangeKind.REMOVE_NODE, other),)) for other in others]
-    return [(change.entry_kind, encode(change)) for change in changes]
 
 
 def own_replica(state: MapState, group: int, node: int) -> int:
@@ -240,24 +193,3 @@ class AloneMap:
         self._add(ReplaceNode(node, incarnation))
         left = self.state.replacements[node].pending
         self._add(ReplacementProgress(node, incarnation, Phase.LEAVING, left))
-
-
-def rewritten(group: Salvaged, own_id: int, proposals: Sequence[Proposal]) -> GroupCopy:
-    """Return a group with entries for `proposals` behind its last one, and all of it committed."""
-    term = max(group.hard_state.term, group.last_term) + TERMS_AHEAD
-    begin = group.log.last_index() + 1
-    added = [
-        Entry(term, index, kind, payload) for index, (kind, payload) in enumerate(proposals, begin)
-    ]
-    last_index = group.log.last_index() + len(added)
-    return group.with_entries(HardState(term, own_id, last_index), added)
-
-
-def entries_to_apply(group: Salvaged) -> Iterator[Entry]:
-    """Yield the entries that a start applies, committed or not."""
-    index = group.snapshot.index + 1 if group.snapshot else 1
-    end = group.log.last_index() + 1
-    while index < end:
-        for entry in group.log.entries(index, end, PAGE_BYTES):
-            yield entry
-            index = entry.index + 1

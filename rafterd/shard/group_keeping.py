@@ -193,7 +193,7 @@ class GroupKeeper:
             if host.store.shard_damage is not None:
                 self._awaiting_log.add(group)
                 return
-            await self._remove_files(group)
+            await host.groups.remove_files(group)
         if wanted and not self._repairs.is_damaged(group):
             if wanted != newest or (mark is None and group not in self._founded):
                 await self._run(self._marks.store, group, ReplicaMark(wanted, is_gone=False))
@@ -204,17 +204,6 @@ class GroupKeeper:
                 self._open_now(group, wanted)  # it is empty
             else:
                 await self._open_beside(group, wanted)
-
-    async def _remove_files(self, group: int) -> None:
-        """Remove log and snapshots of a group that is closed; durable on return."""
-        host = self._host
-        if group in host.store.groups():
-            removed = asyncio.get_running_loop().create_future()
-            host.engine.remove_log(group, removed.set_result)
-            await removed
-        host.snapshot_store.open([group])
-        await self._run(host.snapshot_store.remove_group(group).run)
-        logger.info(LogEvent("replica removed", group=group))
 
 
 def _held(mark: ReplicaMark | None, node: int) -> int:

@@ -81,6 +81,7 @@ class Host:
         self.disk = Disk(world, SYNC_SECONDS)
         self.tell = story
         self.machine: WatchedMachine | None = None
+        self.program: Node
         self.group: Group | None = None
         """Open from when the program has caught up with its own log until it ends."""
         self.loop: SimLoop | None = None
@@ -108,6 +109,11 @@ class Host:
         finally:
             self._world.clocks = before
 
+    def voters(self) -> tuple[int, ...]:
+        """Return the voters that this node knows, or nothing unless it votes itself."""
+        status = None if self.group is None else self.group.status()
+        return status.voters if status and status.role in ("leader", "follower") else ()
+
     # The program ------------------------------------------------------------------------------
 
     def start(self) -> None:
@@ -122,7 +128,7 @@ class Host:
 
     async def _run(self, loop: SimLoop) -> None:
         try:
-            node = Node(self._config(), environment=self._environment(loop))
+            node = self.program = Node(self._config(), environment=self._environment(loop))
             await node.start()
             events = node.events()
             self.group = await node.open_group(GROUP, self._make_machine)
@@ -183,6 +189,11 @@ class Host:
         self._network.host_down(self.address)
         self.kill()
         self.disk.lose_power()
+
+    def lose_disk(self) -> None:
+        """End the host, and give it an empty disk."""
+        self.lose_power()
+        self.disk = Disk(self._world, SYNC_SECONDS)
 
     def power_up(self) -> None:
         """Let the host boot, and start the program."""

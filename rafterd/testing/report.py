@@ -26,6 +26,10 @@ class Fault(Enum):
     """A node saves its state, and starts again from there."""
     CLOCK_JUMP = "clock jump"
     """The wall clock of a node is set forward or back, by up to two hours."""
+    DISK_LOSS = "disk loss"
+    """One of at least three nodes restarts with an empty disk, and is replaced."""
+    MEMBERSHIP = "membership change"
+    """An extra node is added or removed while a member is down."""
 
 
 ALL: Final = tuple(Fault)

@@ -12,6 +12,7 @@ from typing import Final
 
 from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
 from rafterd.library.api.group import Group
+from rafterd.testing.administrator import Administrator
 from rafterd.testing.causes import explained
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.hosts import Host
@@ -74,6 +75,7 @@ class Run:
         self._finding: Finding | None = None
         self._operations: list[Operation] = []
         self._proposed = 0
+        self._refused: set[int] = set()
         self._seen = 0
         """How many commands a client knows to be executed."""
         self._ledger = Ledger(self._found, self._differ)
@@ -96,27 +98,36 @@ class Run:
         # Out here, so that the error keeps nothing of the world.
         raise SimulationFailed(self.seed, finding, self.story, self._ledger.commands)
 
-    def _run(self, hosts: list[Host]) -> RunResult:
+    def _run(self, made: list[Host]) -> RunResult:
         world = self._world
         network = Network(world, DELAY_SECONDS)
-        for node in range(1, self._nodes + 1):
+        for node in range(1, self._nodes + 2):
+            known = max(node, self._nodes)
             host = Host(
-                world, network, self._ledger, node, self._nodes, self._make, self._client, self.tell
+                world, network, self._ledger, node, known, self._make, self._client, self.tell
             )
             host.clock.jump(world.draw.uniform(-CLOCKS_APART_SECONDS, CLOCKS_APART_SECONDS))
-            hosts.append(host)
+            made.append(host)
+        *hosts, spare = made
+        for host in hosts:
             host.start()
-        strikes = Strikes(world, network, hosts, self._faults, self.tell)
+        administrator = Administrator(world, hosts, spare)
+        strikes = Strikes(world, network, hosts, administrator, self._faults, self.tell)
         world.wait(SETTLE_SECONDS, lambda: self._seen > 0)
         strikes.start()
         world.run_until(world.now + FAULT_SECONDS)
         self.tell("the last fault is over")
         strikes.end()
-        world.wait(SETTLE_SECONDS, lambda: self._is_settled(hosts))
+        world.wait(SETTLE_SECONDS, lambda: self._is_settled(hosts) and administrator.is_finished())
         world.raise_violation()
         if not self._is_settled(hosts):
             done = {host.name: host.machine and host.machine.position for host in hosts}
             raise Violation(f"the replicas did not converge after the last fault: {done}")
+        if not administrator.is_finished():
+            voters = {host.name: host.voters() for host in made}
+            raise Violation(f"a membership change did not finish: {voters}")
+        if self._refused.intersection(self._ledger.numbers):
+            raise Violation("a command was executed although its call raised NotExecuted")
         self._ask_all(hosts)
         world.raise_violation()
         result = RunResult(self._ledger, self._operations, strikes.tally)
@@ -155,7 +166,7 @@ class Run:
     async def _work(self, host: Host, group: Group) -> None:
         """Propose commands and ask questions, some at once, until there were enough."""
         world = self._world
-        while self._proposed < COMMANDS:
+        while self._proposed < COMMANDS and host.node <= self._nodes:
             await asyncio.sleep(world.draw.uniform(*CLIENT_SECONDS))
             calls = [self._ask(host, group)] if world.chance(QUESTION_CHANCE) else []
             for _ in range(world.draw.randint(1, AT_ONCE_MAX)):
@@ -172,6 +183,7 @@ class Run:
         try:
             answer = await group.propose(numbered(number, command), timeout=CALL_SECONDS)
         except NotExecuted:
+            self._refused.add(number)
             self._completed(operation, Outcome.NOT_EXECUTED)
         except OutcomeUnknown:
             self._completed(operation, Outcome.UNKNOWN)

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from rafterd.library.api.errors import GroupError
 from rafterd.library.api.group import Group
+from rafterd.testing.administrator import Administrator
 from rafterd.testing.hosts import Host
 from rafterd.testing.network import Network
 from rafterd.testing.report import Fault
@@ -31,6 +32,7 @@ class Strikes:
         world: World,
         network: Network,
         hosts: Sequence[Host],
+        administrator: Administrator,
         kinds: Sequence[Fault],
         story: Callable[[str], None],
     ) -> None:
@@ -38,7 +40,8 @@ class Strikes:
         self._world = world
         self._network = network
         self._hosts = hosts
-        self._kinds = kinds
+        self._administrator = administrator
+        self._kinds = [kind for kind in kinds if kind is not Fault.DISK_LOSS or len(hosts) >= 3]
         self._tell = story
         self._next: list[Fault] = []
         self._ends: dict[int, End] = {}
@@ -51,6 +54,8 @@ class Strikes:
             Fault.PAUSE: self._pause,
             Fault.SNAPSHOT: self._restart,
             Fault.CLOCK_JUMP: self._jump,
+            Fault.DISK_LOSS: self._lose_disk,
+            Fault.MEMBERSHIP: self._change_members,
         }
 
     def start(self) -> None:
@@ -109,6 +114,21 @@ class Strikes:
                 each.power_up()
 
         return end
+
+    def _lose_disk(self, chosen: Host) -> End:
+        # Always the same node: a group need not survive the loss of two disks.
+        host = self._administrator.wiped = self._administrator.wiped or chosen
+        self._tell(f"{host.name} loses its disk")
+        host.lose_disk()
+        return host.power_up
+
+    def _change_members(self, host: Host) -> End:
+        administrator, restart = self._administrator, self._crash(host)
+        administrator.is_spare_wanted = is_added = not administrator.is_spare_wanted
+        self._tell(f"{administrator.spare.name} is being {'added' if is_added else 'removed'}")
+        administrator.spare.start()
+        administrator.act()
+        return restart
 
     def _cut(self, host: Host) -> End:
         others = [other.address for other in self._hosts if other is not host]

@@ -10,7 +10,7 @@ def status(node: Node) -> dict[int, dict[bytes, object]]:
     """Return what a node's RAFTER.STATUS says of each node. Raises RedisError."""
     client = connect(node.client_port, protocol=3)
     try:
-        reply = client.execute_command("RAFTER.STATUS")  # type: ignore[no-untyped-call]
+        reply = client.execute_command("RAFTER.STATUS")
     finally:
         client.close()
     return {row[b"id"]: row for row in reply[b"nodes"]}

@@ -23,7 +23,7 @@ class Counters:
         self.rounds = self.jobs = 0
 
     def state(self) -> dict[bytes, int]:
-        reply = self.client.execute_command("RAFTER.RESHARD", "STATE")  # type: ignore[no-untyped-call]
+        reply = self.client.execute_command("RAFTER.RESHARD", "STATE")
         return dict(zip(reply[::2], reply[1::2], strict=True))
 
     def status(self) -> str:

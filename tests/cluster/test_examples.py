@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import os
+import runpy
 import socket
 import subprocess
 import sys
@@ -82,3 +84,30 @@ def test_a_web_server_with_a_node_inside_serves_what_another_one_was_told(tmp_pa
     finally:
         server.terminate()
         server.wait(DEADLINE_SECONDS)
+
+
+ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 10 UNION ALL SELECT i + 1 FROM n)"
+
+
+@pytest.mark.parametrize(
+    "bad",
+    [
+        ["COMMIT"], ["ROLLBACK"], ["RELEASE command"], ["VACUUM"], ["PRAGMA query_only = 1"],
+        ["SELECT ?", [2**63]], ["SELECT ?", ["\ud800"]], ["SELECT 1; SELECT 2"], [7], 7,
+        ["DROP TABLE applied"], ["ALTER TABLE applied RENAME TO other"], ["DELETE FROM applied"],
+        ["CREATE TRIGGER a BEFORE UPDATE ON applied BEGIN SELECT RAISE(FAIL, 'no'); END"],
+        ["CREATE TEMP TABLE t (x)"], ["ATTACH ':memory:' AS other"], ["SELECT zeroblob(1e9)"],
+        ["INSERT OR ROLLBACK INTO t VALUES (1, 0)"], ["INSERT INTO t (x) VALUES (5)"],
+        [f"{ENDLESS} INSERT INTO t SELECT i, 0 FROM n WHERE i < 0"], [f"{ENDLESS} SELECT i FROM n"],
+    ],
+    ids=ascii,
+)  # fmt: skip
+def test_a_bad_statement_gets_an_error_and_affects_no_other(tmp_path, bad):
+    database = runpy.run_path(str(EXAMPLES / "sqlite_store.py"))["Database"](tmp_path / "db")
+    create = ["CREATE TABLE t (x UNIQUE, y DEFAULT (random()))"]
+    commands = [create, ["INSERT INTO t VALUES (1, 0)"], bad, ["INSERT INTO t VALUES (2, 0)"]]
+    results = database.apply_at(9, [json.dumps(command) for command in commands])
+    assert [*map(type, results)] == [list, list, str, list]
+    database.restore([*database.snapshot()])
+    assert (database.applied_index(), database.query(["SELECT x FROM t"])) == (9, [[1], [2]])
+    database.close()

@@ -38,7 +38,7 @@ def leading_ports(node: Node) -> list[int]:
 def knows_leaders(client: RedisCluster, node: Node) -> bool:
     """Whether a client that asks for the slots again goes to the leaders, more than one."""
     client.nodes_manager.initialize()
-    known = client.get_primaries()  # type: ignore[no-untyped-call]
+    known = client.get_primaries()
     ports = {primary.port for primary in known}
     return len(ports) > 1 and ports == set(leading_ports(node))
 

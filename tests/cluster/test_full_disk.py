@@ -64,7 +64,7 @@ def _has_all(client: redis.Redis, written: list[str]) -> bool:
 
 
 def _status_says_so(client: redis.Redis) -> bool:
-    reply: object = client.execute_command("RAFTER.STATUS")  # type: ignore[no-untyped-call]
+    reply: object = client.execute_command("RAFTER.STATUS")
     status = parse_status(reply)
     return bool(status.shards[0]["disk_full"])
 

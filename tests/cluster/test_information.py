@@ -73,7 +73,7 @@ def node(module_path: Path) -> Iterator[Cluster]:
 
 
 def information(client: redis.Redis, *sections: str) -> dict[str, str]:
-    text = client.execute_command("INFO", *sections).decode()  # type: ignore[no-untyped-call]
+    text = client.execute_command("INFO", *sections).decode()
     fields = (line.partition(":") for line in text.splitlines() if not line.startswith("#"))
     return {name: value for name, _, value in fields if name}
 
@@ -88,7 +88,7 @@ def ask_everything(port: int) -> dict[str, str]:
         for line in COMMANDS.split("\n"):
             if line:
                 try:
-                    client.execute_command(*line.split())  # type: ignore[no-untyped-call]
+                    client.execute_command(*line.split())
                 except redis.ResponseError:
                     continue
         found = information(client, "all")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import signal
 import subprocess
 import sys
@@ -12,6 +13,8 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.library_node import NODES, PROXY_HOST
+from tests.cluster.test_upgrade import ROOT, packages_of
+from tests.cluster.test_upgrade_keyspace import LEVEL_2_COMMIT
 from tests.faults.proxy import CUT, Proxy
 from tests.ports import free_ports
 
@@ -21,17 +24,20 @@ DEADLINE_SECONDS = 60.0
 class Program:
     """One process with a node in it."""
 
-    def __init__(self, number: int, first_port: int, directory: Path) -> None:
+    def __init__(self, number: int, first_port: int, directory: Path, code: Path | None = None):
         self._command = [
             sys.executable, "-m", "tests.cluster.library_node", str(number), str(first_port),
             str(directory / str(number)),
         ]  # fmt: skip
         self._log = (directory / f"{number}.log").open("ab")
-        self.start()
+        self.start(code)
 
-    def start(self) -> None:
+    def start(self, code: Path | None = None) -> None:
+        """`code` has the packages of another version."""
         self.process = subprocess.Popen(
             self._command,
+            cwd=code,
+            env=os.environ | {"PYTHONPATH": str(ROOT)},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._log,
@@ -82,6 +88,12 @@ class Network:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[tuple[list[Program], Network]]:
+    with running(tmp_path) as started:
+        yield started
+
+
+@contextlib.contextmanager
+def running(tmp_path: Path, code: Path | None = None) -> Iterator[tuple[list[Program], Network]]:
     first_port = free_ports(NODES + 1)
     with contextlib.ExitStack() as stack:
         proxies = {}
@@ -89,7 +101,7 @@ def cluster(tmp_path: Path) -> Iterator[tuple[list[Program], Network]]:
             port = first_port + node
             proxy = Proxy(("127.0.0.1", port), host=PROXY_HOST, port=port, is_framed=True)
             proxies[node] = stack.enter_context(proxy)
-        programs = [Program(node, first_port, tmp_path) for node in proxies]
+        programs = [Program(node, first_port, tmp_path, code) for node in proxies]
         yield programs, Network(proxies)
         for program in programs:
             if program.process.poll() is None:
@@ -152,3 +164,17 @@ def test_a_program_that_is_cut_off_learns_what_it_missed(
         total += 1
         assert int(program.answer()) == total
         assert {int(each.ask("read")) for each in programs} == {total}
+
+
+def test_a_rolling_upgrade_from_a_version_without_catalogs_keeps_serving(tmp_path: Path) -> None:
+    old = packages_of(LEVEL_2_COMMIT, tmp_path / "old")
+    with running(tmp_path, old) as (programs, _):
+        totals = [program.ask("1") for program in programs]
+        assert not [*tmp_path.glob("*/catalog")]
+        for upgraded in programs:
+            upgraded.stop()
+            totals += [program.ask("1") for program in programs if program is not upgraded]
+            upgraded.start()
+            totals.append(upgraded.ask("1"))
+        assert [*map(int, totals)] == [*range(1, 13)]
+        assert len([*tmp_path.glob("*/catalog")]) == NODES

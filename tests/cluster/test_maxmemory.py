@@ -37,7 +37,7 @@ def fill(client: redis.Redis, value_bytes: int) -> None:
 def is_refused(client: redis.Redis, command: str) -> bool:
     """Tell whether a command gets the error of Redis for want of memory."""
     pipeline = client.pipeline(transaction=False)
-    pipeline.execute_command(*command.split())  # type: ignore[no-untyped-call]
+    pipeline.execute_command(*command.split())
     (reply,) = pipeline.execute(raise_on_error=False)
     return str(reply) == REFUSAL
 

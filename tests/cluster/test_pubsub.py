@@ -39,7 +39,7 @@ def take_sharded(subscriber: ClusterPubSub) -> dict[str, Any]:
     """Return the next message from any of the shards that a cluster client listens to."""
 
     def next_message() -> dict[str, Any] | None:
-        message: dict[str, Any] | None = subscriber.get_sharded_message(timeout=0.01)  # type: ignore[no-untyped-call]
+        message: dict[str, Any] | None = subscriber.get_sharded_message(timeout=0.01)
         return message
 
     return wait_for(next_message, "a message", SECONDS_MAX)

@@ -29,7 +29,7 @@ def test_who_asks_every_primary_sees_every_key_once(two_nodes: Cluster) -> None:
     for node in two_nodes:
         client = RedisCluster(host=HOST, port=node.client_port)
         try:
-            assert len(client.get_primaries()) > 1  # type: ignore[no-untyped-call]  # redis-py's
+            assert len(client.get_primaries()) > 1
             for key in KEYS:
                 client.set(key, "v")
             expected = sorted(key.encode() for key in KEYS)
@@ -80,6 +80,6 @@ def test_a_write_that_half_of_the_groups_cannot_execute_changes_nothing(
     lost.kill()
     for command in (["DEL", *here, *there], ["FLUSHALL"]):
         with pytest.raises(redis.RedisError, match="nothing was executed"):
-            client.execute_command(*command)  # type: ignore[no-untyped-call]
+            client.execute_command(*command)
     assert client.exists(*here) == len(here)
     client.close()

@@ -60,7 +60,7 @@ def hash_set(node: Node) -> object:
     """Set a field of a hash at a node; return the reply, or the error."""
     client = connect(node.client_port)
     try:
-        return client.execute_command("HSET", "hash", f"field-{node.node}", "1")  # type: ignore[no-untyped-call]
+        return client.execute_command("HSET", "hash", f"field-{node.node}", "1")
     except redis.ResponseError as error:
         return str(error)
     finally:

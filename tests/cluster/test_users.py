@@ -21,7 +21,7 @@ USERS = "user root on >of-root ~* &* +@all\nuser app on >of-app ~app:* +@all\n"
 
 def ask(node: Node, login: str, *commands: str | list[str], shard: int = 0) -> Any:
     """Send a pipeline. Return the last reply, or the first error."""
-    connection: Any = redis.Connection(  # type: ignore[no-untyped-call]
+    connection: Any = redis.Connection(
         HOST, node.client_port + 1 + shard, protocol=2, socket_timeout=30, decode_responses=True
     )
     connection.redis_connect_func = connection._parser.on_connect  # no commands before the login

@@ -136,7 +136,7 @@ MUTANTS = (
         (
             Change(
                 "rafterd.shard.group_keeping:GroupKeeper._settle",
-                "await self._remove_files(group)",
+                "await host.groups.remove_files(group)",
                 "pass",
             ),
         ),

@@ -104,7 +104,7 @@ def ask_any(ground: Ground, *command: str, but: Node | None = None) -> Any:
     for node in others_of(ground, but):
         client = connect(node.client_port)
         with contextlib.closing(client), contextlib.suppress(redis.RedisError):
-            return client.execute_command(*command)  # type: ignore[no-untyped-call]
+            return client.execute_command(*command)
     return None
 
 

@@ -94,7 +94,7 @@ class RedisReplicas:
     def _command(self, server: int, *words: str) -> object:
         client = connect(self._base + server)
         try:
-            return client.execute_command(*words)  # type: ignore[no-untyped-call]
+            return client.execute_command(*words)
         finally:
             client.close()
 

@@ -3,26 +3,41 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import deque
+from collections.abc import AsyncIterator
 from typing import Any
 
 from rafter_core.sessions.completion import Completion
+from rafter_core.sessions.outcome import Status, status_of
+from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
 from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
-from rafterd.library.api.session_machine import FAILED
 from rafterd.library.api.values import unpack_value
 
-_UNKNOWN = "-TIMEOUT"
+PATIENCE_SECONDS_MAX = IDLE_MILLISECONDS_MAX / 4000
+"""A command is resent for at most twice this time, well before its session can expire."""
 
 
 class Call(Completion):
     """One command, and the future that gets its result."""
 
-    def __init__(self, future: asyncio.Future[Any], size_bytes: int, budget: ByteBudget) -> None:
+    def __init__(
+        self,
+        future: asyncio.Future[Any],
+        size_bytes: int,
+        budget: ByteBudget,
+        patient_until: float = 0.0,
+    ) -> None:
         # Nothing is known of the order in which a program makes calls: each stands for itself.
         super().__init__(object(), 1)
         self.future = future
         self._size_bytes = size_bytes
         self._budget = budget
+        self._patient_until = patient_until
+
+    def is_patient(self, now_seconds: float, /) -> bool:
+        """See `Completion`."""
+        return now_seconds < self._patient_until and not self.future.done()
 
     def complete(self) -> None:
         """Hand over the result; perhaps nobody waits for it any more."""
@@ -37,12 +52,30 @@ def value_of(answer: object) -> Any:  # noqa: ANN401 - a value of any kind
         return unpack_value(answer)
     if answer is None:
         raise OutcomeUnknown("the command was executed, and its result was lost in a restart")
-    code, _, reason = str(answer).partition(" ")
-    if code == _UNKNOWN:
+    reason = str(answer).partition(" ")[2]
+    if status_of(answer) is Status.UNKNOWN:
         raise OutcomeUnknown(reason)
-    if code == FAILED:
+    if status_of(answer) is Status.DONE:
         raise GroupError(reason)
     raise NotExecuted(reason)
+
+
+async def call_by_name(target: object, name: str, arguments: dict[str, Any]) -> object:
+    """Return the value of a property, or the result of a plain or asynchronous method."""
+    result = getattr(target, name)
+    if callable(result):
+        result = result(**arguments)
+    return await result if asyncio.iscoroutine(result) else result
+
+
+@contextlib.asynccontextmanager
+async def in_time(seconds: float, error: GroupError) -> AsyncIterator[None]:
+    """Cancel the block and raise `error` when the time is up."""
+    try:
+        async with asyncio.timeout(seconds):
+            yield
+    except TimeoutError:
+        raise error from None
 
 
 class ByteBudget:

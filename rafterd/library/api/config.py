@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from importlib import import_module
 from pathlib import Path
@@ -23,6 +23,7 @@ from rafterd.library.settings import (
 )
 
 NODE_ID_MAX = 65535
+GROUPS_MAX = 65535
 
 
 class _Settings(HostConfig, frozen=True, kw_only=True):
@@ -54,6 +55,9 @@ class NodeConfig:
     Nodes notice after 12 to 24 `tick_seconds` that a leader is gone. A group saves its state, and
     compacts its log after `snapshot_after_bytes` of commands. Commands that wait take
     `pending_bytes` at most; further calls wait for space.
+
+    `socket` is where the node listens for `NodeClient` and `rafterd library`. Replicas of machines
+    with a `digest` method are compared every `check_seconds`, or never if that is 0.
     """
 
     node_id: int
@@ -66,6 +70,8 @@ class NodeConfig:
     tick_seconds: float = 0.05
     snapshot_after_bytes: int = 16 << 20
     pending_bytes: int = 64 << 20
+    socket: Path | None = None
+    check_seconds: float = 60.0
 
     def __post_init__(self) -> None:
         """Raise ValueError with what is wrong."""
@@ -84,6 +90,8 @@ class NodeConfig:
             )
         if not 0.005 <= self.tick_seconds <= 10:
             raise ValueError(f"tick_seconds = {self.tick_seconds}: must be from 0.005 to 10")
+        if not self.check_seconds >= 0:
+            raise ValueError(f"check_seconds = {self.check_seconds}: must be 0 or more")
 
     def as_server(self) -> Any:  # noqa: ANN401 - the library does not know the server's types
         """Return the equivalent server configuration, a `rafterd.config.schema.Config`.
@@ -128,6 +136,23 @@ def check_node_id(node: int) -> None:
     """Raise ValueError for an id that no node can have."""
     if not 1 <= node <= NODE_ID_MAX:
         raise ValueError(f"node id {node}: must be from 1 to {NODE_ID_MAX}")
+
+
+def check_group(number: int) -> None:
+    """Raise ValueError for a number that no group can have."""
+    if not 1 <= number <= GROUPS_MAX:
+        raise ValueError(f"group {number}: must be from 1 to {GROUPS_MAX}")
+
+
+def initial_members(number: int, members: Collection[int] | None) -> tuple[int, ...] | None:
+    """Return the members that a program has named, in order. Raises ValueError."""
+    if members is None:
+        return None
+    if not members:
+        raise ValueError(f"group {number} has no members")
+    for node in members:
+        check_node_id(node)
+    return tuple(sorted({*members}))
 
 
 def parse_address(text: str, what: str) -> Address:

@@ -35,7 +35,16 @@ class EventsLost:
     count: int
 
 
-Event: TypeAlias = GroupEvent | PeerUp | PeerDown | EventsLost
+@dataclass(frozen=True, slots=True)
+class ReplicasDiffer:
+    """The replicas of a group have different digests at a log index."""
+
+    group: int
+    index: int
+    detail: str
+
+
+Event: TypeAlias = GroupEvent | ReplicasDiffer | PeerUp | PeerDown | EventsLost
 
 
 class EventStream(AsyncIterator[Event]):
@@ -52,6 +61,10 @@ class EventStream(AsyncIterator[Event]):
             self._queue.get_nowait()
             self._lost += 1
         self._queue.put_nowait(event)
+
+    def remaining(self) -> list[Event]:
+        """Take the events that are left after the node was closed."""
+        return [*filter(None, [self._queue.get_nowait() for _ in range(self._queue.qsize())])]
 
     async def __anext__(self) -> Event:
         """Return the next event, or how many are missing before it."""

@@ -4,19 +4,32 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from rafter_core import Membership
-from rafterd.library.api.calls import ByteBudget, Call, value_of
+from rafter_core.sessions.outcome import Status, status_of
+from rafterd.library.api.calls import PATIENCE_SECONDS_MAX, ByteBudget, Call, in_time, value_of
 from rafterd.library.api.config import NodeConfig, check_node_id, parse_address
-from rafterd.library.api.errors import GroupError, NotExecuted, OutcomeUnknown
+from rafterd.library.api.errors import GroupError, NodeClosed, NotExecuted, OutcomeUnknown
+from rafterd.library.api.integrity import Comparison
 from rafterd.library.api.machine import Result
-from rafterd.library.api.members import LEARNER, NOTHING, VOTER, is_as_wanted
-from rafterd.library.api.session_machine import COMMAND, QUERY, WANT, WANTED, SessionMachine
+from rafterd.library.api.machine_thread import ThreadedMachine
+from rafterd.library.api.members import (
+    LEARNER,
+    NOTHING,
+    VOTER,
+    by_node,
+    is_as_wanted,
+    unpack_members,
+)
+from rafterd.library.api.runtime import Runtime
+from rafterd.library.api.session_machine import CHECK, COMMAND, QUERY, WANT, WANTED, SessionMachine
+from rafterd.library.api.status import GroupStatus
 from rafterd.library.api.values import pack_value
 from rafterd.library.engine.replica import Replica
+from rafterd.library.routing.router import UNKNOWN_OUTCOME
 
 T = TypeVar("T")
 
@@ -39,6 +52,10 @@ class GroupNode(Protocol):
 
     config: NodeConfig
     room: ByteBudget
+
+    @property
+    def runtime(self) -> Runtime:
+        """The internals of the running node. Raises NodeClosed."""
 
     def check_loop(self) -> None:
         """Raise RuntimeError if the calling coroutine is not on the node's event loop."""
@@ -89,7 +106,11 @@ class Group:
     @property
     def members(self) -> Membership:
         """The members, by what this node has applied. Raises GroupFailed."""
-        return self._node.replica_of(self.number).node.membership
+        return by_node(self._node.runtime.members_of(self._node.replica_of(self.number)))
+
+    def status(self) -> GroupStatus:
+        """Return this node's view of the group, also after its replica has failed."""
+        return self._node.runtime.status(self.number)
 
     async def propose(self, command: bytes, *, timeout: float = 5.0) -> Result:
         """Have all replicas execute a command, once, and return the result of the machine.
@@ -98,12 +119,7 @@ class Group:
         later, on any node, sees what it did. Raises NotExecuted if it was not and will not be
         executed, and OutcomeUnknown if nobody can tell, both after `timeout` seconds at most.
         """
-        if len(command) > COMMAND_BYTES_MAX:
-            raise ValueError(
-                f"a command has {len(command)} bytes, {COMMAND_BYTES_MAX} are allowed: keep large "
-                "values elsewhere, or divide them"
-            )
-        result: Result = await self._call([COMMAND, bytes(command)], timeout, is_write=True)
+        result: Result = await self._call([COMMAND, check_command(command)], timeout, is_write=True)
         return result
 
     async def read(self, question: object, *, stale: bool = False, timeout: float = 5.0) -> Result:
@@ -119,13 +135,26 @@ class Group:
         self._node.check_loop()
         packed = pack_value(question)
         if stale:
-            if self._node.replica_of(self.number).is_installing:
-                async with _in_time(timeout, NotExecuted("the replica is restoring a snapshot")):
-                    while self._node.replica_of(self.number).is_installing:
-                        await self._node.next_look()
-            result: Result = value_of(self._node.machine_of(self.number).answer(packed))
+            return await self._read_here(packed, timeout)
+        result: Result = await self._call([QUERY, packed], timeout, is_write=False)
+        return result
+
+    def _is_restoring(self) -> bool:
+        replica = self._node.replica_of(self.number)
+        return replica.is_installing or replica.is_condemned
+
+    async def _read_here(self, packed: bytes, timeout: float) -> Result:
+        if self._is_restoring():
+            async with in_time(timeout, NotExecuted("the replica is restoring a snapshot")):
+                while self._is_restoring():
+                    await self._node.next_look()
+        machine = self._node.machine_of(self.number)
+        if isinstance(machine, ThreadedMachine):
+            async with in_time(timeout, NotExecuted("the machine has not answered in time")):
+                (answer,) = await machine.lookup_later(([[QUERY, packed]], 0))
         else:
-            result = await self._call([QUERY, packed], timeout, is_write=False)
+            answer = machine.answer(packed)
+        result: Result = value_of(answer)
         return result
 
     async def wait_for(
@@ -138,15 +167,20 @@ class Group:
         """
         self._node.check_loop()
         seen = -1
-        async with _in_time(timeout, NotExecuted("the condition was not met in time")):
+        async with in_time(timeout, NotExecuted("the condition was not met in time")):
             while True:
-                replica = self._node.replica_of(self.number)
-                if replica.node.applied != seen and not replica.is_installing:
-                    seen = replica.node.applied
-                    answer = await self.read(question, stale=True)
-                    if condition(answer):
-                        return answer
+                seen, answer = await self._next_answer(question, seen, timeout)
+                if condition(answer):
+                    return answer
+
+    async def _next_answer(self, question: object, seen: int, timeout: float) -> tuple[int, Result]:
+        """Return the applied index and the local answer, once that index is not `seen`."""
+        async with in_time(timeout, NotExecuted("the condition was not met in time")):
+            if seen >= 0:
                 await self._node.next_look()
+            while (applied := self._node.replica_of(self.number).node.applied) == seen:
+                await self._node.next_look()
+            return applied, await self.read(question, stale=True, timeout=timeout)
 
     async def while_leading(self, task: Callable[[int], Awaitable[T]]) -> T:
         """Run `task(term)` whenever this node leads the group, and cancel it when that ends.
@@ -179,13 +213,13 @@ class Group:
 
         `address` is "host:port", as in `NodeConfig.peers`. A learner gets all commands, and does
         not count for majorities. If this raises OutcomeUnknown, or the node that called it crashes,
-        the group goes on with it nevertheless.
+        the group goes on with it, until `remove` cancels that. Other changes do not wait for it.
         """
         parse_address(address, "address")
         await self._want(node, address, LEARNER if learner else VOTER, timeout)
 
     async def remove(self, node: int, *, timeout: float = 60.0) -> None:
-        """Take a node out of the group. Keep it running until this returns."""
+        """Take a node out of the group, even this one. Raises NotExecuted for the last voter."""
         await self._want(node, "", NOTHING, timeout)
 
     async def transfer(self, to: int | None = None, *, timeout: float = 10.0) -> int:
@@ -201,7 +235,7 @@ class Group:
         if not candidates:
             raise NotExecuted(f"group {self.number} has no other voter that could lead it")
         node = self._node
-        async with _in_time(timeout, NotExecuted("no other node has become the leader")):
+        async with in_time(timeout, NotExecuted("no other node has become the leader")):
             while True:
                 for candidate in candidates:
                     node.ask_to_lead(candidate, self.number)
@@ -225,7 +259,7 @@ class Group:
                 machine.snapshot_failure
             )
 
-        async with _in_time(timeout, NotExecuted("no snapshot was taken in time")):
+        async with in_time(timeout, NotExecuted("no snapshot was taken in time")):
             while not is_settled():
                 node.ask_snapshot(self.number)
                 await self._comes_soon(is_settled)
@@ -236,17 +270,35 @@ class Group:
     async def export(self, path: Path, *, timeout: float = 60.0) -> SnapshotInfo:
         """Save the state of this node's replica in the directory `path`, which must not exist.
 
-        `read_export` reads it: to look at it elsewhere, or to begin another group with it.
+        `import_group` begins another group with it, and `read_export` reads it.
         """
         taken = await self.snapshot(timeout=timeout)
-        async with _in_time(timeout, NotExecuted("the state was not exported in time")):
-            await self._node.export(self.number, path)
+        async with in_time(timeout, NotExecuted("the state was not exported in time")):
+            await self._node.export(self.number, Path(path))
         return taken
+
+    async def check(self, *, timeout: float = 60.0) -> Comparison:
+        """Compare the `digest()` of all replicas at one log index; wait for connected members."""
+        node = self._node
+        if not node.machine_of(self.number).has_digest:
+            raise NotExecuted(f"the machine of group {self.number} has no method `digest`")
+        end_seconds = asyncio.get_running_loop().time() + timeout
+        before = node.runtime.integrity.compare(node.replica_of(self.number)).index
+        await self._call([*CHECK], timeout, is_write=True)
+        while True:
+            found = node.runtime.integrity.compare(node.replica_of(self.number))
+            is_late = asyncio.get_running_loop().time() >= end_seconds
+            is_complete = not any(map(node.runtime.gossip.is_up, found.missing))
+            if found.index > before and (is_complete or is_late):
+                return found
+            if is_late:
+                raise NotExecuted("no replica has computed a digest: see their logs")
+            await node.next_look()
 
     def _leading_term(self) -> int:
         """Return the current term if this node leads, else 0."""
         replica = self._node.replica_of(self.number)
-        return replica.node.term if replica.is_leader else 0
+        return replica.node.term if replica.is_leader and not replica.is_condemned else 0
 
     async def _wait_elected(self) -> int:
         """Return a term in which this node leads and has served a linearizable read."""
@@ -275,16 +327,24 @@ class Group:
     async def _want(self, node: int, address: str, role: str, timeout: float) -> None:
         check_node_id(node)
         command = [WANT, b"%d" % node, address.encode(), role.encode()]
-        async with _in_time(timeout, OutcomeUnknown(f"node {node} does not have its new role yet")):
+        async with in_time(timeout, OutcomeUnknown(f"node {node} does not have its new role yet")):
+            if role != VOTER and by_node(await self._ask_members(timeout)).voters == (node,):
+                raise NotExecuted(f"node {node} is the last voter of group {self.number}")
             await self._call(command, timeout, is_write=True)
-            while True:
-                answer: Any = await self._call([WANTED], timeout, is_write=False)
-                if is_as_wanted(_membership(answer), node, role):
-                    break
+            while not is_as_wanted(
+                by_node(members := await self._ask_members(timeout)), node, role
+            ):
                 await self._node.next_look()
-            own = self._node.config.node_id
-            while own in self.members.nodes and not is_as_wanted(self.members, node, role):
+            while True:
+                replica = self._node.replica_of(self.number)
+                if replica.node.node_id not in members.nodes:
+                    self._node.runtime.left(replica, members)
+                if is_as_wanted(self.members, node, role):
+                    return
                 await self._node.next_look()  # this replica is about to hear of it
+
+    async def _ask_members(self, timeout: float) -> Membership:
+        return unpack_members(await self._call([WANTED], timeout, is_write=False))
 
     async def _call(
         self,
@@ -296,42 +356,53 @@ class Group:
         """Send a command to the leader, again as long as it was certainly not executed."""
         self._node.check_loop()
         size_bytes = CALL_BYTES + sum(map(len, command))
-        unanswered = "no answer in time"
-        error: GroupError = NotExecuted(f"{unanswered}: too many commands wait")
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + timeout
+        loop, room = asyncio.get_running_loop(), self._node.room
+        call: Call | None = None
         try:
-            async with asyncio.timeout_at(deadline):
+            async with asyncio.timeout(timeout):
                 while True:
-                    await self._node.room.take(size_bytes)
-                    call = Call(loop.create_future(), size_bytes, self._node.room)
-                    error = OutcomeUnknown(unanswered) if is_write else NotExecuted(unanswered)
-                    self._node.submit(self.number, command, is_write, call)
-                    answer = await call.future
+                    await room.take(size_bytes)
+                    until_seconds = loop.time() + PATIENCE_SECONDS_MAX
+                    call = Call(loop.create_future(), size_bytes, room, until_seconds)
                     try:
-                        return value_of(answer)
-                    except NotExecuted as failure:
-                        error = failure
-                    except OutcomeUnknown as failure:
+                        self._node.submit(self.number, command, is_write, call)
+                    except NotExecuted:
+                        room.give_back(size_bytes)
+                        raise
+                    try:
+                        return value_of(await call.future)
+                    except NotExecuted:
+                        pass
+                    except OutcomeUnknown:
                         if is_write:
                             raise
-                        error = failure
                     await self._node.next_look()
         except TimeoutError:
-            raise error from None
+            pass
+        return self._outcome_at_timeout(call, is_write)
+
+    def _outcome_at_timeout(self, call: Call | None, is_write: bool) -> Any:  # noqa: ANN401
+        if call is None:
+            raise NotExecuted("no answer in time: too many commands wait")
+        warning = ""
+        with contextlib.suppress(NodeClosed):
+            warning = self.status().warning
+            if is_write and call.waiting:
+                self._node.runtime.host.router.refuse_unsent(self.number)
+        answer = UNKNOWN_OUTCOME if call.waiting else call.replies[0]
+        if status_of(answer) in (Status.DONE, Status.REFUSED):
+            return value_of(answer)
+        reason = "no answer in time" if self.leader else "No Raft leader has answered in time"
+        is_unknown = is_write and status_of(answer) is Status.UNKNOWN
+        error = OutcomeUnknown if is_unknown else NotExecuted
+        raise error(f"{reason}: {warning}" if warning else reason)
 
 
-def _membership(answer: list[list[int]]) -> Membership:
-    """Return the members as a leader has told them."""
-    voters, outgoing, learners, learners_next = map(tuple, answer)
-    return Membership(voters, outgoing, learners, learners_next)
-
-
-@contextlib.asynccontextmanager
-async def _in_time(seconds: float, error: GroupError) -> AsyncIterator[None]:
-    """Raise an error of ours when the time is up."""
-    try:
-        async with asyncio.timeout(seconds):
-            yield
-    except TimeoutError:
-        raise error from None
+def check_command(command: bytes) -> bytes:
+    """Return a command as bytes. Raises ValueError if it is too large."""
+    if len(command) > COMMAND_BYTES_MAX:
+        raise ValueError(
+            f"a command has {len(command)} bytes, {COMMAND_BYTES_MAX} are allowed: keep large "
+            "values elsewhere, or divide them"
+        )
+    return bytes(command)

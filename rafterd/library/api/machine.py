@@ -7,7 +7,7 @@ environment, and on no order of iterating a set.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Protocol, TypeAlias, runtime_checkable
 
 Result: TypeAlias = (
@@ -35,7 +35,8 @@ class Machine(Protocol):
     """A state machine in memory.
 
     All methods but `restore` are called in the event loop, one at a time and in the order of the
-    log. They should return within a few milliseconds, since nothing else runs meanwhile.
+    log. They should return within a few milliseconds, since nothing else runs meanwhile,
+    unless the group was opened with `threaded=True`.
     """
 
     def apply(self, commands: Sequence[bytes]) -> Sequence[Result]:
@@ -87,3 +88,6 @@ class DurableMachine(Protocol):
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the whole state, and its index, by those of a snapshot; durable on return."""
+
+
+MakeMachine: TypeAlias = Callable[[], Machine | DurableMachine]

@@ -1,26 +1,36 @@
-"""Members that come and go at run time: what the leader of a group does for it.
+"""The steps by which the leader of a group changes its members.
 
-What a node is to be stands in the group's own state, so whoever leads goes on with it, whatever
-has crashed in between.
+The requested roles are in the group's state, and each node reports which replica it runs. So any
+leader continues a change.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Collection, Iterator, Mapping
 
 from rafter_core import Membership
-from rafter_core.conf_change import ChangeKind
-from rafterd.library.api.session_machine import Wanted
-from rafterd.library.engine.member_changes import has_caught_up, propose_member_change
-from rafterd.library.engine.replica import Replica
+from rafter_core.conf_change import Change, ChangeKind
+from rafterd.library.placement import nodes_of, replica_on
 
 VOTER = "voter"
 LEARNER = "learner"
 NOTHING = ""
 
 
+def by_node(members: Membership) -> Membership:
+    """Return a configuration with node IDs in place of IDs in Raft."""
+    voters, outgoing, learners, learners_next = map(nodes_of, members[:4])
+    return Membership(voters, outgoing, learners, learners_next, members.auto_leave)
+
+
+def unpack_members(answer: list[list[int]]) -> Membership:
+    """Return the configuration in a leader's answer."""
+    voters, outgoing, learners, learners_next = map(tuple, answer)
+    return Membership(voters, outgoing, learners, learners_next)
+
+
 def is_as_wanted(members: Membership, node: int, role: str) -> bool:
-    """Return whether a node is what it is to be."""
+    """Return whether a node has its role."""
     if members.is_joint:
         return False
     if role == VOTER:
@@ -30,40 +40,26 @@ def is_as_wanted(members: Membership, node: int, role: str) -> bool:
     return node not in members.nodes
 
 
-class MemberKeeper:
-    """Makes the members of the groups that are led here what they are to be. On the loop.
+def next_changes(
+    members: Membership,
+    roles: Mapping[int, str],
+    running: Mapping[int, int],
+    unapproved: Collection[int],
+) -> Iterator[Change]:
+    """Yield the next change for each node that needs one. A promotion may have to wait.
 
-    `hand_over(replica)` gives a group to another leader.
+    `running` has the replica on each node that can be reached. The replicas on `unapproved` nodes
+    do not displace a member.
     """
-
-    def __init__(
-        self,
-        *,
-        node: int,
-        hand_over: Callable[[Replica], None],
-    ) -> None:
-        self._node = node
-        self._hand_over = hand_over
-
-    def look_at(self, replica: Replica, wanted: dict[int, Wanted]) -> bool:
-        """Take the next step in a group; return whether all is as wanted."""
-        members = replica.node.membership
-        for node, (_, role) in wanted.items():
-            if not is_as_wanted(members, node, role):
-                if replica.is_leader and not members.is_joint:
-                    self._step(replica, node, role)
-                return False
-        return True
-
-    def _step(self, replica: Replica, node: int, role: str) -> None:
-        members = replica.node.membership
-        if role == NOTHING:
-            if node == self._node and len(members.voters) > 1:
-                # Whoever leaves is best not the one that leads.
-                self._hand_over(replica)
-            else:
-                propose_member_change(replica, ChangeKind.REMOVE_NODE, node)
-        elif node not in members.nodes or role == LEARNER:
-            propose_member_change(replica, ChangeKind.ADD_LEARNER, node)
-        elif has_caught_up(replica, node):
-            propose_member_change(replica, ChangeKind.ADD_VOTER, node)
+    for node, role in roles.items():
+        present = replica_on(members.nodes, node)
+        wanted = running.get(node, present)
+        if members.voters == (present,):
+            continue
+        if present and (role == NOTHING or (wanted != present and node not in unapproved)):
+            yield Change(ChangeKind.REMOVE_NODE, present)
+        elif not present:
+            if role != NOTHING and wanted:
+                yield Change(ChangeKind.ADD_LEARNER, wanted)
+        elif not is_as_wanted(members, present, role):
+            yield Change(ChangeKind.ADD_VOTER if role == VOTER else ChangeKind.ADD_LEARNER, present)

@@ -3,50 +3,33 @@
 from __future__ import annotations
 
 import asyncio
-import functools
-import logging
-from collections.abc import Callable, Collection, Mapping
+import contextlib
+from collections.abc import Collection, Coroutine, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Self
 
-from rafter_core import Membership
-from rafter_core.log_event import LogEvent
-from rafter_core.sessions.batch import CommandRules
+import rafterd.library.api.forks as forks
+from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.snapshot_transfer import export_snapshot
-from rafter_transport.handshake import VERSION_MAX, Hello
-from rafter_transport.registry import NodeInfo
-from rafterd.library.address import Address
-from rafterd.library.api.calls import ByteBudget, Call
-from rafterd.library.api.config import NodeConfig
-from rafterd.library.api.errors import GroupFailed, NodeClosed
+from rafterd.library.api.calls import ByteBudget, Call, in_time
+from rafterd.library.api.config import NodeConfig, check_group, check_node_id, initial_members
+from rafterd.library.api.errors import GroupFailed, NodeClosed, NotExecuted, OutcomeUnknown
 from rafterd.library.api.events import EventStream, Notices
 from rafterd.library.api.group import Group
-from rafterd.library.api.host_owner import LibraryOwner
-from rafterd.library.api.machine import DurableMachine, Machine
-from rafterd.library.api.members import MemberKeeper
+from rafterd.library.api.machine import MakeMachine
+from rafterd.library.api.members import LEARNER
 from rafterd.library.api.metrics import METRICS
-from rafterd.library.api.session_machine import SessionMachine, Wanted, check_commands
-from rafterd.library.api.settling import Settler
-from rafterd.library.api.storage import OpenedStorage, open_storage
+from rafterd.library.api.operations import Operations
+from rafterd.library.api.replicas import Opening
+from rafterd.library.api.runtime import Runtime
+from rafterd.library.api.session_machine import SessionMachine
+from rafterd.library.api.socket_server import SocketServer
+from rafterd.library.api.status import GroupStatus
+from rafterd.library.api.storage import open_storage
+from rafterd.library.catalog.records import GroupRecord
 from rafterd.library.engine.environment import Environment
 from rafterd.library.engine.replica import Replica
-from rafterd.library.host.group_host import GroupHost
-from rafterd.library.host.interfaces import Surroundings
-from rafterd.library.host.replica_making import Unservable
 from rafterd.library.host.settings import peer_tls
-from rafterd.library.shared import SharedState
-
-logger = logging.getLogger(f"rafter.{__name__}")
-
-GROUPS_MAX = 65_535
-LOOK_TICKS = 2
-"""After so many ticks it is seen what has changed."""
-HOUSEKEEP_SECONDS = 1.0
-TICKS_BEHIND_MAX = 2
-"""After a longer pause time goes on from now, instead of catching up."""
-HANDOVER_SECONDS = 2.0
-"""How long a node that is closed waits for others to take over what it leads."""
-ITEMS_VERSION = 4
 
 
 class Node:
@@ -60,20 +43,11 @@ class Node:
         """Take the configuration; nothing is opened before `start`."""
         self.config = config
         self.room = ByteBudget(config.pending_bytes)
-        self._host_config = config.host_config()
         self._environment = environment or Environment()
         self._notices = Notices(self.check_loop)
-        self._calls: set[Call] = set()
-        self._failure: BaseException | None = None
-        self._is_closing = False
-        self._host: GroupHost
-        self._settler: Settler
-        self._storage: OpenedStorage | None = None
-        self._loop: asyncio.AbstractEventLoop
-        self._timer: asyncio.TimerHandle | None = None
-        self._next_tick_seconds = 0.0
-        self._next_housekeeping_seconds = 0.0
-        self._ticks = 0
+        self._runtime: Runtime | None = None
+        self._server = SocketServer(self)
+        self._resources: contextlib.AsyncExitStack | None = None
 
     # Start and end ----------------------------------------------------------------------------
 
@@ -90,150 +64,124 @@ class Node:
         """Take the data directory, listen for other nodes and begin to connect to them.
 
         Raises `rafter_storage.errors.StorageError` if the directory cannot be used, OSError if the
-        port cannot be had, `rafter_transport.tls.TlsError` for certificates.
+        port or socket cannot be had, `rafter_transport.tls.TlsError` for certificates. After an
+        error or a cancellation, nothing stays open.
         """
-        self._loop = loop = asyncio.get_running_loop()
-        config = self._host_config
-        storage = await loop.run_in_executor(None, open_storage, config, self._environment.files)
+        resources = contextlib.AsyncExitStack()
         try:
-            tls = await loop.run_in_executor(None, peer_tls, config)
-            peer_host, peer_port = Address.parse(self.config.peers[self.config.node_id])
-            hello = Hello(
-                version_min=ITEMS_VERSION,
-                version_max=VERSION_MAX,
-                cluster_id=storage.identity.cluster_id,
-                node_id=config.node.id,
-                incarnation=storage.identity.incarnation,
-                shard=0,
-                shards=1,
-                client_host="",
-                client_port=0,
-                peer_host=peer_host,
-                peer_port=peer_port,
-            )
-            self._shared = SharedState(1, GROUPS_MAX, self.config.peers)
-            self._host = host = GroupHost(
-                Surroundings(
-                    config=config,
-                    hello=hello,
-                    shared=self._shared,
-                    store=storage.log,
-                    tls=tls,
-                    loop=loop,
-                    environment=self._environment,
-                    on_fatal=self._fail,
-                ),
-                LibraryOwner(self._notices, self._voters_of),
-                members={},
-                neighbours={},
-                rules=CommandRules(check_commands),
-            )
-            keeper = MemberKeeper(
-                node=config.node.id,
-                hand_over=host.leadership.hand_over_one,
-            )
-            self._settler = Settler(host.engine.replicas, keeper, self._submit_own)
-            await host.start(config.peer.host, config.peer.port)
+            await self._start(resources)
         except BaseException:
-            storage.close()
+            await _uninterrupted(resources.aclose())
             raise
-        self._storage = storage
-        self._next_tick_seconds = loop.time()
-        self._tick()
+        self._resources = resources
+
+    async def _start(self, resources: contextlib.AsyncExitStack) -> None:
+        loop, config = asyncio.get_running_loop(), self.config.host_config()
+        opening = loop.run_in_executor(None, open_storage, config, self._environment.files)
+
+        async def close_storage() -> None:
+            await asyncio.wait([opening])
+            if opening.exception() is None:
+                opening.result().close()
+
+        resources.push_async_callback(close_storage)
+        storage = await asyncio.shield(opening)
+        tls = await loop.run_in_executor(None, peer_tls, config)
+        self._runtime = Runtime(self.config, storage, tls, self._environment, self._notices)
+        resources.push_async_callback(self._server.close)
+        resources.push_async_callback(self._runtime.close)
+        if self._environment.files is REAL_FILE_SYSTEM:
+            forks.owners.add(self._descriptors)
+            resources.callback(forks.owners.discard, self._descriptors)
+        await self._runtime.start()
+        if self.config.socket is not None:
+            await self._server.start(Path(self.config.socket))
 
     async def close(self) -> None:
         """Hand over what this node leads, close connections and files. May be called again.
 
-        Calls that still wait raise OutcomeUnknown or NotExecuted.
+        Calls that still wait raise OutcomeUnknown or NotExecuted. A cancellation skips only the
+        handover.
         """
         self.check_loop()
-        storage = self._storage
-        if storage is None or self._is_closing:
-            return
-        self._is_closing = True
-        if self._failure is None:
-            await self._leave()
-        self._storage = None
-        if self._timer is not None:
-            self._timer.cancel()
-        self._notices.close()
-        self._end_calls()
-        await self._host.close()
-        storage.directory.release()
+        resources, self._resources = self._resources, None
+        if resources is not None and self._runtime is not None:
+            try:
+                await self._runtime.hand_over()
+            finally:
+                self._notices.close()
+                await _uninterrupted(resources.aclose())
 
-    async def _leave(self) -> None:
-        """Let other nodes lead, as far as they can, so that nobody has to notice the silence."""
-        leadership = self._host.leadership
-        leadership.begin_stop()
-        deadline_seconds = self._loop.time() + HANDOVER_SECONDS
-        while (
-            self._failure is None
-            and leadership.has_successors()
-            and self._loop.time() < deadline_seconds
-        ):
-            leadership.hand_over()
-            await self._host.groups.next_look()
-
-    def _fail(self, error: BaseException) -> None:
-        """Stop at once: what this node has in memory cannot be trusted any more."""
-        if self._failure is not None:
-            return
-        self._failure = error
-        logger.critical(LogEvent("node failed", error=repr(error)), exc_info=error)
-        if self._timer is not None:
-            self._timer.cancel()
-        self._end_calls()
-        self._notices.close()
-        self._host.groups.end()
-
-    def _end_calls(self) -> None:
-        error = "-TIMEOUT the node was closed"
-        for call in list(self._calls):
-            if not call.future.done():
-                call.future.set_result(error)
-        self._calls.clear()
+    def _descriptors(self) -> Iterator[int]:
+        assert self._runtime is not None, "it is started"
+        yield self._runtime.storage.directory.lock_descriptor
+        yield from self._runtime.host.exchanger.listening_descriptors()
+        yield from self._server.descriptors()
 
     # Groups -----------------------------------------------------------------------------------
 
     async def open_group(
         self,
         number: int,
-        make: Callable[[], Machine | DurableMachine],
+        make: MakeMachine,
         *,
         members: Collection[int] | None = None,
+        threaded: bool = False,
     ) -> Group:
         """Take part in a group, and return it once the machine has what this node knows of it.
 
-        `make` returns a new machine. `members` are the nodes that the group was bootstrapped on,
-        all of `NodeConfig.peers` by default: the same on every node and at every start, whoever has
-        come or gone since. A node that is not among them may open the group too: it can send
-        commands, and is ready for `Group.add`.
+        `make` returns a new machine; if `threaded`, that runs on a thread of its own. If no
+        reachable node has the group, a majority of `members` bootstraps it, by default of
+        `NodeConfig.peers`. Other nodes can send commands, and are ready for `Group.add`.
 
-        Raises GroupFailed if the log or the snapshots of the group are damaged here.
+        Raises GroupFailed if the replica is damaged, or the group has other initial members.
         """
-        self.check_loop()
-        self._check_open()
-        if not 1 <= number <= GROUPS_MAX:
-            raise ValueError(f"group {number}: must be from 1 to {GROUPS_MAX}")
-        initial_members = tuple(sorted(self.config.peers if members is None else members))
-        if not initial_members:
-            raise ValueError(f"group {number} has no members")
-        groups = self._host.groups
+        steps = self._operations(number)
+        await steps.open(Opening(make, initial_members(number, members), threaded), steps.bootstrap)
+        return Group(self, number)
 
-        def make_machine() -> SessionMachine:
-            machine = SessionMachine(
-                number, make(), initial_members, functools.partial(self._hear_wanted, number)
-            )
-            machine.read_members = lambda: [*map(list, groups.find(number).node.membership[:4])]
-            return machine
+    async def create_group(
+        self,
+        number: int,
+        make: MakeMachine,
+        *,
+        members: Collection[int] | None = None,
+        threaded: bool = False,
+        timeout: float = 60.0,
+    ) -> Group:
+        """Create a group with a random identity, or open it if it exists; see `open_group`.
 
-        try:
-            await groups.open_beside(number, make_machine, Membership(initial_members))
-        except Unservable as error:
-            self._check_open()
-            raise GroupFailed(f"group {number}: {error}") from error
-        self._check_open()
-        self._settler.add(number)
+        Creation waits until all `members` have opened the group, by this call or `join_group`.
+        After OutcomeUnknown the replica is closed, and the next call continues.
+        """
+        steps, given = self._operations(number), initial_members(number, members)
+        if given is not None and self.config.node_id not in given:
+            raise ValueError(f"node {self.config.node_id} is not a member: use join_group")
+        if await steps.open(Opening(make, given, threaded), steps.create):
+            late = OutcomeUnknown(f"group {number}: not all members have opened it in time")
+            try:
+                async with in_time(timeout, late):
+                    await steps.wait_created()
+            except BaseException:
+                await self.close_group(number)
+                raise
+        return Group(self, number)
+
+    async def join_group(
+        self, number: int, make: MakeMachine, *, threaded: bool = False, timeout: float = 60.0
+    ) -> Group:
+        """Open a group that exists here or on a peer; see `open_group`. It never bootstraps one.
+
+        Raises NotExecuted if no peer offers the group in time.
+        """
+        steps = self._operations(number)
+        late = NotExecuted(f"no node offers group {number}: create it, or call Group.add there")
+
+        async def join(deleted: GroupRecord | None) -> GroupRecord:
+            async with in_time(timeout, late):
+                return await steps.join(deleted)
+
+        await steps.open(Opening(make, None, threaded), join)
         return Group(self, number)
 
     async def close_group(self, number: int) -> None:
@@ -242,14 +190,94 @@ class Node:
         The other members have to do without this one meanwhile.
         """
         self.check_loop()
-        if self._storage is not None:
-            await self._host.groups.close(number)
+        if self._runtime is not None and not self._runtime.is_closed:
+            replicas = self._runtime.replicas
+            async with replicas.changing(number):
+                replicas.withdraw(number)
+                replicas.openings.pop(number, None)
+                await replicas.stop(number)
+
+    async def delete_group(self, number: int, *, timeout: float = 60.0) -> None:
+        """Delete the logs and snapshots of a group on all nodes. Absent ones follow on return."""
+        async with in_time(timeout, OutcomeUnknown(f"group {number} is not deleted everywhere")):
+            await self._operations(number).delete()
+
+    async def rebuild_group(self, number: int, *, timeout: float = 60.0) -> Group:
+        """Replace this node's replica with a copy from the leader, and wait until it has its role.
+
+        Raises NotExecuted, and discards nothing, unless the others have a quorum without it.
+        """
+        steps, replicas = self._operations(number), self.runtime.replicas
+        end_seconds = self.runtime.loop.time() + timeout
+        async with replicas.changing(number):
+            if number not in replicas.openings:
+                raise GroupFailed(f"group {number}: open it first, even if that fails")
+            alone = NotExecuted(f"group {number} has no quorum without this replica, which is kept")
+            async with in_time(timeout, alone):
+                successor = await steps.prepare_rebuild()
+            await steps.rebuild(successor)
+        late = OutcomeUnknown(f"group {number}: the new replica is still catching up")
+        async with in_time(end_seconds - self.runtime.loop.time(), late):
+            await steps.wait_for_role(self.config.node_id)
+        return Group(self, number)
+
+    async def replace_node(
+        self, node: int, *, by: int | None = None, address: str = "", timeout: float = 60.0
+    ) -> None:
+        """Give up the data of a node, and wait until the groups that are open here have recovered.
+
+        Without `by`, the node runs again with an empty directory, and rejoins all its groups.
+        Otherwise the node `by`, at `address`, takes its role in the groups that are open here.
+        """
+        check_node_id(node)
+        self.check_loop()
+
+        async def replace(number: int) -> None:
+            steps, group = self._operations(number), Group(self, number)
+            if by is None or by == node:
+                await steps.wait_for_role(node)
+            elif role := await steps.role_of(node):
+                await group.add(by, address, learner=role == LEARNER, timeout=timeout)
+                await group.remove(node, timeout=timeout)
+
+        if node not in self.runtime.host.registry.nodes():
+            raise ValueError(f"node {node} is not known in this cluster")
+        self.runtime.gossip.trust(node)
+        replicas = self.runtime.replicas
+        numbers = sorted(replicas.openings.keys() - replicas.failures.keys())
+        late = OutcomeUnknown(f"node {by or node} has not opened and caught up with all groups")
+        async with in_time(timeout, late):
+            for error in await asyncio.gather(*map(replace, numbers), return_exceptions=True):
+                if error is not None:
+                    raise error
+
+    async def reload_certificates(self) -> None:
+        """Reload the TLS files for new connections. On TlsError the old ones stay in use."""
+        self.check_loop()
+        tls = self.runtime.tls
+        if tls is None:
+            raise NotExecuted("this node does not use TLS")
+        tls.use(await self.runtime.loop.run_in_executor(None, tls.read))
+
+    def _operations(self, number: int) -> Operations:
+        self.check_loop()
+        check_group(number)
+        return Operations(self.runtime, number)
 
     # For groups -------------------------------------------------------------------------------
 
+    @property
+    def runtime(self) -> Runtime:
+        """The internals of the running node. Raises NodeClosed."""
+        if self._runtime is None:
+            raise NodeClosed("the node is not started, or closed")
+        self._runtime.check_open()
+        return self._runtime
+
     def check_loop(self) -> None:
         """Raise RuntimeError if the calling coroutine is not on the running node's event loop."""
-        if self._storage is not None and asyncio.get_running_loop() is not self._loop:
+        runtime = self._runtime
+        if runtime and not runtime.is_closed and asyncio.get_running_loop() is not runtime.loop:
             raise RuntimeError(
                 f"node {self.config.node_id} was called from another thread or event loop than "
                 "the one that started it: use rafterd.SyncNode, or pass the call to the node's "
@@ -257,25 +285,15 @@ class Node:
             )
 
     def submit(self, number: int, command: list[bytes], is_write: bool, call: Call) -> None:
-        """Send a command to the leader of a group. Raises NodeClosed."""
-        self._check_open()
-        self._calls.add(call)
-        call.future.add_done_callback(lambda _: self._calls.discard(call))
-        self._host.router.submit(number, command, is_write, call, 0)
-
-    def _submit_own(self, number: int, command: list[bytes]) -> asyncio.Future[Any]:
-        """Send a command that no caller waits for."""
-        outcome = self._loop.create_future()
-        self.submit(number, command, True, Call(outcome, 0, self.room))
-        return outcome
+        """Send a command to the leader of a group. Raises NodeClosed and GroupFailed."""
+        runtime = self.runtime
+        if number in runtime.replicas.failures:
+            raise GroupFailed(f"group {number}: {runtime.replicas.failures[number]}")
+        runtime.submit(number, command, is_write, call)
 
     def replica_of(self, number: int) -> Replica:
         """Return this node's replica of a group. Raises GroupFailed."""
-        self._check_open()
-        try:
-            return self._host.groups.find(number)
-        except Unservable as error:
-            raise GroupFailed(f"group {number}: {error}") from error
+        return self.runtime.replicas.find(number)
 
     def machine_of(self, number: int) -> SessionMachine:
         """Return the machine of this node's replica of a group. Raises GroupFailed."""
@@ -285,96 +303,59 @@ class Node:
 
     def leader_of(self, number: int) -> int | None:
         """Return the node that leads a group, None while that is not known."""
-        return self._shared.route(number)[0] or None
+        return (self._runtime or self.runtime).shared.route(number)[0] or None
 
     def ask_to_lead(self, node: int, number: int) -> bool:
         """Ask a node to take a group over; False if it cannot be reached."""
-        self._check_open()
-        return self._host.leadership.request_takeover(node, number)
+        return self.runtime.host.leadership.request_takeover(node, number)
 
     def ask_snapshot(self, number: int) -> None:
         """Have a snapshot of a group taken soon."""
-        self._check_open()
-        self._host.snapshots.request(number)
+        self.runtime.host.snapshots.request(number)
 
     async def export(self, number: int, path: Path) -> None:
         """Copy the newest snapshot of a group to a directory. Raises StorageError."""
-        self._check_open()
-        store = self._host.snapshot_store
+        store = self.runtime.host.snapshot_store
         info = store.newest(number)
-        assert info is not None, "one was taken right before"
+        if info is None:
+            raise NotExecuted(f"group {number} has no state on this node yet")
         with store.read(info):  # so that it is not removed meanwhile
-            await self._loop.run_in_executor(None, export_snapshot, info, path)
+            await self.runtime.loop.run_in_executor(None, export_snapshot, info, path)
 
     async def next_look(self) -> None:
         """Wait until this node has looked again at what has changed. Raises NodeClosed."""
-        self._check_open()
-        await self._host.groups.next_look()
-        self._check_open()
+        await self.runtime.next_look()
 
-    def _check_open(self) -> None:
-        if self._failure is not None:
-            raise NodeClosed(f"the node has failed: {self._failure!r}") from self._failure
-        if self._storage is None:
-            raise NodeClosed("the node is not started, or closed")
-
-    def _hear_wanted(self, number: int, node: int, wanted: Wanted) -> None:
-        """Learn from the log of a group what a node is to be. Perhaps on another thread."""
-        self._loop.call_soon_threadsafe(self._take_wanted, number, node, wanted)
-
-    def _take_wanted(self, number: int, node: int, wanted: Wanted) -> None:
-        if wanted.address:
-            host, port = Address.parse(wanted.address)
-            self._host.exchanger.take_map([NodeInfo(node, host, port)])
-        self._settler.add(number)
-
-    def _voters_of(self, number: int) -> tuple[int, ...]:
-        replica = self._host.engine.replicas.get(number)
-        return () if replica is None else replica.node.membership.voters
-
-    # Seeing inside ----------------------------------------------------------------------------
+    # Monitoring -------------------------------------------------------------------------------
 
     def events(self) -> EventStream:
         """Return what happens from now on, until the node is closed: `async for event in …`."""
         return self._notices.stream()
 
+    def status(self) -> list[GroupStatus]:
+        """Return the status of each group that was opened, also if it has failed."""
+        return [*map(self.runtime.status, sorted(self.runtime.replicas.openings))]
+
     def metrics(self) -> Mapping[str, float]:
         """Return what this node has counted; names that end in `_total` only grow."""
-        words = self._shared.counter_words(0)
+        runtime = self._runtime or self.runtime
+        words = runtime.shared.counter_words(0)
         found: dict[str, float] = {name: words[counter] for name, counter in METRICS.items()}
-        replicas = self._host.engine.replicas.values()
+        replicas = runtime.host.engine.replicas.values()
         found["groups"] = len(replicas)
         found["groups_led"] = sum(replica.is_leader for replica in replicas)
-        found["calls_waiting"] = len(self._calls)
+        found["calls_waiting"] = len(runtime.calls)
         return found
 
-    # Time -------------------------------------------------------------------------------------
 
-    def _tick(self) -> None:
-        now_seconds = self._loop.time()
+async def _uninterrupted(work: Coroutine[Any, Any, None]) -> None:
+    """Finish the work even if the caller is cancelled, and raise the cancellation afterwards."""
+    task, cancellation = asyncio.ensure_future(work), None
+    while not task.done():
         try:
-            self._host.tick()
-            self._ticks += 1
-            if self._ticks % LOOK_TICKS == 0:
-                self._look_around()
-            if now_seconds >= self._next_housekeeping_seconds:
-                self._next_housekeeping_seconds = now_seconds + HOUSEKEEP_SECONDS
-                self._host.housekeep()
-        except Exception as error:  # noqa: BLE001 - a broken invariant stops the node
-            self._fail(error)
-            return
-        tick_seconds = self.config.tick_seconds
-        if now_seconds - self._next_tick_seconds > TICKS_BEHIND_MAX * tick_seconds:
-            self._next_tick_seconds = now_seconds
-        self._next_tick_seconds += tick_seconds
-        self._timer = self._loop.call_at(self._next_tick_seconds, self._tick)
-
-    def _look_around(self) -> None:
-        """See what has changed, and tell of it."""
-        host = self._host
-        host.look_at_clock()
-        host.publish()
-        self._settler.poll()
-        if host.groups.is_replayed():
-            host.engine.release_sleeping()
-        host.engine.schedule()
+            await asyncio.wait([task])
+        except asyncio.CancelledError as error:
+            cancellation = error
+    task.result()
+    if cancellation is not None:
+        raise cancellation

@@ -7,6 +7,7 @@ group services bring commands to both. A command is `(kind, argument, …)`:
     (COMMAND, command)              for the machine of the user
     (WANT, node, address, role)     what a node is to be in this group
     (FOUND, members)                who bootstrapped the group
+    (FOUND, "")                     compute a digest; older versions ignore it
 
 The result of a command is a packed value, or None if the state has it and the result is lost, as
 after a restart of a machine on disk. Errors, also those of routers, are texts.
@@ -14,6 +15,9 @@ after a restart of a machine on disk. Errors, also those of routers, are texts.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import logging
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
@@ -22,6 +26,7 @@ from typing import Any, Final, NamedTuple
 import msgpack
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.log_event import LogEvent
 from rafter_core.sessions.batch import (
     Batch,
     BatchError,
@@ -34,24 +39,41 @@ from rafter_core.sessions.session import BatchStatus, Session, Sessions
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError, Damage
 from rafterd.library.api.machine import Capture, DurableMachine, Machine
+from rafterd.library.api.members import NOTHING, VOTER
 from rafterd.library.api.values import ValueRefused, pack_value, unpack_value
+
+logger = logging.getLogger(f"rafter.{__name__}")
 
 COMMAND: Final = b"command"
 WANT: Final = b"want"
 FOUND: Final = b"found"
 QUERY: Final = b"query"
 WANTED: Final = b"wanted"
+ROLE: Final = b"role"
+CHECK: Final = (FOUND, b"")
 
 FAILED: Final = "-MACHINE"
 """Begins an error that concerns the machine of the user; a repetition would not help."""
 REASON_LENGTH_MAX: Final = 1000
 
 _WRITES: Final = {COMMAND: 2, WANT: 4, FOUND: 2}
-_READS: Final = {QUERY: 2, WANTED: 1}
+_READS: Final = {QUERY: 2, WANTED: 1, ROLE: 2}
 
 FORMAT: Final = "rafter-library"
 FORMAT_VERSION: Final = 1
 _LENGTH_BYTES: Final = 8
+_EXITS: Final = (SystemExit, asyncio.CancelledError)
+_ERRORS: Final = (Exception, *_EXITS)
+"""What a machine may raise without ending the node."""
+
+
+@contextlib.contextmanager
+def contained() -> Iterator[None]:
+    """Turn an exit of the user's code, which would end the event loop, into a RuntimeError."""
+    try:
+        yield
+    except _EXITS as error:
+        raise RuntimeError(f"the machine raised {error!r}") from error
 
 
 class MachineError(CorruptionError):
@@ -120,7 +142,7 @@ class SessionMachine(ServedMachine):
         group: int,
         machine: Machine | DurableMachine,
         initial_members: Iterable[int],
-        on_wanted: Callable[[int, Wanted], None],
+        on_wanted: Callable[[int, Wanted], object],
     ) -> None:
         self.group = group
         self.machine = machine
@@ -134,10 +156,19 @@ class SessionMachine(ServedMachine):
         self._on_wanted = on_wanted
         self.read_members: Callable[[], list[Any]] = list
         """Returns the members by what the replica has applied, for WANTED."""
+        self.on_digest: Callable[[int, int], object] = lambda _index, _digest: None
+        self.has_digest = callable(getattr(machine, "digest", None))
+        self._durable = machine if isinstance(machine, DurableMachine) else None
+        self._check_index = 0
         self._sessions = Sessions()
         self._timestamp_ms = 0
         self._index = 0
-        self._stored_index = machine.applied_index() if isinstance(machine, DurableMachine) else 0
+        self._stored_index = 0 if self._durable is None else self._durable.applied_index()
+
+    def roles(self) -> dict[int, str]:
+        """Return the requested role of every node that has ever had one."""
+        initial = dict.fromkeys(map(int, self.configured_members.split(b",")), VOTER)
+        return initial | {node: each.role for node, each in self.wanted.copy().items()}
 
     # Applying ---------------------------------------------------------------------------------
 
@@ -183,6 +214,8 @@ class SessionMachine(ServedMachine):
         if commands and update.index > self._stored_index:
             for (results, position), result in zip(places, self._run(commands), strict=True):
                 results[position] = _packed_result(result)
+        if self._check_index == update.index >= self._stored_index and self.has_digest:
+            self._compute_digest()
         batches: Any = update.context
         if batches is None:
             return outcomes
@@ -190,13 +223,14 @@ class SessionMachine(ServedMachine):
 
     def _run(self, commands: list[bytes]) -> Sequence[Any]:
         """Execute the commands of one entry."""
-        machine = self.machine
+        machine: Any = self.machine
         try:
-            if isinstance(machine, DurableMachine):
+            if self._durable is not None:
                 results = [*machine.apply_at(self._index, commands)]
             else:
                 results = [*machine.apply(commands)]
-        except Exception as error:
+        except _ERRORS as error:
+            logger.exception(LogEvent("state machine failed", group=self.group, index=self._index))
             raise MachineError(self.group, f"it raised {error!r} at entry {self._index}") from error
         if len(results) != len(commands):
             raise MachineError(
@@ -206,10 +240,22 @@ class SessionMachine(ServedMachine):
             )
         return results
 
+    def _compute_digest(self) -> None:
+        machine: Any = self.machine
+        try:
+            value = machine.digest()
+            packed = pack_value(hex(value) if isinstance(value, int) else value)
+        except _ERRORS:
+            logger.exception(LogEvent("digest not computed", group=self.group, index=self._index))
+        else:
+            self.on_digest(self._index, xxh3_64_intdigest(packed))
+
     def _manage(self, command: tuple[bytes, ...]) -> None:
         """Take in a command that is not for the machine of the user."""
         if command[0] == WANT:
             self._want(int(command[1]), Wanted(command[2].decode(), command[3].decode()))
+        elif not command[1]:
+            self._check_index = self._index
         elif not self.initial_members:
             self.initial_members = command[1]
             self._check_initial_members()
@@ -255,6 +301,9 @@ class SessionMachine(ServedMachine):
                 results[position] = self.answer(command[1])
             elif command[0] == WANTED:
                 results[position] = pack_value(self.read_members())
+            elif command[0] == ROLE:
+                role = self.roles().get(int(command[1]), NOTHING)
+                results[position] = pack_value([role, self.read_members()])
         return results
 
     def answer(self, question: bytes) -> bytes | str:
@@ -263,7 +312,7 @@ class SessionMachine(ServedMachine):
             return pack_value(self.machine.query(unpack_value(question)))
         except ValueRefused as error:
             return f"{FAILED} the answer cannot be sent: {error}"
-        except Exception as error:  # noqa: BLE001 - whoever asked hears of it, nobody else
+        except _ERRORS as error:
             return f"{FAILED} the machine raised {_reason(error)}"
 
     # What the service of the group asks ---------------------------------------------------------
@@ -307,8 +356,9 @@ class SessionMachine(ServedMachine):
         )  # fmt: skip
         self.snapshot_failure = ""
         try:
-            state = self.machine.snapshot()
-            return _Prepared(header, state if isinstance(state, Capture) else list(state))
+            with contained():
+                state = self.machine.snapshot()
+                return _Prepared(header, state if isinstance(state, Capture) else list(state))
         except Exception as error:  # noqa: BLE001 - it costs a snapshot, and not the node
             return _Prepared(header, _FailedCapture(error))
 
@@ -319,8 +369,9 @@ class SessionMachine(ServedMachine):
         """
         assert isinstance(prepared, _Prepared), "that was not prepared here"
         try:
-            yield len(prepared.header).to_bytes(_LENGTH_BYTES, "little") + prepared.header
-            yield from _chunks(prepared.state)
+            yield _with_length(prepared.header)
+            with contained():
+                yield from _chunks(prepared.state)
         except Exception as error:
             self.snapshot_failure = _reason(error)
             raise
@@ -334,7 +385,8 @@ class SessionMachine(ServedMachine):
         index, timestamp_ms, initial_members, wanted, sessions, forgotten = fields
         machine = self.machine
         if not isinstance(machine, DurableMachine) or machine.applied_index() < index:
-            machine.restore(rest)
+            with contained():
+                machine.restore(rest)
         else:
             for _ in rest:
                 pass  # its checksums are still to be seen
@@ -353,8 +405,11 @@ class SessionMachine(ServedMachine):
     def close(self) -> None:
         """Let the machine of the user close its files, if it has a method for that."""
         close = getattr(self.machine, "close", None)
-        if close is not None:
-            close()
+        try:
+            if close is not None:
+                close()
+        except _ERRORS:
+            logger.exception(LogEvent("state machine not closed", group=self.group))
 
     def hash(self) -> int:
         """Return a digest of the snapshot: equal where the machine writes equal states equally."""
@@ -377,7 +432,7 @@ def _chunks(state: Capture | list[bytes]) -> Generator[bytes, None, None]:
             state.close()
 
 
-def _reason(error: Exception) -> str:
+def _reason(error: BaseException) -> str:
     """Return an exception of the user's machine as text that can be sent."""
     return repr(error)[:REASON_LENGTH_MAX].encode(errors="backslashreplace").decode()
 
@@ -388,6 +443,16 @@ def _packed_result(result: object) -> bytes | str:
         return pack_value(result)
     except ValueRefused as error:
         return f"{FAILED} the command was executed, but its result cannot be sent: {error}"
+
+
+def _with_length(header: bytes) -> bytes:
+    return len(header).to_bytes(_LENGTH_BYTES, "little") + header
+
+
+def first_header(index: int, members: Iterable[int]) -> bytes:
+    """Return the beginning of a snapshot with which a new group starts."""
+    fields: list[object] = [FORMAT, FORMAT_VERSION, index, 0, pack_nodes(members), [], [], []]
+    return _with_length(msgpack.packb(fields))
 
 
 def split_header(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:

@@ -1,59 +1,76 @@
-"""Brings groups to their requested state: logs the initial members, and changes members.
-
-Both are changes that the leader of a group makes, and any member may become that.
-"""
+"""Brings the groups that this node leads to their requested members."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any
 
-from rafterd.library.api.members import MemberKeeper
+from rafter_core.conf_change import ChangeKind
+from rafterd.library.api.members import LEARNER, next_changes
 from rafterd.library.api.session_machine import FOUND, SessionMachine
+from rafterd.library.catalog.gossip import Gossip
+from rafterd.library.engine.member_changes import has_caught_up, propose_member_change
 from rafterd.library.engine.replica import Replica
+from rafterd.library.host.group_host import GroupHost
+from rafterd.library.placement import node_of
 
 
 class Settler:
-    """Takes the next step in each group that is not yet as ordered. On the loop of the node.
+    """Use it on the node's loop.
 
-    `replicas` are those of the open groups. `submit(group, command)` sends a command to the leader
-    of a group; its result ends when the outcome is known.
+    `running(group)` returns the replica on each node, and `submit(group, command)` proposes.
     """
 
     def __init__(
         self,
-        replicas: Mapping[int, Replica],
-        keeper: MemberKeeper,
+        host: GroupHost,
+        gossip: Gossip,
+        running: Callable[[int], dict[int, int]],
         submit: Callable[[int, list[bytes]], asyncio.Future[Any]],
     ) -> None:
-        self._replicas = replicas
-        self._keeper = keeper
+        self._host = host
+        self._gossip = gossip
+        self._running = running
         self._submit = submit
         self._unsettled: set[int] = set()
-        # By group: ends when the log has its initial members, or nobody knows whether it does.
-        self._bootstrap: dict[int, asyncio.Future[Any]] = {}
+        self._logging_members: set[int] = set()
 
     def add(self, group: int) -> None:
-        """Look at a group from now on, until it is as ordered: it was opened, or has an order."""
+        """Watch a group until it needs no change, or another node leads it."""
         self._unsettled.add(group)
 
     def poll(self) -> None:
-        """Take the next step in each group that needs one. Called some times a second."""
-        for group in sorted(self._unsettled):
-            replica = self._replicas.get(group)
-            if replica is None or self._is_settled(replica):
-                self._unsettled.discard(group)
-                self._bootstrap.pop(group, None)
+        """Take the next step in each group that needs one. Call it several times a second."""
+        groups, self._unsettled = sorted(self._unsettled), set()
+        self._host.engine.for_each_in(groups, self._step)
 
-    def _is_settled(self, replica: Replica) -> bool:
-        machine = replica.machine
+    def _step(self, replica: Replica) -> None:
+        group, machine = replica.group, replica.machine
         assert isinstance(machine, SessionMachine), "a node has no others"
+        if not replica.is_leader:
+            return
         if machine.initial_members:
-            return self._keeper.look_at(replica, machine.wanted)
-        bootstrap = self._bootstrap.get(replica.group)
-        if replica.is_leader and (bootstrap is None or bootstrap.done()):
-            # The other members compare this with what their programs say.
-            command = [FOUND, machine.configured_members]
-            self._bootstrap[replica.group] = self._submit(replica.group, command)
-        return False
+            self._change_members(replica, machine.roles())
+            return
+        self.add(group)
+        if group not in self._logging_members:
+            self._logging_members.add(group)
+            outcome = self._submit(group, [FOUND, machine.configured_members])
+            outcome.add_done_callback(lambda _: self._logging_members.discard(group))
+
+    def _change_members(self, replica: Replica, roles: dict[int, str]) -> None:
+        members, running = replica.node.membership, self._running(replica.group)
+        unapproved = [*filter(self._gossip.has_other_disk, running)]
+        for node, role in roles.items():
+            if role == LEARNER and node not in replica.members:
+                running.setdefault(node, node)  # it may be down
+        for kind, member in next_changes(members, roles, running, unapproved):
+            self.add(replica.group)
+            if member == replica.node.node_id:
+                self._host.leadership.hand_over_one(replica)
+            elif kind is not ChangeKind.ADD_VOTER or has_caught_up(replica, member):
+                if member not in members.nodes:
+                    self._gossip.trust(node_of(member))
+                propose_member_change(replica, kind, member)
+                return

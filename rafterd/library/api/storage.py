@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from pathlib import Path
 from typing import NamedTuple
@@ -13,6 +14,7 @@ from rafter_storage.file_system import FileSystem
 from rafter_storage.identity import Identity
 from rafter_storage.resharding import apply_shard_count
 from rafter_storage.segment_manager import SegmentManager
+from rafterd.library.catalog.records import Catalog, GroupIdentity, GroupRecord
 from rafterd.library.placement import shard_of_group
 from rafterd.library.settings import HostConfig
 
@@ -26,11 +28,27 @@ class OpenedStorage(NamedTuple):
     directory: DataDirectory
     identity: Identity
     log: SegmentManager
+    catalog: Catalog
 
     def close(self) -> None:
         """Close the log, and let another process use the directory."""
-        self.log.close()
-        self.directory.release()
+        try:
+            self.log.close()
+        finally:
+            self.directory.release()
+
+
+def library_cluster_id(name: str) -> int:
+    """Return the ID of the cluster of library nodes with this name."""
+    return xxh3_64_intdigest(f"{_KIND}\n{name}".encode())
+
+
+def load_catalog(directory: DataDirectory, node: int, log: SegmentManager) -> Catalog:
+    """Return the catalog, with a record for each group that only the log knows."""
+    catalog = Catalog.load(directory)
+    for group in log.groups():
+        catalog.groups.setdefault(group, GroupRecord(GroupIdentity(), node))
+    return catalog
 
 
 def open_storage(config: HostConfig, files: FileSystem) -> OpenedStorage:
@@ -39,11 +57,12 @@ def open_storage(config: HostConfig, files: FileSystem) -> OpenedStorage:
     Takes as long as reading the log; may run on another thread than the one that uses the result.
     """
     directory = DataDirectory.acquire(Path(os.path.realpath(config.node.data_dir)), files=files)
-    try:
+    with contextlib.ExitStack() as on_error:
+        on_error.callback(directory.release)
         identity = Identity.load_or_create(
             directory,
             cluster_name=config.cluster.name,
-            cluster_id=xxh3_64_intdigest(f"{_KIND}\n{config.cluster.name}".encode()),
+            cluster_id=library_cluster_id(config.cluster.name),
             node_id=config.node.id,
             groups=config.cluster.groups,
             replication=config.cluster.replication,
@@ -59,7 +78,7 @@ def open_storage(config: HostConfig, files: FileSystem) -> OpenedStorage:
             files=files,
         )
         log.open()
-    except BaseException:
-        directory.release()
-        raise
-    return OpenedStorage(directory, identity, log)
+        on_error.callback(log.close)
+        catalog = load_catalog(directory, identity.node_id, log)
+        on_error.pop_all()
+    return OpenedStorage(directory, identity, log, catalog)

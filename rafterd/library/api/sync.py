@@ -7,19 +7,42 @@ import concurrent.futures
 import contextlib
 import os
 import threading
-from collections.abc import Awaitable, Callable, Collection, Mapping
-from concurrent.futures import Future
-from pathlib import Path
-from typing import Any, Self, TypeVar
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from concurrent.futures import Executor, Future
+from typing import Any, Self, TypeVar, cast
 
-from rafter_core import Membership
+from rafterd.library.api.blocking import BlockingGroup, BlockingNode
+from rafterd.library.api.calls import call_by_name
 from rafterd.library.api.config import NodeConfig
 from rafterd.library.api.errors import NodeClosed
-from rafterd.library.api.group import Group, SnapshotInfo
-from rafterd.library.api.machine import DurableMachine, Machine, Result
+from rafterd.library.api.events import Event, EventStream
+from rafterd.library.api.group import Group
+from rafterd.library.api.machine import MakeMachine, Result
+from rafterd.library.api.machine_thread import THREAD_NAME
 from rafterd.library.api.node import Node
 
 T = TypeVar("T")
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    """Keeps working while the interpreter exits, when thread pools take no more work."""
+
+    def run_in_executor(
+        self, executor: Executor | None, func: Callable[..., T], *args: object
+    ) -> asyncio.Future[T]:
+        if threading.main_thread().is_alive():
+            with contextlib.suppress(RuntimeError):
+                return super().run_in_executor(executor, func, *args)
+        future: asyncio.Future[T] = self.create_future()
+        try:
+            future.set_result(func(*args))
+        except Exception as error:  # noqa: BLE001 - the caller gets it
+            future.set_exception(error)
+        return future
+
+    async def shutdown_default_executor(self, *args: Any) -> None:  # noqa: ANN401
+        with contextlib.suppress(RuntimeError):
+            await super().shutdown_default_executor(*args)
 
 
 class _LoopThread:
@@ -44,14 +67,15 @@ class _LoopThread:
             raise RuntimeError(
                 "this SyncNode was started before a fork: start it in the worker process"
             )
-        if threading.current_thread() is self._thread:
+        current = threading.current_thread()
+        if current is self._thread or current.name.startswith(THREAD_NAME):
             raise RuntimeError(
                 "a state machine or condition cannot call its SyncNode: that would deadlock"
             )
 
     def start(self) -> None:
         """Start the thread."""
-        loop = asyncio.new_event_loop()
+        loop = _Loop()
 
         def run() -> None:
             with asyncio.Runner(loop_factory=lambda: loop):
@@ -77,7 +101,10 @@ class _LoopThread:
         """Start a coroutine on the loop. Raises NodeClosed."""
 
         async def run() -> T:
-            return await function()
+            try:
+                return await function()
+            except SystemExit as error:  # it would end the loop
+                raise RuntimeError(f"{error!r} was raised in the node's thread") from error
 
         self.check_caller()
         with self._lock:
@@ -96,16 +123,12 @@ class _LoopThread:
         finally:
             future.cancel()  # if the caller was interrupted
 
-    def get(self, function: Callable[[], T]) -> T:
-        """Run a plain function on the loop and return its result."""
-
-        async def run() -> T:
-            return function()
-
-        return self.call(run)
+    def invoke(self, target: object, name: str, arguments: dict[str, object]) -> object:
+        """Call a method on the loop, or read a property there, and return the result."""
+        return self.call(lambda: call_by_name(target, name, arguments))
 
 
-class SyncNode:
+class SyncNode(BlockingNode):
     """A `Node` in its own thread: `with SyncNode(config) as node: …`. Any thread may call it."""
 
     def __init__(self, config: NodeConfig) -> None:
@@ -133,6 +156,7 @@ class SyncNode:
             try:
                 self._thread.call(self._node.start)
             except BaseException:
+                self._thread.call(self._node.close)  # it may have started before an interrupt
                 self._thread.stop()
                 raise
 
@@ -149,27 +173,65 @@ class SyncNode:
             finally:
                 self._thread.stop()
 
+    def _call(self, _returns: type[T], name: str, /, **arguments: object) -> T:
+        return cast("T", self._thread.invoke(self._node, name, arguments))
+
+    def _open(self, name: str, number: int, **arguments: object) -> SyncGroup:
+        return SyncGroup(self._thread, self._call(Group, name, number=number, **arguments))
+
     def open_group(
         self,
         number: int,
-        make: Callable[[], Machine | DurableMachine],
+        make: MakeMachine,
         *,
         members: Collection[int] | None = None,
+        threaded: bool = False,
     ) -> SyncGroup:
-        """See `Node.open_group`. The state machine runs in the node's thread."""
-        group = self._thread.call(lambda: self._node.open_group(number, make, members=members))
-        return SyncGroup(self._thread, group)
+        """See `Node.open_group`. Unless `threaded`, the machine runs in the node's thread."""
+        return self._open("open_group", number, make=make, members=members, threaded=threaded)
+
+    def create_group(
+        self,
+        number: int,
+        make: MakeMachine,
+        *,
+        members: Collection[int] | None = None,
+        threaded: bool = False,
+        timeout: float = 60.0,
+    ) -> SyncGroup:
+        """See `Node.create_group`."""
+        return self._open(
+            "create_group", number, make=make, members=members, threaded=threaded, timeout=timeout
+        )
+
+    def join_group(
+        self, number: int, make: MakeMachine, *, threaded: bool = False, timeout: float = 60.0
+    ) -> SyncGroup:
+        """See `Node.join_group`."""
+        return self._open("join_group", number, make=make, threaded=threaded, timeout=timeout)
+
+    def rebuild_group(self, number: int, *, timeout: float = 60.0) -> SyncGroup:
+        """See `Node.rebuild_group`."""
+        return self._open("rebuild_group", number, timeout=timeout)
 
     def close_group(self, number: int) -> None:
         """See `Node.close_group`."""
         self._thread.call(lambda: self._node.close_group(number))
 
-    def metrics(self) -> Mapping[str, float]:
-        """See `Node.metrics`."""
-        return self._thread.get(self._node.metrics)
+    def events(self) -> Iterator[Event]:
+        """Return a blocking iterator over the events from now on; see `Node.events`."""
+        stream = self._call(EventStream, "events")
+
+        def read() -> Iterator[Event]:
+            with contextlib.suppress(NodeClosed):
+                while event := self._thread.call(lambda: anext(stream, None)):
+                    yield event
+            yield from stream.remaining()
+
+        return read()
 
 
-class SyncGroup:
+class SyncGroup(BlockingGroup):
     """A `Group` whose calls block, with the same guarantees and errors. Any thread may call it."""
 
     def __init__(self, thread: _LoopThread, group: Group) -> None:
@@ -177,40 +239,14 @@ class SyncGroup:
         self._group = group
         self.number = group.number
 
-    @property
-    def leader(self) -> int | None:
-        """See `Group.leader`."""
-        return self._thread.get(lambda: self._group.leader)
-
-    @property
-    def members(self) -> Membership:
-        """See `Group.members`."""
-        return self._thread.get(lambda: self._group.members)
-
-    def propose(self, command: bytes, *, timeout: float = 5.0) -> Result:
-        """See `Group.propose`."""
-        return self._thread.call(lambda: self._group.propose(command, timeout=timeout))
-
-    def read(self, question: object, *, stale: bool = False, timeout: float = 5.0) -> Result:
-        """See `Group.read`."""
-        return self._thread.call(lambda: self._group.read(question, stale=stale, timeout=timeout))
+    def _call(self, _returns: type[T], name: str, /, **arguments: object) -> T:
+        return cast("T", self._thread.invoke(self._group, name, arguments))
 
     def wait_for(
         self, question: object, condition: Callable[[Any], object] = bool, *, timeout: float = 60.0
     ) -> Result:
         """See `Group.wait_for`. `condition` runs in the node's thread."""
         return self._thread.call(lambda: self._group.wait_for(question, condition, timeout=timeout))
-
-    def while_leading(self, task: Callable[[int, threading.Event], T]) -> T:
-        """Call `task(term, lost)` in this thread whenever this node leads the group.
-
-        The task should return soon after `lost` is set; it is called again when this node next
-        leads. If it returns earlier, or raises, so does this call. See `Group.while_leading`.
-        """
-        while True:
-            result, is_lost = self._lead_once(task)
-            if not is_lost:
-                return result
 
     def _lead_once(self, task: Callable[[int, threading.Event], T]) -> tuple[T, bool]:
         term = self._thread.call(self._group._wait_elected)
@@ -221,23 +257,3 @@ class SyncGroup:
             return task(term, lost), lost.is_set()
         finally:
             watch.cancel()
-
-    def add(self, node: int, address: str, *, learner: bool = False, timeout: float = 60.0) -> None:
-        """See `Group.add`."""
-        self._thread.call(lambda: self._group.add(node, address, learner=learner, timeout=timeout))
-
-    def remove(self, node: int, *, timeout: float = 60.0) -> None:
-        """See `Group.remove`."""
-        self._thread.call(lambda: self._group.remove(node, timeout=timeout))
-
-    def transfer(self, to: int | None = None, *, timeout: float = 10.0) -> int:
-        """See `Group.transfer`."""
-        return self._thread.call(lambda: self._group.transfer(to, timeout=timeout))
-
-    def snapshot(self, *, timeout: float = 60.0) -> SnapshotInfo:
-        """See `Group.snapshot`."""
-        return self._thread.call(lambda: self._group.snapshot(timeout=timeout))
-
-    def export(self, path: Path, *, timeout: float = 60.0) -> SnapshotInfo:
-        """See `Group.export`."""
-        return self._thread.call(lambda: self._group.export(path, timeout=timeout))

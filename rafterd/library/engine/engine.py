@@ -209,6 +209,8 @@ class Engine(RoundScheduler):
 
     def step(self, replica: Replica, message: Message, shard: int) -> None:
         """Give a replica one message of a node's shard. A snapshot must be durable here already."""
+        if not replica.admits(message.sender):
+            return
         try:
             replica.node.step(message)
         except (StepError, RequestRefused) as error:
@@ -491,7 +493,8 @@ class Engine(RoundScheduler):
         try:
             yield from replica.continue_work()
         except CorruptionError as error:
-            self._condemn(replica, error)
+            self.condemn(replica, error)
+            replica.abandon_work()
         self._rest.discard(replica)
         snapshot = self._working.pop(replica)
         if snapshot is not None and not replica.is_condemned:
@@ -577,4 +580,5 @@ class Engine(RoundScheduler):
 
 
 def _tick(replica: Replica) -> None:
-    replica.node.tick()
+    if replica.admits(replica.node.node_id):
+        replica.node.tick()

@@ -23,6 +23,7 @@ from rafter_core.entries import new_tuple, payloads_bytes
 from rafter_core.log_event import LogEvent
 from rafter_core.slices import STEPS_PER_SLICE, Work
 from rafter_core.state_machine import Update
+from rafter_storage.errors import CorruptionError
 from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.placement import node_of, nodes_of, replica_on
 
@@ -134,6 +135,7 @@ class Replica:
         "_reads",
         "_route",
         "_settled",
+        "admitted",
         "changes",
         "group",
         "hard_state",
@@ -178,6 +180,8 @@ class Replica:
         self.hard_state = hard_state._replace(commit=max(hard_state.commit, start.index))
         self.listener: ReplicaListener | None = None
         self.on_leader = on_leader
+        self.admitted: set[int] | None = None
+        """The IDs in raft whose messages count, None for all. Without its own, it is passive."""
         self.is_dirty = False
         self.is_active = False
         self.is_condemned = False
@@ -223,6 +227,10 @@ class Replica:
     def leader(self) -> int:
         """The node that leads the group, as far as this replica knows; 0 without one."""
         return node_of(self.node.leader)
+
+    def admits(self, member: int) -> bool:
+        """Tell whether a replica, by its ID in raft, may take part in the group."""
+        return self.admitted is None or member in self.admitted
 
     def id_on(self, node: int) -> int:
         """Return the id in raft of the group's replica on a node, or what its first one would have.
@@ -476,6 +484,12 @@ class Replica:
                 break
         self.is_busy = False
 
+    def abandon_work(self) -> None:
+        """Let nobody wait for the end of `continue_work`, which has failed."""
+        self.is_busy = False
+        while self._settled:
+            self._settled.popleft()()
+
     def _apply_more(self, committed: list[Entry]) -> Work:
         """Apply the next of the entries that wait, as many as go at once, or a large one."""
         first = self._applied_count
@@ -525,6 +539,10 @@ class Replica:
             work = update_in_slices(update)
             try:
                 result = yield from (work if proposal is None else proposal.accompany(work))
+            except CorruptionError:
+                if proposal is not None:
+                    proposal.lost()
+                raise
             except Exception:
                 self._log_failure(entry.index)
                 raise

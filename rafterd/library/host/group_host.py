@@ -8,7 +8,7 @@ the pace of raft, `publish` each 0.1 s and `housekeep` once a second, and sends 
 import random
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from rafter_core import DecodeError, InvariantError
 from rafter_core.sessions.batch import CommandRules
@@ -44,6 +44,8 @@ from rafterd.library.routing.router import Router
 from rafterd.library.routing.time_exchange import TimeExchange
 from rafterd.library.routing.waves import Waves
 from rafterd.library.snapshot.service import SnapshotService, open_snapshots
+
+Service = TypeVar("Service", bound=GroupService)
 
 
 class GroupHost(EngineOwner):
@@ -245,7 +247,12 @@ class GroupHost(EngineOwner):
     # Groups -----------------------------------------------------------------------------------
 
     def _serve(self, replica: Replica, machine: ServedMachine) -> GroupService:
-        return GroupService(
+        return self._make_service(GroupService, replica, machine)
+
+    def _make_service(
+        self, kind: type[Service], replica: Replica, machine: ServedMachine
+    ) -> Service:
+        return kind(
             replica,
             machine,
             self.clock,
@@ -306,9 +313,11 @@ class GroupHost(EngineOwner):
         self.leadership.housekeep()
         self.engine.schedule()
 
+    def _tells_delays(self) -> bool:
+        return self._shared.feature_level >= DELAYS_LEVEL
+
     def _tell_delays(self, item: list[Any]) -> None:
-        # Library nodes have no feature levels. Their older versions ignore the item.
-        if self._shared.feature_level >= min(DELAYS_LEVEL, self._surroundings.hello.feature_level):
+        if self._tells_delays():
             for node, shard in self._watch.neighbours():
                 if self.exchanger.is_up(node, shard):
                     self.exchanger.post(node, shard, Channel.ADMIN, item)

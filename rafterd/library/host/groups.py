@@ -13,7 +13,7 @@ from typing import Any
 from rafter_core import Membership
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.served_machine import ServedMachine
-from rafter_storage.errors import CorruptionError
+from rafter_storage.errors import CorruptionError, StorageError
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.engine.engine import Engine
@@ -36,6 +36,8 @@ logger = logging.getLogger(f"rafter.{__name__}")
 
 WRITE_SECONDS = 0.001
 """How often it is seen whether a write has ended that a group has to wait for."""
+REPLAY_SECONDS_MAX = 0.05
+"""The longest pause between two checks whether a group has replayed its log."""
 
 MakeListener = Callable[[RecoveredReplica[Machine]], ReplicaListener]
 """Returns what hears of the entries and reads of a replica."""
@@ -160,9 +162,11 @@ class Groups:
         if prepare is not None:
             prepare(recovered.machine)
         self._begin(recovered, initial)
+        pause_seconds = 0.0
         try:
             while not (self._is_ended or self.is_group_replayed(group)):
-                await self.next_look()
+                await asyncio.sleep(pause_seconds)
+                pause_seconds = min(2 * pause_seconds + WRITE_SECONDS, REPLAY_SECONDS_MAX)
         except asyncio.CancelledError:
             await self.close(group)
             raise
@@ -330,7 +334,7 @@ class Groups:
     async def _close(self, replica: Replica) -> None:
         group = replica.group
         try:
-            if replica.is_leader:
+            if replica.is_leader and len(replica.voters) > 1:
                 self._leadership.hand_over_one(replica)
                 await self.next_look()
             if replica.is_condemned:
@@ -342,6 +346,22 @@ class Groups:
             _close_machine(replica)
         finally:
             del self._closing[group]
+
+    async def remove_files(self, group: int) -> None:
+        """Remove the log and snapshots of a closed group; durable on return.
+
+        Raises StorageError, and SnapshotRefused while a snapshot is being written.
+        """
+        if group in self._surroundings.store.groups():
+            removed: asyncio.Future[bool] = self._loop.create_future()
+            self._engine.remove_log(group, removed.set_result)
+            while not removed.done():
+                if self._is_ended:
+                    raise StorageError(f"group {group} is not removed yet: the node was closed")
+                await asyncio.wait([removed], timeout=REPLAY_SECONDS_MAX)
+        self._snapshot_store.open([group])
+        await self._loop.run_in_executor(None, self._snapshot_store.remove_group(group).run)
+        logger.info(LogEvent("replica removed", group=group))
 
     def end(self) -> None:
         """Let nobody wait for anything to change: the host does not go on."""

@@ -80,7 +80,7 @@ class FirstElection:
     def _is_first(self, replica: Replica) -> bool:
         """Whether this node is the one that campaigns first, and can win now."""
         voters = replica.voters
-        if self._node not in voters:
+        if self._node not in voters or not replica.admits(replica.id_on(self._node)):
             return False
         if len(voters) == 1:
             # The only initial member of a cluster that has grown may have lost its data.

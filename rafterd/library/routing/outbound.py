@@ -232,6 +232,11 @@ class Route:
         batches = self.outstanding
         return bool(batches) and all(each.recalled_attempt == each.attempt for each in batches)
 
+    def has_patient_caller(self, now_seconds: float) -> bool:
+        """Return whether a caller still waits for a batch whose outcome is unknown."""
+        unknown = [each for each in self.outstanding if each.unresolved]
+        return any(slot.is_patient(now_seconds) for each in unknown for slot in each.slots)
+
     def set_members(self, members: tuple[int, ...], own_node: int) -> None:
         """Record the nodes that may lead the group."""
         self.members = members

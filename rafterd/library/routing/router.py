@@ -600,7 +600,7 @@ class Router:
                 continue
             self._busy.append(route)
             if route.outstanding:
-                if is_removed or any(o.deadline_seconds <= now_seconds for o in route.outstanding):
+                if is_removed or self._is_late(route, now_seconds):
                     self._time_out(route)
                 else:
                     self._follow_leader(route)
@@ -616,6 +616,34 @@ class Router:
                     route.note_arrivals(now_seconds)
                     if not route.is_dirty:
                         self._mark(route)
+
+    def refuse_unsent(self, group: int) -> None:
+        """Fail now the commands of a group that no leader can have received."""
+        route = self._routes.get(group)
+        if route is None:
+            return
+        self._fail_waiting(route, NO_LEADER, len(route.commands))
+        has_unsent = any(not each.unresolved for each in route.outstanding)
+        if has_unsent and not route.has_patient_caller(self._now_seconds()):
+            self._time_out(route)
+
+    def forget_leader(self, group: int) -> None:
+        """Forget a group's leader and term, since a new group may reuse its number."""
+        self._shared.set_route(group, 0, 0)
+        route = self._routes.get(group)
+        if route is not None:
+            route.leader = route.term = route.avoid_node = route.avoid_term = 0
+
+    def _is_late(self, route: Route, now_seconds: float) -> bool:
+        """Return whether a deadline has passed. Extend the deadlines if a caller still waits."""
+        if all(each.deadline_seconds > now_seconds for each in route.outstanding):
+            return False
+        if not route.has_patient_caller(now_seconds):
+            return True
+        for outbound in route.outstanding:
+            outbound.deadline_seconds = now_seconds + self._request_timeout_seconds
+        self._leaders.pass_over(route, route.leader)
+        return False
 
     def _time_out(self, route: Route) -> None:
         """Answer all outstanding batches of a group and leave its session behind."""

@@ -14,7 +14,7 @@ from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import DataDirectoryError, StorageError
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.group_state import GroupWrite
-from rafter_storage.identity import Identity, _load
+from rafter_storage.identity import Identity, read_identity
 from rafter_storage.replica_marks import ReplicaMarks
 from rafterd.cluster_map.records import Command, RaiseLevel, pack_command
 from rafterd.cluster_map.sharding import CreateGroups, SpreadSlots, StartMigration
@@ -64,7 +64,7 @@ def recover(files: FakeFileSystem) -> bool:
 
 
 def identity_on(files: FakeFileSystem) -> Identity:
-    return _load(DataDirectory(files.base / "n1", None, files))
+    return read_identity(DataDirectory(files.base / "n1", None, files))
 
 
 def test_all_entries_stay_and_count_as_committed(files: FakeFileSystem) -> None:

@@ -25,7 +25,8 @@ from rafterd.cluster_map.records import (
     pack_command,
 )
 from rafterd.library.placement import node_of
-from rafterd.recovery.sole_member import AloneMap, own_replica, without_others
+from rafterd.library.repair.sole_member import without_others
+from rafterd.recovery.sole_member import AloneMap, own_replica
 from tests.daemon.recovery.stopped_node import INCARNATIONS, make_config, map_entries
 
 

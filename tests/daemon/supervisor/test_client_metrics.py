@@ -23,7 +23,7 @@ def test_times_are_a_histogram_by_command() -> None:
     counts.publish()
 
     class Clients(Collector):
-        def collect(self):  # type: ignore[no-untyped-def]  # as collect_client_metrics
+        def collect(self):
             return collect_client_metrics(counts)
 
     registry = CollectorRegistry(auto_describe=False)

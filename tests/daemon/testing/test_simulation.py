@@ -18,13 +18,15 @@ from typing import Any
 
 import pytest
 
+from rafterd.library.catalog.gossip import Gossip
+from rafterd.library.catalog.records import Catalog
 from rafterd.testing import ALL, Fault, History, Outcome, SimulationFailed, simulate
 from tests.daemon.testing import faulty
 from tests.daemon.testing.faulty import AnswersByNumber, Notes, Store, commands, questions
 
 ROOT = Path(__file__).parents[3]
 CALLS_MAX = 1_000_000
-"""Of functions, in three seeds. `make bench-library` says how long they take."""
+"""Of functions, in three seeds with fixed members. `make bench-library` says how long they take."""
 
 
 def failure(make: Callable[[], Any], seed: int = 0) -> str:
@@ -42,6 +44,14 @@ def test_a_sound_machine_passes_under_all_faults() -> None:
     assert "3 seeds" in str(report)
 
 
+def test_a_wiped_node_that_votes_is_detected(monkeypatch) -> None:
+    monkeypatch.setattr(Gossip, "has_other_disk", lambda *_: False)
+    monkeypatch.setattr(Catalog, "merge_trust", lambda *_: False)
+    monkeypatch.setattr(Gossip, "is_trusted", lambda *_: True)
+    with pytest.raises(SimulationFailed, match="loses its disk"):
+        simulate(Store, commands, seeds=range(10), faults=[Fault.DISK_LOSS, Fault.CRASH])
+
+
 def test_a_sound_machine_on_disk_passes() -> None:
     simulate(Notes, commands, seeds=range(2), questions=questions)
 
@@ -54,7 +64,9 @@ def test_results_and_answers_travel_as_between_real_nodes() -> None:
 def test_a_small_simulation_does_little_work() -> None:
     simulate(Store, commands, seeds=[9])  # all is loaded then
     with cProfile.Profile() as profile:
-        simulate(Store, commands, seeds=range(3))
+        simulate(
+            Store, commands, seeds=range(3), faults={*ALL} - {Fault.DISK_LOSS, Fault.MEMBERSHIP}
+        )
     assert sum(function.callcount for function in profile.getstats()) < CALLS_MAX
 
 

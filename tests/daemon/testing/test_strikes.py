@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from rafterd.testing.administrator import Administrator
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.hosts import Host
 from rafterd.testing.ledger import Ledger
@@ -28,7 +29,9 @@ def test_every_kind_comes_as_often_and_all_nodes_are_up_when_it_is_over(seed: in
     with determined_by(world):
         for host in hosts:
             host.start()
-        strikes = Strikes(world, network, hosts, ALL, story.append)
+        spare = Host(world, network, ledger, 4, 4, Store, idle, story.append)
+        administrator = Administrator(world, hosts, spare)
+        strikes = Strikes(world, network, hosts, administrator, ALL, story.append)
         strikes.start()
         world.run_until(10.0)
         strikes.end()
@@ -38,5 +41,7 @@ def test_every_kind_comes_as_often_and_all_nodes_are_up_when_it_is_over(seed: in
         counts = [strikes.tally[kind] for kind in ALL]
         assert max(counts) - min(counts) <= 1
         assert all(host.group is not None for host in hosts)
+        assert administrator.is_finished()
+        spare.kill()
         while hosts:
             hosts.pop().kill()

@@ -285,7 +285,7 @@ def test_a_node_that_is_closed_while_a_group_is_opened_waits_for_its_machine(
         opening = asyncio.create_task(node.open_group(1, make))
         await asyncio.to_thread(made.wait, 10)
         closing = asyncio.create_task(node.close())
-        await until(lambda: node._host.groups._is_ended)
+        await until(lambda: node._runtime and node._runtime.host.groups._is_ended)
         proceed.set()
         with pytest.raises(NodeClosed):
             await opening

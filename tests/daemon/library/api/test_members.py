@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from rafter_core import Membership, ProposalDropped
 from rafter_core.conf_change import ChangeKind
 from rafter_core.progress import ProgressMode
-from rafterd.library.api.members import LEARNER, NOTHING, VOTER, MemberKeeper, is_as_wanted
-from rafterd.library.api.session_machine import Wanted
+from rafterd.library.api.members import LEARNER, NOTHING, VOTER, is_as_wanted, next_changes
+from rafterd.library.api.session_machine import SessionMachine, Wanted
+from rafterd.library.api.settling import Settler
+from rafterd.library.placement import replica_id
+from tests.daemon.library.machines import Counter
 
 
 @pytest.mark.parametrize(
@@ -27,90 +31,52 @@ def test_a_change_is_over_when_it_is_in_force(members: Any, role: str, expected:
     assert is_as_wanted(members, 4, role) is expected
 
 
-class Progress:
-    def __init__(self, mode: ProgressMode, match: int) -> None:
-        self.mode, self.match, self.recent_active = mode, match, True
+ALL_VOTE = dict.fromkeys((1, 2, 3), VOTER)
+NEW_3 = replica_id(3, 7)
 
 
-class FakeNode:
-    """The part of a raft node that is used; changes that are proposed are applied at once."""
-
-    last_index = 1000
-
-    def __init__(self, membership: Membership) -> None:
-        self.membership = membership
-        self.progress: dict[int, Progress] = {}
-        self.proposed: list[tuple[ChangeKind, int]] = []
-        self.is_dropping = False
-
-    def status(self) -> FakeNode:
-        return self
-
-    def propose_conf_change(self, change: Any) -> int:
-        if self.is_dropping:
-            raise ProposalDropped("one is under way")
-        self.proposed.append(*change.changes)
-        return 7
+def changes(members, roles, running, unapproved=()):
+    return [*next_changes(members, ALL_VOTE | roles, running, unapproved)]
 
 
-class FakeReplica:
-    group = 1
-    is_leader = True
-
-    def __init__(self, membership: Membership) -> None:
-        self.node: Any = FakeNode(membership)
-
-
-class Bench:
-    def __init__(self, members: Membership) -> None:
-        self.replica: Any = FakeReplica(members)
-        self.handed_over: list[Any] = []
-        self.keeper = MemberKeeper(
-            node=1,
-            hand_over=self.handed_over.append,
-        )
-
-    def poll(self, node: int, role: str) -> bool:
-        return self.keeper.look_at(self.replica, {node: Wanted("host:1", role)})
+def test_a_new_node_is_a_learner_before_it_votes():
+    wanted = {4: VOTER}, {4: 4}
+    assert changes(Membership((1, 2, 3)), *wanted) == [(ChangeKind.ADD_LEARNER, 4)]
+    assert changes(Membership((1, 2, 3), learners=(4,)), *wanted) == [(ChangeKind.ADD_VOTER, 4)]
+    assert changes(Membership((1, 2, 3, 4)), *wanted) == []
 
 
-def test_a_node_that_comes_listens_until_it_has_caught_up_and_votes_then() -> None:
-    bench = Bench(Membership((1, 2, 3)))
-    node = bench.replica.node
-    assert not bench.poll(4, VOTER)
-    assert node.proposed == [(ChangeKind.ADD_LEARNER, 4)]
-    node.membership = Membership((1, 2, 3), learners=(4,))
-    node.progress[4] = Progress(ProgressMode.REPLICATE, 100)
-    assert not bench.poll(4, VOTER)
-    assert len(node.proposed) == 1, "it has a tenth of the log"
-    node.progress[4].match = 990
-    assert not bench.poll(4, VOTER)
-    assert node.proposed[1:] == [(ChangeKind.ADD_VOTER, 4)]
-    node.membership = Membership((1, 2, 3, 4))
-    assert bench.poll(4, VOTER)
+def test_an_unreachable_node_does_not_delay_other_changes():
+    found = changes(Membership((1, 2, 3)), {4: VOTER, 5: VOTER}, {5: 5})
+    assert found == [(ChangeKind.ADD_LEARNER, 5)]
 
 
-def test_a_leader_that_is_to_go_hands_over_first() -> None:
-    bench = Bench(Membership((1, 2, 3)))
-    assert not bench.poll(1, NOTHING)
-    assert bench.handed_over == [bench.replica]
-    assert not bench.replica.node.proposed
-    alone = Bench(Membership((1,)))
-    assert not alone.poll(1, NOTHING)
-    assert alone.replica.node.proposed == [(ChangeKind.REMOVE_NODE, 1)]
+def test_a_new_replica_displaces_the_old_one_only_after_approval():
+    assert changes(Membership((1, 2, 3)), {}, {3: NEW_3}, [3]) == []
+    assert changes(Membership((1, 2, 3)), {}, {3: NEW_3}) == [(ChangeKind.REMOVE_NODE, 3)]
+    assert changes(Membership((1, 2)), {}, {3: NEW_3}) == [(ChangeKind.ADD_LEARNER, NEW_3)]
 
 
-def test_a_change_that_cannot_be_proposed_now_is_tried_again() -> None:
-    bench = Bench(Membership((1, 2, 3)))
-    bench.replica.node.is_dropping = True
-    assert not bench.poll(3, NOTHING)
-    bench.replica.node.is_dropping = False
-    assert not bench.poll(3, NOTHING)
-    assert bench.replica.node.proposed == [(ChangeKind.REMOVE_NODE, 3)]
+def test_the_last_voter_is_never_removed():
+    assert changes(Membership((1,)), {1: NOTHING}, {1: 1}) == []
 
 
-def test_only_the_leader_changes_members() -> None:
-    bench = Bench(Membership((1, 2, 3)))
-    bench.replica.is_leader = False
-    assert not bench.poll(3, NOTHING)
-    assert not bench.replica.node.proposed
+@pytest.mark.parametrize(
+    ("role", "match", "is_leader", "proposed"),
+    [(VOTER, 100, True, 0), (VOTER, 990, True, 2), (NOTHING, 0, True, 2), (NOTHING, 0, False, 0)],
+)
+def test_the_leader_retries_a_dropped_change_and_promotes_only_after_catch_up(
+    role, match, is_leader, proposed
+):
+    machine = SessionMachine(1, Counter(), (1, 2, 3), Mock())
+    machine.initial_members, machine.wanted[4] = b"1,2,3", Wanted("host:1", role)
+    node = Mock(membership=Membership((1, 2, 3), learners=(4,)), last_index=1000)
+    node.status().progress = {4: Mock(mode=ProgressMode.REPLICATE, match=match)}
+    node.propose_conf_change.side_effect = ProposalDropped("one is in flight")
+    replica, host = Mock(group=1, machine=machine, node=node, is_leader=is_leader), Mock()
+    host.engine.for_each_in = lambda groups, step: [step(replica) for _ in groups]
+    settler = Settler(host, Mock(), lambda _: {}, Mock())
+    settler.add(1)
+    settler.poll()
+    settler.poll()
+    assert node.propose_conf_change.call_count == proposed

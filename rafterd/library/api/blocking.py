@@ -1,0 +1,115 @@
+"""The blocking calls that a node in this process and one behind a socket have in common."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, TypeVar, cast
+
+from rafter_core import Membership
+from rafterd.library.api.group import SnapshotInfo, check_command
+from rafterd.library.api.integrity import Comparison
+from rafterd.library.api.machine import Result
+from rafterd.library.api.status import GroupStatus
+
+T = TypeVar("T")
+
+
+class _Caller:
+    def _call(self, returns: type[T], name: str, /, **arguments: object) -> T:
+        """Call a method of the node or group, or read its property, and wait for the result."""
+        raise NotImplementedError
+
+
+class BlockingNode(_Caller):
+    """The administrative calls of a `Node`."""
+
+    def status(self) -> list[GroupStatus]:
+        """See `Node.status`."""
+        return self._call(list[GroupStatus], "status")
+
+    def metrics(self) -> Mapping[str, float]:
+        """See `Node.metrics`."""
+        return self._call(dict[str, Any], "metrics")
+
+    def delete_group(self, number: int, *, timeout: float = 60.0) -> None:
+        """See `Node.delete_group`."""
+        self._call(object, "delete_group", number=number, timeout=timeout)
+
+    def replace_node(
+        self, node: int, *, by: int | None = None, address: str = "", timeout: float = 60.0
+    ) -> None:
+        """See `Node.replace_node`."""
+        self._call(object, "replace_node", node=node, by=by, address=address, timeout=timeout)
+
+    def reload_certificates(self) -> None:
+        """See `Node.reload_certificates`."""
+        self._call(object, "reload_certificates")
+
+
+class BlockingGroup(_Caller):
+    """The calls of a `Group`."""
+
+    @property
+    def leader(self) -> int | None:
+        """See `Group.leader`."""
+        leader = self._call(object, "leader")
+        return leader if isinstance(leader, int) else None
+
+    @property
+    def members(self) -> Membership:
+        """See `Group.members`."""
+        return self._call(Membership, "members")
+
+    def status(self) -> GroupStatus:
+        """See `Group.status`."""
+        return self._call(GroupStatus, "status")
+
+    def propose(self, command: bytes, *, timeout: float = 5.0) -> Result:
+        """See `Group.propose`."""
+        result = self._call(object, "propose", command=check_command(command), timeout=timeout)
+        return cast("Result", result)
+
+    def read(self, question: object, *, stale: bool = False, timeout: float = 5.0) -> Result:
+        """See `Group.read`."""
+        answer = self._call(object, "read", question=question, stale=stale, timeout=timeout)
+        return cast("Result", answer)
+
+    def while_leading(self, task: Callable[[int, threading.Event], T]) -> T:
+        """Call `task(term, lost)` in this thread whenever this node leads the group.
+
+        The task should return soon after `lost` is set; it is called again when this node next
+        leads. If it returns earlier, or raises, so does this call. See `Group.while_leading`.
+        """
+        while True:
+            result, is_lost = self._lead_once(task)
+            if not is_lost:
+                return result
+
+    def _lead_once(self, task: Callable[[int, threading.Event], T]) -> tuple[T, bool]:
+        raise NotImplementedError
+
+    def add(self, node: int, address: str, *, learner: bool = False, timeout: float = 60.0) -> None:
+        """See `Group.add`."""
+        self._call(object, "add", node=node, address=address, learner=learner, timeout=timeout)
+
+    def remove(self, node: int, *, timeout: float = 60.0) -> None:
+        """See `Group.remove`."""
+        self._call(object, "remove", node=node, timeout=timeout)
+
+    def transfer(self, to: int | None = None, *, timeout: float = 10.0) -> int:
+        """See `Group.transfer`."""
+        return self._call(int, "transfer", to=to, timeout=timeout)
+
+    def snapshot(self, *, timeout: float = 60.0) -> SnapshotInfo:
+        """See `Group.snapshot`."""
+        return self._call(SnapshotInfo, "snapshot", timeout=timeout)
+
+    def export(self, path: Path, *, timeout: float = 60.0) -> SnapshotInfo:
+        """See `Group.export`."""
+        return self._call(SnapshotInfo, "export", path=str(Path(path).absolute()), timeout=timeout)
+
+    def check(self, *, timeout: float = 60.0) -> Comparison:
+        """See `Group.check`."""
+        return self._call(Comparison, "check", timeout=timeout)

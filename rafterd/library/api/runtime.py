@@ -1,0 +1,340 @@
+"""A started library node: it connects the parts, runs their timers and tracks calls in flight."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterable
+from typing import Any
+
+from rafter_core import Membership
+from rafter_core.log_event import LogEvent
+from rafter_core.sessions.batch import CommandRules
+from rafter_core.sessions.outcome import Outcome, Status
+from rafter_core.sessions.served_machine import ServedMachine
+from rafter_transport.handshake import VERSION_MAX, Hello
+from rafter_transport.tls import PeerTls
+from rafterd.library.address import Address
+from rafterd.library.api.admission import Admission
+from rafterd.library.api.calls import ByteBudget, Call
+from rafterd.library.api.config import GROUPS_MAX, NodeConfig
+from rafterd.library.api.errors import NodeClosed
+from rafterd.library.api.events import Notices, PeerDown, PeerUp
+from rafterd.library.api.integrity import Integrity
+from rafterd.library.api.machine_thread import ThreadedMachine, ThreadedService
+from rafterd.library.api.members import by_node
+from rafterd.library.api.replicas import Replicas
+from rafterd.library.api.session_machine import CHECK, SessionMachine, Wanted, check_commands
+from rafterd.library.api.settling import Settler
+from rafterd.library.api.status import GroupStatus, status_of_replica
+from rafterd.library.api.storage import OpenedStorage
+from rafterd.library.catalog.gossip import CATALOG_LEVEL, Gossip
+from rafterd.library.engine.environment import Environment
+from rafterd.library.engine.replica import Replica
+from rafterd.library.host.events import GroupEvent, GroupStopped, MembershipChanged
+from rafterd.library.host.group_host import GroupHost
+from rafterd.library.host.interfaces import Surroundings
+from rafterd.library.routing.group_service import GroupService
+from rafterd.library.shared import SharedState
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+POLL_TICKS = 2
+HOUSEKEEP_SECONDS = 1.0
+TICKS_BEHIND_MAX = 2
+"""After a longer pause time goes on from now, instead of catching up."""
+HANDOVER_SECONDS = 2.0
+"""How long a closing node waits for others to take over its leaderships."""
+ITEMS_VERSION = 4
+
+
+class _Host(GroupHost):
+    def _serve(self, replica: Replica, machine: ServedMachine) -> GroupService:
+        assert isinstance(machine, SessionMachine), "a node has no others"
+        node = replica.node
+        machine.read_members = lambda: [*map(list, node.membership[:4])]
+        replica.admitted = set()
+        if not isinstance(machine, ThreadedMachine):
+            return super()._serve(replica, machine)
+        service = self._make_service(ThreadedService, replica, machine)
+        service.reading = {}
+        return service
+
+    def _tells_delays(self) -> bool:
+        return True  # older versions ignore them
+
+
+class Runtime:
+    """Implements `HostOwner`. Make and use it on the node's loop."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        storage: OpenedStorage,
+        tls: PeerTls | None,
+        environment: Environment,
+        notices: Notices,
+    ) -> None:
+        self.config = config
+        self.storage = storage
+        self.tls = tls
+        self.environment = environment
+        self.loop = loop = asyncio.get_running_loop()
+        self.calls: dict[Call, int] = {}
+        """The calls in flight, with their groups."""
+        self.is_closed = False
+        self.shared = SharedState(1, GROUPS_MAX, config.peers)
+        self._notices = notices
+        self._failure: BaseException | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._ticks = 0
+        # By group: the replica's last configuration, and the newer one that lacks it.
+        self._left: dict[int, tuple[Membership, Membership]] = {}
+        self._next_tick_seconds = self._next_housekeeping_seconds = loop.time()
+        self._next_check_seconds = loop.time() + config.check_seconds
+        hello = _hello(config, storage)
+        surroundings = Surroundings(
+            config.host_config(), hello, self.shared, storage.log, tls, loop, environment, self.fail
+        )
+        self.host = host = _Host(
+            surroundings, self, members={}, neighbours={}, rules=CommandRules(check_commands)
+        )
+        self.gossip = gossip = Gossip(host, hello, storage.directory, storage.catalog, self.review)
+        self.replicas = Replicas(
+            host, gossip, environment.random_bits, self._take_wanted, self._take_digest
+        )
+        self.admission = Admission(host, gossip, self.replicas, config.peers, self.tell)
+        self.integrity = Integrity(config.node_id, gossip, notices.tell)
+        self._settler = Settler(host, gossip, self.admission.running_replicas, self._submit_own)
+
+    # Start and end ----------------------------------------------------------------------------
+
+    async def start(self) -> None:
+        """Listen for other nodes and dial them. Raises OSError."""
+        peer = self.config.host_config().peer
+        await self.host.start(peer.host, peer.port)
+        self.review(self.gossip.catalog.groups)
+        self._tick()
+
+    async def hand_over(self) -> None:
+        """Let other nodes lead, as far as they can, so that no election is needed."""
+        leadership = self.host.leadership
+        deadline_seconds = self.loop.time() + HANDOVER_SECONDS
+        if self._failure is None:
+            leadership.begin_stop()
+        while (
+            self._failure is None
+            and leadership.has_successors()
+            and self.loop.time() < deadline_seconds
+        ):
+            leadership.hand_over()
+            await self.host.groups.next_look()
+
+    async def close(self) -> None:
+        """Close links, machines and log."""
+        self.is_closed = True
+        self._stop()
+        await self.admission.close()
+        await self.host.close()
+        await self.gossip.close()
+        await self.replicas.close()
+
+    def fail(self, error: BaseException) -> None:
+        """Stop at once, because the state in memory cannot be trusted."""
+        if self._failure is None:
+            self._failure = error
+            logger.critical(LogEvent("node failed", error=repr(error)), exc_info=error)
+            self._stop()
+            self._notices.close()
+            self.host.groups.end()
+
+    def check_open(self) -> None:
+        """Raise NodeClosed if the node is closed or has failed."""
+        if self._failure is not None:
+            raise NodeClosed(f"the node has failed: {self._failure!r}") from self._failure
+        if self.is_closed:
+            raise NodeClosed("the node is not started, or closed")
+
+    def _stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._end_calls({*self.calls.values()}, "the node was closed")
+
+    # Calls ------------------------------------------------------------------------------------
+
+    def submit(self, group: int, command: list[bytes], is_write: bool, call: Call) -> None:
+        """Send a command to the leader of a group."""
+        self.calls[call] = group
+        call.future.add_done_callback(lambda _: self.calls.pop(call))
+        self.host.router.submit(group, command, is_write, call, 0)
+
+    def _submit_own(self, group: int, command: list[bytes]) -> asyncio.Future[Any]:
+        outcome = self.loop.create_future()
+        self.submit(group, command, True, Call(outcome, 0, ByteBudget(0)))
+        return outcome
+
+    def _end_calls(self, groups: set[int], reason: str) -> None:
+        for group in sorted(groups) if self._failure is None else ():
+            self.host.router.refuse_unsent(group)
+        for call, group in self.calls.items():
+            if group in groups and not call.future.done():
+                call.future.set_result(Outcome(Status.UNKNOWN, f"-TIMEOUT {reason}"))
+
+    async def next_look(self) -> None:
+        """Wait for the next poll. Raises NodeClosed."""
+        self.check_open()
+        await self.host.groups.next_look()
+        self.check_open()
+
+    # Groups -----------------------------------------------------------------------------------
+
+    def review(self, groups: Iterable[int]) -> None:
+        """Act on news about some groups."""
+        for group in () if self.is_closed else [*groups]:
+            self.admission.review(group)
+            if replica := self.host.engine.replicas.get(group):
+                self._settler.add(group)
+                self.integrity.review(replica)
+
+    def left(self, replica: Replica, members: Membership) -> None:
+        """Record a configuration without this replica, which no leader will send to it."""
+        self._left[replica.group] = replica.node.membership, members
+        others = [node for node in by_node(members).nodes if node != self.config.node_id]
+        self.host.router.set_members(replica.group, tuple(others))
+
+    def members_of(self, replica: Replica) -> Membership:
+        """Return the newest known configuration of a group."""
+        applied = replica.node.membership
+        last, newer = self._left.get(replica.group, (None, applied))
+        return newer if last is applied else applied
+
+    def status(self, group: int) -> GroupStatus:
+        """Return the status of a group, which need not be open."""
+        replica, failures = self.host.engine.replicas.get(group), self.replicas.failures
+        if replica is None or group in failures:
+            return GroupStatus(group, "stopped", {}, failure=failures.get(group, ""))
+        warnings = [self.admission.waiting.get(group), self.integrity.differences.get(group)]
+        warnings += [
+            f"node {node} has lost its data: call replace_node({node})"
+            for node in filter(self.gossip.has_other_disk, replica.members)
+        ]
+        return status_of_replica(
+            replica, self.members_of(replica), "; ".join(filter(None, warnings))
+        )
+
+    def _take_wanted(self, group: int, node: int, wanted: Wanted) -> None:
+        if wanted.address:
+            self.gossip.introduce(node, *Address.parse(wanted.address))
+        self._settler.add(group)
+
+    def _take_digest(self, group: int, index: int, digest: int) -> None:
+        self.gossip.digests[group] = index, digest
+        self.gossip.announce([group])
+        self.review([group])
+
+    # The owner of the host --------------------------------------------------------------------
+
+    def takes_part(self) -> bool:
+        """Return True: `Admission` decides for each group."""
+        return True
+
+    may_lead = is_welcome = takes_part
+
+    def preferred_leader(self, group: int) -> int:
+        """Choose a voter by the number of the group, so that leaders spread."""
+        replica = self.host.engine.replicas.get(group)
+        voters = () if replica is None else replica.voters
+        return voters[group % len(voters)] if voters else 0
+
+    def receive_admin(self, node: int, _shard: int, items: list[Any]) -> None:
+        """See `HostOwner`."""
+        self.gossip.receive(node, items)
+
+    def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
+        """Ignore the items: only servers have a cluster map."""
+
+    def link_changed(self, node: int, _shard: int, is_up: bool) -> None:
+        """See `HostOwner`."""
+        self.gossip.link_changed(node, is_up)
+        self._notices.tell(PeerUp(node) if is_up else PeerDown(node))
+
+    def tell(self, event: GroupEvent) -> None:
+        """Act on an event after the present round, and pass it to the program."""
+        group = event.group
+        if isinstance(event, GroupStopped):
+            logger.error(LogEvent("group out of service", group=group, error=event.reason))
+            self.replicas.failures[group] = event.reason
+            self.replicas.withdraw(group)
+            self.loop.call_soon(self._end_calls, {group}, f"group {group}: {event.reason}")
+        else:
+            self.loop.call_soon(self.review, [group])
+        if isinstance(event, MembershipChanged):
+            event = MembershipChanged(group, by_node(event.members))
+        self._notices.tell(event)
+
+    def round_ended(self) -> None:
+        """Do nothing: results have gone to their futures."""
+
+    def show_life(self) -> None:
+        """Do nothing: there is no watchdog."""
+
+    # Time -------------------------------------------------------------------------------------
+
+    def _tick(self) -> None:
+        now_seconds = self.loop.time()
+        try:
+            self.admission.poll()
+            self.host.tick()
+            self._ticks += 1
+            if self._ticks % POLL_TICKS == 0:
+                self._poll()
+            if now_seconds >= self._next_housekeeping_seconds:
+                self._next_housekeeping_seconds = now_seconds + HOUSEKEEP_SECONDS
+                self.host.housekeep()
+            if self.config.check_seconds and now_seconds >= self._next_check_seconds:
+                self._next_check_seconds = now_seconds + self.config.check_seconds
+                self._start_checks()
+        except Exception as error:  # noqa: BLE001 - a broken invariant stops the node
+            self.fail(error)
+            return
+        tick_seconds = self.config.tick_seconds
+        if now_seconds - self._next_tick_seconds > TICKS_BEHIND_MAX * tick_seconds:
+            self._next_tick_seconds = now_seconds
+        self._next_tick_seconds += tick_seconds
+        self._timer = self.loop.call_at(self._next_tick_seconds, self._tick)
+
+    def _poll(self) -> None:
+        host = self.host
+        host.look_at_clock()
+        host.publish()
+        self.gossip.poll()
+        self._settler.poll()
+        if host.groups.is_replayed():
+            host.engine.release_sleeping()
+        host.engine.schedule()
+
+    def _start_checks(self) -> None:
+        """Have the replicas compared in the led groups that have changed."""
+        for group, replica in self.host.engine.replicas.items():
+            machine, (checked, _) = replica.machine, self.gossip.digests.get(group, (0, 0))
+            assert isinstance(machine, SessionMachine), "a node has no others"
+            if replica.is_leader and machine.has_digest and checked < replica.node.applied:
+                self._submit_own(group, [*CHECK])
+
+
+def _hello(config: NodeConfig, storage: OpenedStorage) -> Hello:
+    peer_host, peer_port = Address.parse(config.peers[config.node_id])
+    return Hello(
+        version_min=ITEMS_VERSION,
+        version_max=VERSION_MAX,
+        cluster_id=storage.identity.cluster_id,
+        node_id=config.node_id,
+        incarnation=storage.identity.incarnation,
+        shard=0,
+        shards=1,
+        client_host="",
+        client_port=0,
+        peer_host=peer_host,
+        peer_port=peer_port,
+        feature_level=CATALOG_LEVEL,
+    )

@@ -1,0 +1,55 @@
+"""The protocol between a node and other processes of its user, over a Unix socket.
+
+Each frame is a length and a msgpack list. A connection has one call in flight, which ends when the
+connection does. A request is [name, group or 0, arguments by name]; a reply is [error, value],
+where `error` is the name of an exception, or empty. The first reply accepts the connection.
+"""
+
+import os
+import socket
+import struct
+from typing import Final
+
+import msgpack
+
+from rafter_storage.errors import StorageError
+from rafter_transport.tls import TlsError
+from rafterd.library.api.errors import (
+    GroupError,
+    GroupFailed,
+    NodeClosed,
+    NotExecuted,
+    OutcomeUnknown,
+)
+from rafterd.library.api.values import VALUE_BYTES_MAX
+
+LENGTH: Final = struct.Struct("<I")
+REQUEST_BYTES_MAX: Final = VALUE_BYTES_MAX + 4096
+_ERRORS: Final[tuple[type[Exception], ...]] = (
+    GroupFailed, NodeClosed, NotExecuted, OutcomeUnknown, GroupError, StorageError, TlsError,
+    ValueError, TypeError,
+)  # fmt: skip
+_CREDENTIALS: Final = struct.Struct("iII")
+
+
+def frame(*fields: object) -> bytes:
+    """Encode a request or a reply."""
+    packed: bytes = msgpack.packb(fields)
+    return LENGTH.pack(len(packed)) + packed
+
+
+def error_frame(error: Exception) -> bytes:
+    """Encode an exception as the most specific type that clients know."""
+    kind = next((each for each in _ERRORS if isinstance(error, each)), OutcomeUnknown)
+    return frame(kind.__name__, str(error).encode(errors="backslashreplace").decode())
+
+
+def error_of(name: str, text: str) -> Exception:
+    """Decode an exception."""
+    return next((each for each in _ERRORS if each.__name__ == name), OutcomeUnknown)(text)
+
+
+def is_own_user(connection: socket.socket) -> bool:
+    """Tell whether the other end runs as this user or as root."""
+    packed = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    return _CREDENTIALS.unpack(packed)[1] in (0, os.geteuid())

@@ -1,0 +1,59 @@
+"""The status of a group on one node."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from rafter_core import Membership, Role
+from rafterd.library.engine.replica import Replica
+from rafterd.library.placement import node_of, nodes_of
+
+
+class GroupStatus(NamedTuple):
+    """One node's view of a group.
+
+    `role` is "leader", "follower", "candidate", "learner", "non-member" or "stopped". On the
+    leader, `lag` has the number of entries that each other member lacks. `failure` says why the
+    replica is stopped, and `warning` what else needs attention.
+    """
+
+    group: int
+    role: str
+    lag: dict[int, int]
+    leader: int | None = None
+    term: int = 0
+    last_index: int = 0
+    commit_index: int = 0
+    applied_index: int = 0
+    snapshot_index: int = 0
+    voters: tuple[int, ...] = ()
+    learners: tuple[int, ...] = ()
+    failure: str = ""
+    warning: str = ""
+
+
+def status_of_replica(replica: Replica, members: Membership, warning: str) -> GroupStatus:
+    """Return the status of a running replica."""
+    node = replica.node
+    role = {Role.LEADER: "leader", Role.FOLLOWER: "follower"}.get(node.role, "candidate")
+    if not members.is_voter(node.node_id):
+        role = "learner" if node.node_id in members.learners else "non-member"
+    progress = node.status().progress if replica.is_leader else {}
+    return GroupStatus(
+        group=replica.group,
+        role=role,
+        lag={
+            node_of(member): node.last_index - each.match
+            for member, each in progress.items()
+            if member != node.node_id
+        },
+        leader=replica.leader or None,
+        term=node.term,
+        last_index=node.last_index,
+        commit_index=node.commit,
+        applied_index=node.applied,
+        snapshot_index=replica.snapshot_index,
+        voters=nodes_of(members.voters),
+        learners=nodes_of(members.learners),
+        warning=warning,
+    )

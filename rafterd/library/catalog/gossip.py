@@ -1,0 +1,271 @@
+"""Keeps the catalog on disk, and exchanges it with all connected nodes.
+
+A node sends everything when a link comes up, and changes after that. It sends only records that
+are durable or can be derived again, so a crash never takes back what a peer has acted on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+import msgspec
+
+from rafter_core.log_event import LogEvent
+from rafter_storage.data_directory import DataDirectory
+from rafter_storage.errors import StorageError
+from rafter_transport.handshake import Hello
+from rafter_transport.payload import Channel, PayloadError
+from rafter_transport.registry import NodeInfo
+from rafterd.library.catalog.records import Catalog, GroupRecord, Trust
+from rafterd.library.host.group_host import GroupHost
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+CATALOG_LEVEL: Final = 3
+"""The feature level in the hello of nodes that exchange catalogs."""
+GREETING_SECONDS: Final = 3.0
+"""How long a new group waits to hear from a node that is not known to be down."""
+RETRY_SECONDS: Final = 1.0
+_NAME: Final = "catalog"
+
+
+class Report(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a node tells of one group."""
+
+    record: GroupRecord
+    is_open: bool = False
+    digest: tuple[int, int] = (0, 0)
+    """The log index and the result of its last integrity check."""
+
+
+class _News(msgspec.Struct):
+    is_complete: bool
+    nodes: dict[int, Trust]
+    addresses: dict[int, tuple[str, int]]
+    groups: dict[int, Report]
+
+
+class Gossip:
+    """Use it on the node's loop. `on_change(groups)` is told which groups may be affected."""
+
+    def __init__(
+        self,
+        host: GroupHost,
+        hello: Hello,
+        directory: DataDirectory,
+        catalog: Catalog,
+        on_change: Callable[[Iterable[int]], None],
+    ) -> None:
+        self.catalog = catalog
+        self.open_groups: set[int] = set()
+        self.digests: dict[int, tuple[int, int]] = {}
+        self._host = host
+        self._hello = hello
+        self._directory = directory
+        self._on_change = on_change
+        self._loop = asyncio.get_running_loop()
+        self._stored = catalog.copy()
+        self._is_dirty = False
+        self._saving = asyncio.Lock()
+        self._saver: asyncio.Task[None] | None = None
+        self._retry_seconds = 0.0
+        self._reports: dict[int, dict[int, Report]] = {}
+        self._start_seconds = self._loop.time()
+        self._up_seconds: dict[int, float] = {}
+        self._greeted: set[int] = set()
+        self._unsent: set[int] = set()
+        self._is_scheduled = False
+        host.exchanger.watch_refusals(self._refused)
+
+    # The catalog ------------------------------------------------------------------------------
+
+    def put(self, group: int, record: GroupRecord) -> None:
+        """Change a record. It is stored soon, or by `save`."""
+        known = self.catalog.groups.get(group)
+        if known is not None:
+            record = record.with_retired(*known.retired)
+        if record != known:
+            self.catalog.groups[group], self._is_dirty = record, True
+            self.announce([group])
+
+    async def save(self) -> None:
+        """Make all changes so far durable. Raises StorageError."""
+        async with self._saving:
+            if not self._is_dirty:
+                return
+            self._is_dirty, before, catalog = False, self._stored, self.catalog.copy()
+            writing = self._loop.run_in_executor(None, catalog.store, self._directory)
+            try:
+                await asyncio.shield(writing)
+            except BaseException:
+                self._is_dirty = True
+                await asyncio.wait([writing])
+                raise
+            self._stored = catalog
+        changed = [n for n, record in catalog.groups.items() if before.groups.get(n) is not record]
+        self.announce(changed)
+        self._on_change(changed if catalog.nodes == before.nodes else catalog.groups)
+
+    def poll(self) -> None:
+        """Store changes, and send what a link has refused. Call it several times a second."""
+        if self._is_dirty and self._loop.time() >= self._retry_seconds:
+            self._save_soon()
+        if self._up_seconds.keys() - self._greeted:
+            self.announce(())
+
+    async def close(self) -> None:
+        """Store the last changes. Call it after the links are closed."""
+        await self._try_to_save()
+
+    def _save_soon(self) -> None:
+        if self._saver is None or self._saver.done():
+            self._saver = self._loop.create_task(self._try_to_save())
+
+    async def _try_to_save(self) -> None:
+        try:
+            await self.save()
+        except StorageError as error:
+            self._retry_seconds = self._loop.time() + RETRY_SECONDS
+            logger.error(LogEvent("catalog not stored", error=error))
+
+    # Nodes ------------------------------------------------------------------------------------
+
+    def is_up(self, node: int) -> bool:
+        """Tell whether a node is this one, or connected."""
+        return node in self._up_seconds or node == self._hello.node_id
+
+    def older_nodes(self) -> list[int]:
+        """Return the nodes whose last hello was that of a version without a catalog."""
+        registry = self._host.registry
+        return [node for node in registry.nodes() if registry.feature_level_of(node) == 0]
+
+    def has_other_disk(self, node: int) -> bool:
+        """Tell whether a node has come back with another data directory than the trusted one."""
+        trust = self.catalog.nodes.get(node)
+        return trust is not None and self._incarnation(node) not in (None, trust.incarnation)
+
+    def is_trusted(self, node: int) -> bool:
+        """Tell whether a peer's data directory is the trusted one, also after a crash here."""
+        trust = self._stored.nodes.get(node)
+        is_durable = trust is not None and trust == self.catalog.nodes[node]
+        return is_durable and not self.has_other_disk(node)
+
+    def trust(self, node: int) -> None:
+        """Give up a node's earlier data directory for its present one, on all nodes."""
+        incarnation = self._incarnation(node)
+        if incarnation is not None and self.has_other_disk(node):
+            logger.warning(LogEvent("node replaced", peer=node))
+            self._merge({node: Trust(incarnation, self.catalog.nodes[node].version + 1)})
+
+    def is_awaited(self, node: int) -> bool:
+        """Tell whether a node may be about to report groups, or that this one has lost its disk."""
+        exchanger = self._host.exchanger
+        if node in exchanger.nodes_rejecting_us():
+            return True
+        if node in self._reports or node == self._hello.node_id or node in self.older_nodes():
+            return False
+        since_seconds = self._up_seconds.get(node, self._start_seconds)
+        is_down = exchanger.has_tried(node) and not self.is_up(node)
+        return not is_down and self._loop.time() < since_seconds + GREETING_SECONDS
+
+    def introduce(self, node: int, host: str, port: int) -> None:
+        """Accept and dial a node."""
+        self._host.exchanger.take_map([NodeInfo(node, host, port, None, self._incarnation(node))])
+
+    def link_changed(self, node: int, is_up: bool) -> None:
+        """Record that the link to a node has come up or gone down."""
+        self._greeted.discard(node)
+        self._up_seconds.pop(node, None)
+        if is_up:
+            self._up_seconds[node] = self._loop.time()
+            self._meet(node)
+            self.announce(())
+            self._on_change(self.catalog.groups)
+
+    def _incarnation(self, node: int) -> int | None:
+        registry = self._host.registry
+        return registry.node_info(node).incarnation if node in registry.nodes() else None
+
+    def _meet(self, node: int) -> None:
+        incarnation = self._incarnation(node)
+        if node not in self.catalog.nodes and incarnation is not None:
+            self._merge({node: Trust(incarnation)})
+
+    def _merge(self, nodes: dict[int, Trust]) -> None:
+        if sum(self.catalog.merge_trust(node, trust) for node, trust in nodes.items()):
+            self._is_dirty = True
+            self._save_soon()
+            self._on_change(self.catalog.groups)
+
+    def _refused(self, hello: Hello) -> None:
+        """Let a node with a new data directory connect, once the earlier one is gone."""
+        node, exchanger = hello.node_id, self._host.exchanger
+        if (
+            hello.cluster_id == self._hello.cluster_id
+            and hello.feature_level >= CATALOG_LEVEL
+            and self._incarnation(node) not in (None, hello.incarnation)
+            and node not in exchanger.present_hellos()
+        ):
+            self._reports.pop(node, None)
+            info = NodeInfo(node, hello.peer_host, hello.peer_port, None, hello.incarnation)
+            exchanger.take_map([info])
+            self._on_change(self.catalog.groups)
+
+    # Messages ---------------------------------------------------------------------------------
+
+    def reports(self, group: int) -> dict[int, Report]:
+        """Return the last report of each peer that has the group."""
+        return {node: groups[group] for node, groups in self._reports.items() if group in groups}
+
+    def announce(self, groups: Iterable[int]) -> None:
+        """Tell all peers soon about these groups, and about the nodes."""
+        self._unsent.update(groups)
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._loop.call_soon(self._send)
+
+    def receive(self, node: int, items: list[Any]) -> None:
+        """Take the ADMIN items of this module, and ignore others. Raises PayloadError."""
+        for item in items:
+            match item:
+                case [str(name), bytes(packed)] if name == _NAME:
+                    try:
+                        self._take(node, msgspec.msgpack.decode(packed, type=_News))
+                    except msgspec.DecodeError as error:
+                        raise PayloadError(f"not a catalog: {error}") from error
+
+    def _take(self, node: int, news: _News) -> None:
+        earlier = self._reports.pop(node, {}) if news.is_complete else {}
+        self._reports.setdefault(node, {}).update(news.groups)
+        for unknown in sorted(news.addresses.keys() - self._host.registry.nodes()):
+            self.introduce(unknown, *news.addresses[unknown])
+        self._merge(news.nodes)
+        self._meet(node)
+        self._on_change(self.catalog.groups | earlier if news.is_complete else news.groups)
+
+    def _send(self) -> None:
+        changed, self._unsent, self._is_scheduled = sorted(self._unsent), set(), False
+        host, older = self._host, self.older_nodes()
+        addresses = {node: host.registry.node_info(node).address for node in self._up_seconds}
+        for node in addresses:
+            is_first = node not in self._greeted
+            self._greeted.add(node)
+            if node not in older:
+                groups = self._own_reports(self.catalog.groups if is_first else changed)
+                news = _News(is_first, self._stored.nodes, addresses, groups)
+                item = [_NAME, msgspec.msgpack.encode(news)]
+                if not host.exchanger.post(node, 0, Channel.ADMIN, item):
+                    self._greeted.remove(node)
+        host.engine.schedule()
+
+    def _own_reports(self, groups: Iterable[int]) -> dict[int, Report]:
+        reports = {}
+        for group in groups:
+            is_open = group in self.open_groups
+            record = (self.catalog if is_open else self._stored).groups.get(group)
+            if record is not None and record.identity.members:
+                reports[group] = Report(record, is_open, self.digests.get(group, (0, 0)))
+        return reports

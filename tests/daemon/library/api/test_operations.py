@@ -1,0 +1,147 @@
+"""Repair, recovery, import and deletion of library groups."""
+
+import asyncio
+import itertools
+from functools import partial
+
+import pytest
+
+from rafter_storage.errors import StorageError
+from rafterd import GroupFailed, NotExecuted, ReplicasDiffer, import_group, recover_groups
+from tests.daemon.engine_bench import until
+from tests.daemon.library.api.kit import with_nodes
+from tests.daemon.library.machines import Counter, Ledger
+
+
+class Digested(Counter):
+    def digest(self):
+        return self.value
+
+
+@with_nodes
+async def test_a_divergent_replica_is_reported_and_rebuilt(nodes):
+    one, _, three = await nodes.three(Digested)
+    assert (await one.check()).equal == [[1, 2, 3]]
+    events = nodes[1].events()
+    nodes[3].machine_of(1).machine.value = 99
+    assert (await one.check()).equal == [[1, 2], [3]]
+    event = await anext(each async for each in events if isinstance(each, ReplicasDiffer))
+    assert "rebuild the replica on node 3" in event.detail == one.status().warning
+    await nodes[3].rebuild_group(1)
+    assert (await one.check()).equal == [[1, 2, 3]]
+    assert await three.read("value", stale=True) == 1
+    assert not one.status().warning
+
+
+@with_nodes
+async def test_a_nondeterministic_machine_is_detected_without_a_call(nodes):
+    numbers = itertools.count()
+
+    class Random(Digested):
+        def apply(self, commands):
+            return super().apply([b"%d" % next(numbers) for _ in commands])
+
+    for node in (1, 2, 3):
+        group = await (await nodes.start(node, check_seconds=0.2)).open_group(1, Random)
+    await group.propose(b"")
+    await until(lambda: group.status().warning)
+
+
+@with_nodes
+async def test_a_replica_with_a_corrupt_log_is_rebuilt(nodes):
+    one, _, three = await nodes.three()
+    for count, command in enumerate([b"0" * 99, b"0", b"0"], 2):
+        await one.propose(command)
+        await three.wait_for("commands", count.__eq__)
+    await nodes.stop(3)
+    for path in nodes.configs[3].data.rglob("*"):
+        if path.is_file():
+            with path.open("r+b") as file:
+                if (at := file.read(1 << 20).find(b"0" * 99)) > 0:
+                    file.seek(at)
+                    file.write(b"1")
+    with pytest.raises(GroupFailed):
+        await nodes.open(3)
+    three = await nodes[3].rebuild_group(1)
+    await nodes.stop(1)
+    assert await three.propose(b"1", timeout=30) == 2
+
+
+@with_nodes
+async def test_a_replica_that_the_quorum_needs_is_not_discarded(nodes):
+    one, _, _ = await nodes.three()
+    await nodes.stop(2)
+    with pytest.raises(NotExecuted, match="no quorum without this replica"):
+        await nodes[3].rebuild_group(1, timeout=0.5)
+    assert await one.propose(b"1", timeout=30) == 2
+
+
+@with_nodes
+async def test_another_node_replaces_a_lost_one_in_all_groups(nodes):
+    await nodes.three()
+    for node in (1, 2, 3):
+        second = await nodes[node].open_group(2, Counter)
+    await second.propose(b"5")
+    await nodes.wipe(3)
+    await nodes.start(4, peers=[1, 2])
+    joining = asyncio.gather(*(nodes[4].join_group(number, Counter) for number in (1, 2)))
+    await nodes[1].replace_node(3, by=4, address=nodes.address(4))
+    assert [status.voters for status in nodes[1].status()] == [(1, 2, 4)] * 2
+    assert [await group.wait_for("value") for group in await joining] == [1, 5]
+
+
+@pytest.mark.parametrize("how", ["open_group", "create_group"])
+@with_nodes
+async def test_one_survivor_recovers_a_group_and_an_abandoned_replica_stops(nodes, how):
+    one, _, _ = await nodes.three(how=how)
+    await one.snapshot()
+    await one.propose(b"1")
+    await one.wait_for("value", lambda value: value == 2)
+    with pytest.raises(StorageError):
+        recover_groups(nodes.configs[1].data)
+    await nodes.wipe(2)
+    await nodes.stop(1, 3)
+    assert [each.abandoned for each in recover_groups(nodes.configs[1].data)] == [(2, 3)]
+    one = await nodes.open(1, how=how)
+    assert await one.propose(b"1") == 3
+    two, three = await nodes.open(2, how=how), await nodes.open(3, how=how)
+    await until(lambda: "rebuild_group(1)" in three.status().failure)
+    await nodes[3].rebuild_group(1)
+    await until(lambda: two.members.voters == (1, 2, 3))
+    await nodes.stop(1)
+    assert await three.propose(b"1", timeout=30) == 4
+
+
+@with_nodes
+async def test_an_import_on_one_node_reaches_all_replicas_on_disk(nodes):
+    old = await nodes.open(5, partial(Ledger, nodes.path / "old"), peers=[5])
+    for _ in range(10):
+        await old.propose(b"old")
+    await old.export(nodes.path / "backup")
+    import_group(nodes.config(1), 1, nodes.path / "backup")
+    with pytest.raises(StorageError, match="has group 1"):
+        import_group(nodes.config(1), 1, nodes.path / "backup")
+    groups = [await nodes.open(n, partial(Ledger, nodes.path / f"new{n}")) for n in (1, 2, 3)]
+    assert await groups[2].propose(b"new", timeout=30) == 11
+    for group in groups:
+        await group.wait_for(None, lambda rows: len(rows) == 11, timeout=30)
+    await until(lambda: groups[0].members.voters == (1, 2, 3))
+
+
+@with_nodes
+async def test_a_deletion_reaches_absent_nodes_and_frees_the_number(nodes):
+    one, two, _ = await nodes.three()
+    await two.snapshot()
+    await nodes.stop(3)
+    await nodes[1].delete_group(1)
+    for group in (one, two):
+        with pytest.raises(GroupFailed, match="deleted"):
+            await group.propose(b"1")
+    assert not any(path.is_file() for path in (nodes.configs[2].data / "snapshots").rglob("*"))
+    await nodes.start(3)
+    await until(lambda: nodes[3].runtime.gossip.catalog.groups[1].is_deleted)
+    await nodes.stop(3)
+    with pytest.raises(GroupFailed, match="deleted"):
+        await nodes.open(3)
+    groups = await asyncio.gather(*(nodes[n].create_group(1, Counter) for n in (1, 2, 3)))
+    assert await groups[2].propose(b"5") == 5
