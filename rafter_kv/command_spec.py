@@ -156,6 +156,8 @@ class Trait(Flag):
 
     NONE = 0
     INTERNAL = auto()  # clients cannot send it
+    GETS_TABLE = auto()  # each group gets its number and the slot table as further arguments
+    NO_DATA = auto()  # a logged command that an overlay need not run
     PLAIN_READ = auto()  # any replica can evaluate it: see `rafter_kv.machine.plain_reads`
     NO_TOUCH = auto()  # a plain read that does not protect its key from eviction
     MULTI_POP = auto()  # pops from the first of its keys that exists
@@ -208,6 +210,7 @@ class CommandSpec:
     traits: Trait = Trait.NONE
     blocking: Blocking | None = None
     division: Division | None = None
+    arguments_max: int = 1024  # of a server command, which runs in one step; without its name
     level: int = 0  # the feature level from which all nodes can execute it
     find_level: Callable[[Arguments], int] | None = None  # if that depends on the arguments
 

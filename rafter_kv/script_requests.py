@@ -5,7 +5,9 @@ docs/internals/transactions.md.
 
 RUN user command…
     A scripting command, which the leader evaluates. `user` holds the ACL rules to check, or is
-    empty. The result is CROSS_GROUP if the script needs more than this group can give.
+    empty. The result is CROSS_GROUP if the script needs more than this group can give. From
+    level 3, `user` may begin with REPORTS_READS: a script that has run then returns [the keys that
+    it has read as msgpack, or nil if they are too many; its reply].
 PREPARED token
     Follows HOLD or DECIDE; the leader replaces it with the effects of the transaction's workspace.
 
@@ -57,6 +59,7 @@ DEADLINES_LEVEL: Final = 3
 """Requests carry their remaining time, and leaders know EXECUTE and PEEK."""
 
 RUN: Final = b"RAFTER.RUN"
+REPORTS_READS: Final = b" "
 PREPARED: Final = b"RAFTER.PREPARED"
 OPEN: Final = b"RAFTER.OPEN"
 CALL: Final = b"RAFTER.CALL"

@@ -273,6 +273,17 @@ def with_expiry(payload: bytes, expiry_ms: int) -> bytes:
     return b"".join((array_header(3), memoryview(payload)[1:], _encode(expiry_ms)))
 
 
+def with_paused(payload: bytes, expiry_ms: int, keys: list[bytes]) -> bytes:
+    """Do as `with_expiry`, and add keys that only the commands may change. From feature level 3."""
+    return b"".join((array_header(4), memoryview(payload)[1:], _encode(expiry_ms), _encode(keys)))
+
+
+def paused_in(payload: bytes) -> list[bytes]:
+    """Return the keys of `with_paused`, if a valid payload has any."""
+    keys: list[bytes] = msgpack.unpackb(payload)[3] if payload.startswith(array_header(4)) else []
+    return keys
+
+
 def is_chunked(items: list[Any]) -> bool:
     """Return whether the items of a payload are those of a chunk, or of the batch behind chunks."""
     return len(items) == 4 and (items[0] is None or items[3] is None)
@@ -307,7 +318,7 @@ def unpack_payload(payload: bytes) -> Payload:
         raise PayloadError(f"an entry of {len(payload)} bytes is unreadable: {error}") from error
     if type(timestamp_ms) is not int or type(items) is not list or len(items) % 4:
         raise PayloadError("an entry must hold a timestamp and batches")
-    if rest and (len(rest) > 1 or type(rest[0]) is not int):
+    if rest and [*map(type, rest)] not in ([int], [int, list]):
         raise PayloadError("an entry has unknown fields after its batches")
     return new_tuple(Payload, (timestamp_ms, items, rest[0] if rest else _NO_LIMIT))
 

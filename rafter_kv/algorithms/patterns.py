@@ -11,6 +11,7 @@ by the length of the pattern times the length of the key.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Generator
 from typing import Final, TypeAlias
 
@@ -40,6 +41,11 @@ def compile_pattern(pattern: bytes) -> Matcher:
     if pattern == b"*":
         return lambda _: True
     return finish(parse_pattern(pattern)).matches
+
+
+def literal_prefix(pattern: bytes) -> bytes:
+    """Return the part of a pattern before its first special character."""
+    return re.split(rb"[*?[\\]", pattern, maxsplit=1)[0]
 
 
 def parse_pattern(pattern: bytes) -> Generator[int, None, Pattern]:

@@ -12,6 +12,7 @@ from rafter_kv.data_commands.plain_streams import plain_stream
 from rafter_kv.data_commands.plain_values import plain_value, with_moved_deadlines
 from rafter_kv.rdb.file_reader import Entry
 from rafter_kv.rdb.values import StreamData, StreamEntry, Value
+from rafter_kv.state.feed_set import FeedSet
 from rafter_kv.state.image_frames import FrameKind
 from rafter_kv.state.snapshots import read_frames
 from rafter_kv.state.table.records import decode, kinds_in
@@ -62,10 +63,12 @@ class SnapshotCounts:
                 self.libraries.update(fields[0][::2])
 
 
-def snapshot_content(chunks: Iterable[bytes], ahead_ms: int) -> Iterator[Entry | Commands]:
+def snapshot_content(
+    chunks: Iterable[bytes], ahead_ms: int, feeds: FeedSet | None = None
+) -> Iterator[Entry | Commands]:
     """Yield the keys of a snapshot, and the commands that load its scripts and functions.
 
-    `ahead_ms` is taken from each time to live. Raises BackupError.
+    `ahead_ms` is taken from each time to live. `feeds` takes the change feeds. Raises BackupError.
     """
     frames = _valid_frames(chunks)
     database = 0
@@ -85,6 +88,8 @@ def snapshot_content(chunks: Iterable[bytes], ahead_ms: int) -> Iterator[Entry |
                 pass
         elif kind == FrameKind.DATABASE:
             (database,) = fields
+        elif kind == FrameKind.FEED and feeds is not None:
+            feeds.restore(fields[0])
         elif kind == FrameKind.SCRIPTS:
             yield [(b"SCRIPT", b"LOAD", source) for source in fields[0]]
         elif kind == FrameKind.LIBRARIES:

@@ -31,6 +31,7 @@ from rafter_kv.cli.reshard import reshard
 from rafter_kv.cli.restore import restore
 from rafter_kv.cli.settings import BYTES, SECONDS, VARIABLES, Settings, common_options
 from rafter_kv.cli.status import write_status
+from rafter_kv.cli.watch import watch
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import fetch_status
 from rafter_kv.client.connection import (
@@ -322,6 +323,7 @@ cli.add_command(node)
 cli.add_command(replicas)
 cli.add_command(balance)
 cli.add_command(reshard)
+cli.add_command(watch)
 
 
 @cli.command(name="version")

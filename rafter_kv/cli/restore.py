@@ -76,7 +76,7 @@ class _Backup(Protocol):
     "--match",
     "pattern",
     type=BYTES,
-    help="Only keys that match this glob pattern, and no scripts or functions.",
+    help="Only keys that match this glob pattern, and no scripts, functions or feeds.",
 )
 @click.option(
     "--users",
@@ -226,11 +226,14 @@ class _Restoring:
     def run(self) -> None:
         """Send all that is in a backup. Raises BackupError and RafterError."""
         from rafter_kv.backup.backup_entries import snapshot_content
+        from rafter_kv.backup.backup_feeds import restore_feeds
+        from rafter_kv.state.feed_set import FeedSet
 
-        keys = 0
+        keys, feeds = 0, []
         with self._importer as importer, eviction_check(self._connect) as evictions:
             for image in self._source.groups():
-                for found in snapshot_content(image.chunks, image.ahead_ms):
+                feeds.append(FeedSet())
+                for found in snapshot_content(image.chunks, image.ahead_ms, feeds[-1]):
                     if isinstance(found, list):
                         self._load([each for each in found if each not in self._loaded])
                         continue
@@ -245,6 +248,8 @@ class _Restoring:
                         evictions.add(found, found.database)
             importer.finish()
             evictions.verify(importer.outcome.failed)
+        if self._matches is None:
+            restore_feeds(self._connect, feeds)
 
     def _load(self, commands: list[tuple[bytes, ...]]) -> None:
         """Load scripts and functions; most groups of a backup have the same."""

@@ -435,7 +435,8 @@ class RespConnection(ClientConnection):
 
     def hold_pushes(self) -> None:
         """See `ClientConnection`. Within EXEC, the current slot is not the one that is sent."""
-        self._replies.push_queue().wait_for(self._replies.slots[-1])
+        if self._replies.slots:
+            self._replies.push_queue().wait_for(self._replies.slots[-1])
 
     def check_pushes(self) -> None:
         """See `ClientConnection`."""

@@ -23,7 +23,7 @@ from rafter_kv.connection.routes import ROUTES, Route, counted_name, find_route
 from rafter_kv.connection.sampled_commands import note_keys, sample_command
 from rafter_kv.connection.script_pipelines import submit_scripts
 from rafter_kv.connection.slot_rules import is_barrier, needs_own_slot, refuse_writes
-from rafter_kv.connection.tracked_commands import track
+from rafter_kv.connection.tracked_commands import end_blocked_read, track
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, scatter, submit_run
 from rafter_kv.front_end.client_statistics import ClientStatistics
@@ -117,8 +117,6 @@ class CommandDispatcher:
         replies, state = self._replies, connection.state
         connection.last_seconds = monotonic()
         connection.last_name = commands[-1][0]
-        if connection.tracking is not None:
-            track(connection, commands)
         if connection.answers_for_shard:
             note_keys(connection, commands)
         only_group = self._choose_order(connection)
@@ -148,6 +146,9 @@ class CommandDispatcher:
     def reopens(self, connection: ClientConnection, slot: ReplySlot) -> bool:
         """Take a complete slot; return whether it waits again, for its deferred messages."""
         order, messages = self.order, self._messages
+        slots = self._replies.slots
+        if connection.tracking is not None and slots and slots[-1] is slot:
+            end_blocked_read(connection)
         if order is not None:
             has_followers = connection.state.is_held or not order.is_idle
             if has_followers and has_outage(slot.replies):
@@ -209,22 +210,14 @@ class CommandDispatcher:
         for command in commands:
             position += 1
             route = get_route(command[0]) or (find_route(command[0]) if command[0] else None)
-            if route is None:
-                error = answer_unroutable(command)
-                if error is None:
-                    _end_http(connection, slot)
+            if connection.tracking is not None and not track(connection, route, command):
+                return position or submit_scripts(connection, slot, 0), answered
+            if route is None or not route[1] <= len(command) <= route[2]:
+                if not self._refuse(connection, route, slot, position):
                     return position, answered
-                slot.note(position, b"")
-                slot.replies[position] = error
                 answered += 1
                 continue
-            name, least, most, key_position, is_write, spec = route
-            if not least <= len(command) <= most:
-                slot.note(position, b"")
-                self._statistics.reject(name)
-                slot.replies[position] = wrong_arity(name)
-                answered += 1
-                continue
+            name, _, _, key_position, is_write, spec = route
             command[0] = name
             if key_position and (len(command) <= ARGUMENTS_PER_PART_MAX or spec.division is None):
                 sample_command(sampler, connection, command, commands)
@@ -257,6 +250,22 @@ class CommandDispatcher:
             if connection.queued is not None:
                 queue_commands(connection, commands, position + 1)
         return position + 1, answered
+
+    def _refuse(
+        self, connection: ClientConnection, route: Route | None, slot: ReplySlot, position: int
+    ) -> bool:
+        """Answer an unknown command or one of a wrong arity; return False to close instead."""
+        if route is None:
+            error = answer_unroutable(slot.requests[position])
+        else:
+            self._statistics.reject(route[0])
+            error = wrong_arity(route[0])
+        if error is None:
+            _end_http(connection, slot)
+            return False
+        slot.note(position, b"")
+        slot.replies[position] = error
+        return True
 
     def _answer(
         self,

@@ -16,7 +16,7 @@ from rafter_kv.connection.command_order import CommandOrder
 from rafter_kv.connection.sampled_commands import sample_transaction
 from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.connection.slot_rules import is_small
-from rafter_kv.connection.tracked_commands import track
+from rafter_kv.connection.tracked_commands import marks_writes, track_transaction
 from rafter_kv.data_commands.rename import parse_database
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
@@ -60,10 +60,12 @@ def run_handler(
     return result
 
 
-def submit_held(connection: ClientConnection, steps: list[Step]) -> None:
+def submit_held(connection: ClientConnection, steps: list[Step], is_tracked: bool = False) -> None:
     """Execute commands after the earlier ones are answered, and hold the connection meanwhile."""
     transaction = Transaction(connection, steps, partial(_release, connection))
     transaction.user = connection.user.packed_rules
+    if is_tracked:
+        track_transaction(connection, transaction)
     connection.hold()
     connection.when_first(partial(connection.front_end.coordinator.submit, transaction))
 
@@ -96,19 +98,16 @@ def execute_queued(connection: ClientConnection, order: CommandOrder | None) -> 
         return f"-EXECABORT Transaction discarded because of: NOPERM {forbidden.text}"
     revoked = revoked_commands(connection, commands) if queued.needs_check else None
     if not commands and not watched:
+        track_transaction(connection, Transaction(connection, []))
         return []
     sample_transaction(front_end.clients.statistics.sampler, commands, watched)
-    if connection.tracking is not None:
-        allowed = [each for at, each in enumerate(commands) if not (revoked and at in revoked)]
-        track(connection, allowed, is_transaction=True)
-        if connection.tracking.has_keys:
-            connection.hold_pushes()
-    fits_batch = not watched and is_small(queued)
+    fits_batch = not watched and is_small(queued) and not marks_writes(connection)
     execution = _Execution(connection, commands)
     transaction = Transaction(connection, execution.sort_commands(revoked), execution.end)
     transaction.watched, transaction.is_atomic = watched, True
     transaction.is_small = fits_batch and len(transaction.steps) > 0
     if transaction.is_small and order is not None:
+        track_transaction(connection, transaction)
         order.add_transaction(transaction)
     else:
         execution.submit(transaction)
@@ -190,8 +189,9 @@ class _Execution(ReplySlot):
             for step in transaction.steps:
                 if len(step.command) > ARGUMENTS_PER_PART_MAX:
                     self.shorten(step.position)
+        has_reports = track_transaction(connection, transaction)
         is_plain = plan(transaction, front_end.table, level).is_plain
-        self._holds = bool(self._own) or not is_plain
+        self._holds = has_reports or bool(self._own) or not is_plain
         if self._holds:
             connection.hold()
         if not self._holds or (is_plain and transaction.steps):

@@ -51,8 +51,9 @@ class PushQueue:
 
     def wait_for(self, slot: ReplySlot) -> None:
         """Let what is added from now on wait until `slot_sent(slot)`."""
-        self._items.append(slot)
-        self._barriers.append(slot)
+        if not (self._barriers and self._barriers[-1] is slot):
+            self._items.append(slot)
+            self._barriers.append(slot)
 
     def slot_sent(self, slot: ReplySlot, parts: list[bytes]) -> None:
         """Take note that the replies of a slot leave; append the pushes that waited for it."""

@@ -56,9 +56,6 @@ class ReplyQueue:
         self.slots.append(slot)
         self.commands += count
         self.request_bytes += request_bytes
-        if connection.tracking is not None and connection.tracking.has_keys:
-            # An invalidation must follow the reply with the old value, or the client keeps that.
-            self.push_queue().wait_for(slot)
         return slot
 
     def end_slot(self, slot: ReplySlot, count: int, answered: int) -> None:

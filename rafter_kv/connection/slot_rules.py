@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.connection.command_order import AFTER_FAILURE
 from rafter_kv.connection.routes import ROUTES, find_route
+from rafter_kv.connection.tracked_commands import marks_writes, needs_transaction
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, BY_KEYS, is_across
@@ -68,12 +69,15 @@ def is_barrier(connection: ClientConnection, command: list[bytes]) -> bool:
     route = ROUTES.get(command[0]) or find_route(command[0])
     if route is None or not route[1] <= len(command) <= route[2]:
         return False
+    if needs_transaction(connection, command):
+        return True
     spec = route[5]
     if route[3]:
         return len(command) > ARGUMENTS_PER_PART_MAX and spec.division is not None
     if spec.name == b"EXEC":
         queued = connection.queued
-        return queued is not None and bool(connection.watched or not is_small(queued))
+        is_special = bool(connection.watched) or marks_writes(connection)
+        return queued is not None and (is_special or not is_small(queued))
     if spec.handler is not None:
         return spec.group != "connection" and spec.name not in _INDEPENDENT
     command[0] = spec.name

@@ -20,12 +20,14 @@ command: Final = data_commands(group="server")
 def evict(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
     """RAFTER.EVICT ANY | VOLATILE key [key ...]: the number of evicted keys.
 
-    The keys may have changed since the leader chose them. One that a migration hides stays, and
-    with VOLATILE one without a deadline. One that has expired is removed as expired.
+    The keys may have changed since the leader chose them. Hidden keys and the streams of feeds
+    stay, and with VOLATILE keys without a deadline. An expired key is removed as expired.
     """
     moving, count = keyspace.moving, 0
     for key in arguments[2:]:
         if moving is not None and moving.is_hidden and moving.has(key):
+            continue
+        if keyspace.databases.feeds.find(keyspace.number, key) is not None:
             continue
         deadline_ms = keyspace.deadline_ms(key)
         if deadline_ms is not None and deadline_ms <= now_ms:

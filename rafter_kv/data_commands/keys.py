@@ -189,6 +189,8 @@ def flush(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
         return SYNTAX_ERROR
     if arguments[0] == b"FLUSHALL":
         keyspace.databases.clear()
+        keyspace.databases.feeds.record_database(None, b"flush")
     else:
         keyspace.clear()
+        keyspace.databases.feeds.record_database(keyspace.number, b"flush")
     return OK

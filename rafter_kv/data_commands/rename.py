@@ -118,6 +118,8 @@ def swapdb(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
     if not all(0 <= number < DATABASES for number in numbers):
         return _OUT_OF_RANGE
     keyspace.databases.swap(*numbers)
+    for number in numbers if numbers[0] != numbers[1] else ():
+        keyspace.databases.feeds.record_database(number, b"swapdb")
     return OK
 
 

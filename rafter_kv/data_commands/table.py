@@ -13,6 +13,7 @@ from rafter_kv.data_commands import (
     event_scope,
     evict,
     expiry,
+    feeds,
     field_expiry,
     geo,
     hashes,
@@ -37,13 +38,14 @@ from rafter_kv.data_commands import (
     stream_reading,
     streams,
     strings,
+    writer,
 )
 
 _MODULES: Final = (
-    bitfields, bitmaps, blocking, conditional, counters, dump, event_scope, evict, expiry,
+    bitfields, bitmaps, blocking, conditional, counters, dump, event_scope, evict, expiry, feeds,
     field_expiry, geo, hashes, hyperloglog, images, inspection, keys, lcs, lists, msetex, rename,
     scripts, sets, sort, sorted_set_algebra, sorted_set_encoding, sorted_set_ranges, sorted_sets,
-    stream_deletion, stream_groups, stream_info, stream_reading, streams, strings,
+    stream_deletion, stream_groups, stream_info, stream_reading, streams, strings, writer,
 )  # fmt: skip
 DATA_SPECS: Final[list[CommandSpec]] = [spec for each in _MODULES for spec in each.command.specs]
 

@@ -177,4 +177,5 @@ def _gather(
     gather = RepeatedGather(slot, position, len(groups), _COMBINE[spec.routing], spec.is_write)
     gather.ask = partial(_ask_again, front_end, spec, command, slot, position)
     for part, group in enumerate(groups):
-        front_end.submit(group, command.copy(), spec.is_write, gather, part)
+        place = [b"%d" % group, front_end.table.pack()] if Trait.GETS_TABLE in spec.traits else []
+        front_end.submit(group, command + place, spec.is_write, gather, part)

@@ -21,6 +21,7 @@ from rafter_kv.evaluation.script_run import (
     ScriptRun,
     stopped,
 )
+from rafter_kv.machine.admission import full_feed_error
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import (
     FLUSH_SCRIPTS,
@@ -183,6 +184,12 @@ class Evaluator(ScriptData):
                 f"{OVERLAY_BYTES_MAX >> 20} MiB; send fewer at a time"
             )
 
+    def check_feeds(self, database: int, command: Arguments) -> None:
+        """Raise ScriptStopped for a write that matches a feed with a full outbox."""
+        feeds = self.overlay.base.feeds
+        if feeds is not None and (error := full_feed_error(feeds, database, command)):
+            raise ScriptStopped(error)
+
     def _execute(self, database: int, spec: CommandSpec, command: Arguments) -> Result:
         overlay = self.overlay
         if spec.name in RESTORING:
@@ -235,6 +242,8 @@ class Evaluator(ScriptData):
             self._check_keys(spec, command, self._owns_slot)
         if spec.routing is Routing.CURSOR:
             return self._scan(database, spec, command)
+        if spec.is_write:
+            self.check_feeds(database, command)
         ahead_ms = self.ahead_ms
         moved = in_group_time(command, ahead_ms) if ahead_ms else command
         result = self.overlay.whole(self._execute(database, spec, moved))

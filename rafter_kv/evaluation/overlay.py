@@ -36,6 +36,7 @@ from rafter_kv.machine.effects import (
 from rafter_kv.results import OK, Arguments, LongCommand, LongResult, Result, finish
 from rafter_kv.state.databases import DATABASE_PREFIXES, DATABASES, Databases, split_database
 from rafter_kv.state.event_sink import EventSink
+from rafter_kv.state.feed_set import FeedSet
 from rafter_kv.state.keyspace import KeySpace, type_name
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.state.seeded_random import SeededRandom
@@ -55,6 +56,7 @@ _PICKS_MAX: Final = 16
 _DEFERRED_MAX: Final = 256
 """Deferred writes of an overlay; they are freed in one step."""
 _ADDITIONS: Final = names_with(Trait.DEFERRABLE)
+_WITHOUT_DATA: Final = names_with(Trait.NO_DATA)
 _REMOVALS: Final = names_with(Trait.NO_OP_IF_ZERO)
 """Writes that have changed nothing if they return 0 or nil. They are then not recorded."""
 _OMITTED_BYTES_MAX: Final = 256 << 10
@@ -67,6 +69,7 @@ class Base:
 
     def __init__(self, scripts: ScriptStore) -> None:
         self.scripts = scripts
+        self.feeds: FeedSet | None = None
 
     def read(self, database: int, command: Arguments, now_ms: int) -> Result:
         """Begin a read command; long work may be returned unfinished."""
@@ -91,6 +94,9 @@ class AppliedState(Base):
     def __init__(self, databases: Databases) -> None:
         super().__init__(databases.scripts)
         self._databases = databases
+        self.feeds = databases.feeds
+        self.pause_feed: Callable[[bytes], None] | None = None
+        """Called before the stream of a feed is cloned. It may suspend the fiber."""
 
     def read(self, database: int, command: Arguments, now_ms: int) -> Result:
         """See `Base`."""
@@ -101,6 +107,8 @@ class AppliedState(Base):
 
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
         """See `Base`."""
+        if self.pause_feed is not None and key in self._databases.feeds.streams:
+            self.pause_feed(key)
         keyspace = self._databases.find(database)
         value = keyspace.look_at(key, now_ms)
         if not isinstance(value, Collection):
@@ -252,6 +260,8 @@ class Overlay:
             self.savepoint()
 
     def _write_data(self, layer: _Layer, spec: CommandSpec, command: Arguments) -> Result:
+        if spec.name in _WITHOUT_DATA:
+            return OK
         if spec.is_keyless:
             return self._write_all_keys(layer, command)
         if spec.name in _ADDITIONS and self._defer(layer, command):

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
+import msgspec
 from mypy_extensions import mypyc_attr
 
 from rafter_core.slices import STEPS_PER_TURN
@@ -19,6 +20,7 @@ from rafter_kv.data_commands.rename import parse_database
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.evaluation.overlay import COMMAND_COST, size_of
 from rafter_kv.front_end.key_sampler import Sample
+from rafter_kv.front_end.tracked_keys import READ_KEYS_MAX
 from rafter_kv.front_end.user import User
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.results import (
@@ -30,7 +32,7 @@ from rafter_kv.results import (
     CommandError,
     Result,
 )
-from rafter_kv.script_requests import FUNCTION_KIND, SCRIPT_KIND
+from rafter_kv.script_requests import FUNCTION_KIND, REPORTS_READS, SCRIPT_KIND
 from rafter_kv.scripting.runtime import Program, ScriptCalls, ScriptStopped, load_script, run_script
 from rafter_kv.server_commands.info import info_text
 from rafter_kv.server_commands.local_command import find_subcommand
@@ -57,6 +59,7 @@ _WRITES: Final = "-ERR Can not execute a script with write flag using *_ro comma
 _NO_MEMORY: Final = (
     "-OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
 )
+_READ_BYTES_MAX: Final = 1 << 20
 _NAME_LENGTH: Final = 40
 _ONLY_IN_REDIS: Final = frozenset(b"DEBUG FAILOVER MODULE REPLICAOF SHUTDOWN SLAVEOF".split())
 _SPECS: Final[dict[bytes, CommandSpec]] = {
@@ -180,6 +183,11 @@ class ScriptRun(ScriptCalls):
         self._environment = environment
         self._data = data
         self._fiber = fiber
+        self._reports_reads = bool(user) and user.startswith(REPORTS_READS)
+        self._read_keys: dict[bytes, None] | None = None  # None also once they are too many
+        self._read_bytes = 0
+        if self._reports_reads:
+            self._read_keys, user = {}, user[1:]
         self._user = _unpack_user(user) if user else None
         self._database = 0
         self._kind = SCRIPT_KIND
@@ -222,6 +230,9 @@ class ScriptRun(ScriptCalls):
         if sample is not None:
             sample.add(keys, range(len(keys)), False)
             sampler.keep(sample)
+        if self._reports_reads:
+            read = self._read_keys
+            return [None if read is None else msgspec.msgpack.encode([*read]), reply]
         return reply
 
     def _find_program(self, command: Arguments) -> tuple[Program, int]:
@@ -273,6 +284,8 @@ class ScriptRun(ScriptCalls):
                 return self._call_server(command)
             if self._sample is not None:
                 self._sample.add(command, spec.key_positions(command), spec.is_write)
+            if self._read_keys is not None and "readonly" in spec.flags:
+                self._note_reads(self._read_keys, spec.keys(command))
             if spec.is_write:
                 self._count_write(command)
                 # As in Redis, a script that has begun to write may finish.
@@ -328,6 +341,14 @@ class ScriptRun(ScriptCalls):
                 f"it ran for more than {ELAPSED_FACTOR * limit:g} s "
                 f"({ELAPSED_FACTOR} times client.script_cpu_seconds)"
             )
+
+    def _note_reads(self, read: dict[bytes, None], keys: list[bytes]) -> None:
+        for key in keys:
+            if key not in read:
+                read[key] = None
+                self._read_bytes += len(key)
+        if len(read) > READ_KEYS_MAX or self._read_bytes > _READ_BYTES_MAX:
+            self._read_keys = None
 
     def _count_write(self, command: Arguments) -> None:
         if self._is_read_only:

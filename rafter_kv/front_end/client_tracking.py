@@ -1,10 +1,14 @@
-"""CLIENT TRACKING of one connection: which keys it wants to hear of when they change."""
+"""The CLIENT TRACKING options of one connection."""
 
 from __future__ import annotations
 
+import random
+from bisect import bisect_right
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from rafter_kv.front_end.redirect import Redirect
 
 OPT_IN: Final = "optin"
@@ -12,42 +16,50 @@ OPT_OUT: Final = "optout"
 
 
 class ClientTracking:
-    """What a client asked for. `mode` is OPT_IN, OPT_OUT, or "" for all that it reads.
-
-    With `is_broadcast` it hears of all keys that begin with one of `prefixes`, read or not.
-    `has_chosen` says that CLIENT CACHING came before the present command, and `has_keys` that the
-    requests at hand read or change keys.
-    """
+    """`mode` is OPT_IN, OPT_OUT, or "" to track all reads."""
 
     __slots__ = (
+        "_chosen",
+        "blocked_keys",
         "has_chosen",
-        "has_keys",
         "is_broadcast",
-        "is_noloop",
         "mode",
         "prefixes",
         "redirect",
+        "writer",
     )
 
     def __init__(self, mode: str, *, is_broadcast: bool, is_noloop: bool) -> None:
         self.mode = mode
         self.is_broadcast = is_broadcast
-        self.is_noloop = is_noloop
+        self.writer = random.randbytes(12) if is_noloop else b""
+        """With NOLOOP: what identifies the client's own changes."""
         self.has_chosen = False
-        self.has_keys = False
+        """Whether CLIENT CACHING applies to the next command."""
+        self._chosen: object = None
         self.prefixes: list[bytes] = []
+        """Sorted, and none begins with another. Empty for all keys."""
         self.redirect: Redirect | None = None
+        self.blocked_keys: list[bytes] | None = None
+        """The keys of a blocking read, which are tracked when it ends."""
 
     @property
     def redirect_id(self) -> int:
         """The id of the connection that gets the invalidations; 0 without REDIRECT."""
         return 0 if self.redirect is None else self.redirect.client_id
 
-    def takes_next(self) -> bool:
-        """Tell whether the client will remember what the next command reads. Once for each."""
-        has_chosen, self.has_chosen = self.has_chosen, False
-        if self.is_broadcast:
-            return False
-        if self.mode == OPT_IN:
-            return has_chosen
-        return not (self.mode == OPT_OUT and has_chosen)
+    def caches(self, command: object) -> bool:
+        """Return whether the reads of the next command are tracked. It may be asked repeatedly."""
+        is_chosen = self.has_chosen or command is self._chosen
+        self.has_chosen, self._chosen = False, command if is_chosen else None
+        return not self.is_broadcast and (not self.mode or is_chosen == (self.mode == OPT_IN))
+
+    def by_prefix(self, keys: Sequence[bytes]) -> list[list[bytes]]:
+        """Return the keys that match, in one list for each prefix."""
+        prefixes = self.prefixes or [b""]
+        found: dict[int, list[bytes]] = {}
+        for key in keys:
+            at = bisect_right(prefixes, key) - 1
+            if at >= 0 and key.startswith(prefixes[at]):
+                found.setdefault(at, []).append(key)
+        return [found[at] for at in sorted(found)]

@@ -472,10 +472,6 @@ class FrontEnd(Groups, Protocol):
         """The keys that clients of this shard have in caches of their own."""
 
     @property
-    def has_all_groups(self) -> bool:
-        """Whether this node has a replica of each group, and so hears of all changes."""
-
-    @property
     def messages(self) -> MessageHub:
         """The way of messages from those who publish to those who subscribed."""
 

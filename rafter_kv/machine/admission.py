@@ -17,8 +17,9 @@ from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.machine.batch_rules import REFUSED, refuse_all
 from rafter_kv.machine.growth import COPYING, EXPANDING, Allowance, Growth
 from rafter_kv.machine.steps import FINISH, TOGETHER, TRANSACTION, step_of
-from rafter_kv.results import Arguments, CommandError
+from rafter_kv.results import Arguments, CommandError, printable
 from rafter_kv.state.databases import DATABASE_PREFIXES, Databases, split_database
+from rafter_kv.state.feed_set import FeedSet
 
 STREAM_REPEATS_MAX: Final = 16
 PATTERN_BYTES_MAX: Final = 4096
@@ -73,6 +74,33 @@ def admitted(
                 return refuse_all(batch, _discarded(error.line))
             errors[position] = error.line
     allowance.taken_bytes += growth.total_bytes
+    return _with_refusals(batch, errors) if errors else batch
+
+
+def full_feed_error(feeds: FeedSet, database: int, command: Arguments) -> str:
+    """Return why a client's write is refused for a full outbox, or an empty string."""
+    for feed in feeds.feeds:
+        spec = DATA_COMMANDS.get(command[0]) if feed.is_full else None
+        if spec is None or "write" not in spec.flags or Trait.INTERNAL in spec.traits:
+            continue
+        if database == feed.database or spec.name in (b"MOVE", b"COPY"):
+            for key in spec.keys(command):
+                if feed.matches(key) and feeds.find(database, key) is None:
+                    return (
+                        f"-BUSY Too many changes wait for the feed '{printable(feed.stream)}': "
+                        "check its stream and group, or drop it; nothing was executed"
+                    )
+    return ""
+
+
+def within_feed_limits(batch: Batch, feeds: FeedSet) -> Batch:
+    """Return a batch with refusals in place of the writes that match a feed with a full outbox."""
+    if not any(feed.is_full for feed in feeds.feeds) or step_of(batch.commands)[0] == FINISH:
+        return batch
+    found = [full_feed_error(feeds, *split_database(command)) for command in batch.commands]
+    errors = {position: error for position, error in enumerate(found) if error}
+    if errors and batch.commands[0][0] == TOGETHER:
+        return refuse_all(batch, _discarded(min(errors.values())))
     return _with_refusals(batch, errors) if errors else batch
 
 

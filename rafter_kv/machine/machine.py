@@ -16,13 +16,14 @@ from rafter_core.sessions.batch import (
     BatchError,
     PayloadError,
     gather_chunks,
+    paused_in,
     unpack_commands,
     unpack_payload,
     unpacking_commands,
 )
 from rafter_core.sessions.batch import BatchOutcome as BatchOutcome  # noqa: PLC0414 - re-exported
 from rafter_core.sessions.session import BatchStatus, Session
-from rafter_core.slices import slice_end
+from rafter_core.slices import STEPS_PER_SLICE, slice_end
 from rafter_core.state_machine import Update
 from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.arguments import parse_integer
@@ -33,6 +34,7 @@ from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
 from rafter_kv.machine.admission import admitted, with_bounded_sorts, with_newer_payloads
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import EFFECTS, MESSAGES, replay
+from rafter_kv.machine.feed_writer import FeedWriter
 from rafter_kv.machine.growth import Allowance
 from rafter_kv.machine.key_watch import KeyWatch
 from rafter_kv.machine.machine_state import MachineState
@@ -48,7 +50,7 @@ from rafter_kv.machine.steps import (
     step_of,
 )
 from rafter_kv.machine.store_budget import StoreBudget
-from rafter_kv.migration.commands import COPY, MIGRATION_COMMANDS, execute_migration
+from rafter_kv.migration.commands import COPY, EXPIRE, MIGRATION_COMMANDS, execute_migration
 from rafter_kv.results import (
     OK,
     Arguments,
@@ -62,6 +64,7 @@ from rafter_kv.results import (
 )
 from rafter_kv.script_requests import RUN
 from rafter_kv.state.databases import split_database
+from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.expired_fields import remove_expired_fields
 from rafter_kv.state.keyspace import KeySpace
 
@@ -83,6 +86,7 @@ class KeyValueMachine(MachineState):
         """Takes each PUBLISH and SPUBLISH of scripts, in entries that this replica has proposed."""
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
+        self._feed_writer: FeedWriter | None = None
         self._replies = ReplyBudget()
         self._stores = StoreBudget()
         self._suspended: Incremental[list[BatchOutcome]] | None = None
@@ -164,6 +168,8 @@ class KeyValueMachine(MachineState):
             else:
                 results = yield from self._run_batch(session, sequence, batch, blob, is_large)
                 outcomes.append(new_tuple(BatchOutcome, (status, results)))
+        while not self._append_to_feeds():
+            yield STEPS_PER_SLICE
         self._end_entry(batches)
         return outcomes
 
@@ -177,18 +183,51 @@ class KeyValueMachine(MachineState):
         self._counted = None
         self.scripts.is_heard = batches is not None
         now_ms = self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
+        if self._watch is not None:
+            self._watch.begin_entry(self._databases)
         for keyspace in self._databases.used():
             keyspace.begin_entry(update.index)
-        if self._watch is not None:
-            self._watch.begin_entry(self._databases, now_ms, is_proposed_here=batches is not None)
+        self._begin_events(paused_in(update.payload) if self._databases.feeds.feeds else None)
         for keyspace in self._databases.used():
             keyspace.remove_due(min(now_ms, expiry_ms), DUE_KEYS_PER_UPDATE_MAX)
             remove_expired_fields(keyspace, min(now_ms, expiry_ms))
         self._sessions.evict(now_ms)
         return items
 
+    def _begin_events(self, paused: list[bytes] | None) -> None:
+        """Direct the keyspace events of the entry to subscribers and feeds, if there are any."""
+        databases, watch, now_ms = self._databases, self._watch, self._timestamp_ms
+        deliver: Callable[[int, bytes, bytes], None] | None = None
+        if watch is not None and watch.events is not None and self.scripts.is_heard:
+            deliver = watch.events.publish
+        if databases.feeds.feeds:
+            self._feed_writer = FeedWriter(databases, now_ms, paused or [], deliver)
+            deliver = self._feed_writer.record
+        sink = None if deliver is None else EventSink(deliver, now_ms)
+        for keyspace in databases.used():
+            keyspace.events = sink
+
+    def _append_to_feeds(self, before: Arguments | None = None) -> bool:
+        """Append some recorded changes; return whether the next command may run.
+
+        They wait for a run of SETs to end, since those cannot tell.
+        """
+        writer, feeds = self._feed_writer, self._databases.feeds
+        if writer is None and feeds.feeds:  # this entry has brought the first feed
+            self._begin_events(None)
+        if writer is None or not feeds.is_due:
+            return True
+        is_set = before is not None and word_at(before, 0) == b"SET"
+        if before is not None and is_set and word_at(before, 1) not in feeds.streams:
+            return True
+        return writer.append_some()
+
     def _end_entry(self, batches: list[Batch] | None) -> None:
         self._is_mid_entry = False
+        if self._feed_writer is not None:
+            self._feed_writer = None
+            for keyspace in self._databases.used():
+                keyspace.events = None
         if self._watch is not None:
             self._watch.entry_ended(self._databases)
         if batches is None:
@@ -247,14 +286,17 @@ class KeyValueMachine(MachineState):
         is_paged, has_yielded = is_large or is_huge, False
         while len(results) < len(waiting):
             end, cost = slice_end(waiting, len(results)) if is_paged else (len(waiting), 1)
+            count = len(results)
             is_done = self._execute(waiting, end, results)
             if is_paged or not is_done:
                 has_yielded = True
                 yield cost if is_done else 1
-                if isinstance(results[-1], LongResult):
+                if len(results) > count and isinstance(results[-1], LongResult):
                     yield from self._complete(waiting[len(results) - 1], results)
             if self._watch is not None:
                 self._watch.collect(self._databases)
+        if self._watch is not None:
+            self._watch.set_writer(self._databases, b"")
         if known is not None:
             self._databases.repeat_reads(False)
             results = fit_results(known + results, len(commands))
@@ -290,6 +332,8 @@ class KeyValueMachine(MachineState):
         """
         databases, now_ms = self._databases, self._transactions.timestamp_ms or self._timestamp_ms
         for marked in commands[len(results) : end]:
+            if not self._append_to_feeds(marked):
+                return False
             keyspace = databases.first
             if _set_plainly(keyspace, marked, now_ms):
                 results.append(OK)
@@ -330,8 +374,8 @@ class KeyValueMachine(MachineState):
             return self._read_for_router(marked, self._timestamp_ms)
         if name not in MIGRATION_COMMANDS:
             raise PayloadError(f"an entry holds {name!r}, unknown to this version")
-        if name == COPY:
-            self._timestamp_ms = max(self._timestamp_ms, int(command[4]))
+        if name in (COPY, EXPIRE):
+            self._timestamp_ms = max(self._timestamp_ms, int(command[4 if name == COPY else 3]))
         return execute_migration(self._databases, self.holds, command, self._timestamp_ms)
 
     def _effect_applied(self, command: Arguments) -> None:

@@ -155,10 +155,11 @@ class MachineState(KeyedMachine):
 
     @property
     def used_bytes(self) -> int:
-        """The memory that keys, values, deadlines and records of use take, nearly."""
+        """The memory that keys, values, deadlines, usage records and outboxes take, nearly."""
         used = self._databases.used()
         records = sum([keyspace.usage.count for keyspace in used if keyspace.usage is not None])
-        return sum([keyspace.used_bytes for keyspace in used]) + RECORD_BYTES * records
+        others = RECORD_BYTES * records + self._databases.feeds.used_bytes
+        return sum([keyspace.used_bytes for keyspace in used]) + others
 
     @property
     def session_count(self) -> int:
@@ -456,6 +457,7 @@ class MachineState(KeyedMachine):
         for database, keyspace in self._databases.numbered():
             digest += _digest(keyspace, database)
         frames = owed_frames(self._sessions, self._transactions, self._chunks)
+        frames += [record for records in self._databases.feeds.records() for record in records]
         for frame in frames + self.migration.records():
             digest += checksum(body_of(frame), 0)
         for kind, sources in script_frames(self._databases.scripts):

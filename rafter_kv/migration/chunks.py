@@ -14,6 +14,8 @@
     Add a script to the cache; replace the functions.
 [RECORDS, database, bucket, page]
     Set the keys of a page. From feature level 3 on.
+[FEED, record]
+    One of `Feed.records`, kept aside until the handover. From feature level 3 on.
 
 From that level on, `members` is 0, and a PART with a negated type is one of `packed_parts`.
 """
@@ -51,6 +53,7 @@ DEADLINE: Final = 5
 SCRIPT: Final = 6
 LIBRARIES: Final = 7
 RECORDS: Final = 8
+FEED: Final = 9
 
 SET_FIELDS: Final = b"RAFTER.SETFIELDS"
 """key [field value deadline]…, in a REPLAY. The deadline is 0 for none, and empty to remove."""
@@ -73,6 +76,9 @@ def import_chunk(databases: Databases, chunk: bytes) -> Work:
             yield from _replay(databases.open(record[1]), *record[2:])
         elif kind == RECORDS:
             cost += databases.open(record[1]).import_hidden(record[2], record[3])
+        elif kind == FEED:
+            databases.feeds.restore(record[1])
+            cost += STEPS_PER_SLICE
         elif kind == SCRIPT:
             databases.scripts.use(script_name(record[1]), record[1])
         elif kind == LIBRARIES:

@@ -14,6 +14,9 @@ IMPORT number attempt mask
     At the target: hide the keys of these slots from now on. Returns [time of the group].
 COPY number attempt index time chunk
     At the target: import the next chunk, and advance the clock to `time`. Returns [].
+EXPIRE number attempt time
+    From level 3, while a handover is prepared: advance the clock to `time`, and remove some of the
+    keys and fields that have expired by then. Returns [1 if more are left].
 HANDOVER number attempt group table
     Own what the table gives to `group`. Both groups execute it in one two-phase commit.
 ADOPT number attempt group table
@@ -24,9 +27,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.migration.chunks import import_chunk
 from rafter_kv.results import LongCommand
 from rafter_kv.slot_table import unpack_table
+from rafter_kv.state.expired_fields import remove_expired_fields
 from rafter_kv.state.key_changes import FLUSHED
 from rafter_kv.state.slot_state import MovingSlots
 from rafter_kv.state.table.hashing import BUCKET_COUNT
@@ -44,9 +49,18 @@ SWEEP: Final = b"RAFTER.SWEEP"
 EXPORT: Final = b"RAFTER.EXPORT"
 IMPORT: Final = b"RAFTER.IMPORT"
 COPY: Final = b"RAFTER.COPY"
+EXPIRE: Final = b"RAFTER.EXPIRE"
 HANDOVER: Final = b"RAFTER.HANDOVER"
 ADOPT: Final = b"RAFTER.ADOPT"
-MIGRATION_COMMANDS: Final = {SWEEP: 2, EXPORT: 2, IMPORT: 2, COPY: 4, HANDOVER: 3, ADOPT: 3}
+MIGRATION_COMMANDS: Final = {
+    SWEEP: 2,
+    EXPORT: 2,
+    IMPORT: 2,
+    COPY: 4,
+    EXPIRE: 3,
+    HANDOVER: 3,
+    ADOPT: 3,
+}
 """Each with the count of numbers after its name."""
 
 LAST_ATTEMPT: Final = (1 << 62) - 1
@@ -64,7 +78,7 @@ def is_well_formed(command: Arguments) -> bool:
     """Tell whether a command from another process is one of these, with the right arguments."""
     count = MIGRATION_COMMANDS.get(command[0], 0)
     numbers = command[1 : 1 + count]
-    is_complete = count > 0 and len(command) == count + (1 if command[0] == SWEEP else 2)
+    is_complete = count > 0 and len(command) == count + (1 if command[0] in (SWEEP, EXPIRE) else 2)
     return is_complete and all(len(each) < 20 and each.isdigit() for each in numbers)
 
 
@@ -79,13 +93,14 @@ def prepared_handover(holds: Mapping[int, Hold]) -> int:
 def execute_migration(
     databases: Databases, holds: Mapping[int, Hold], command: Arguments, now_ms: int
 ) -> Result:
-    """Apply one of the MIGRATION_COMMANDS. The caller advances the clock for a COPY."""
+    """Apply one of the MIGRATION_COMMANDS. The caller advances the clock for COPY and EXPIRE."""
     state, name = databases.migration, command[0]
     number, attempt = int(command[1]), int(command[2])
     if name == ADOPT or (name == HANDOVER and number > state.epoch):
         state.number, state.attempt = number, attempt
         state.group, table = int(command[3]), unpack_table(command[4])
         state.table = table
+        databases.feeds.use_table(state.group, table)
         if name == ADOPT:
             return LongCommand(_adopt(databases, table))
         _hand_over(databases, table)
@@ -101,7 +116,14 @@ def execute_migration(
         return LongCommand(_sweep(databases))
     if number != state.number or attempt != state.attempt:
         return SUPERSEDED
-    moving = state.moving
+    if name == EXPIRE:
+        is_locked = prepared_handover(holds)
+        return LongCommand(_expire(databases, int(command[3]))) if is_locked else SUPERSEDED
+    return _continue_copy(databases, command, now_ms)
+
+
+def _continue_copy(databases: Databases, command: Arguments, now_ms: int) -> Result:
+    moving, name = databases.migration.moving, command[0]
     if moving is None and name != COPY:
         moving = MovingSlots(command[3], name == IMPORT, BUCKET_COUNT if name == IMPORT else 0)
         databases.set_moving(moving)
@@ -120,6 +142,17 @@ def _copy(work: Work) -> Generator[int, None, Result]:
     return []
 
 
+def _expire(databases: Databases, time_ms: int) -> Generator[int, None, Result]:
+    for _ in range(_KEYS_PER_COMMAND // STEPS_PER_SLICE):
+        due = [each for each in databases.used() if 0 < (each.next_deadline_ms() or 0) <= time_ms]
+        if not due:
+            return [0]
+        due[0].remove_due(time_ms, STEPS_PER_SLICE)
+        remove_expired_fields(due[0], time_ms)
+        yield STEPS_PER_SLICE
+    return [1]
+
+
 def _count(databases: Databases, moving: MovingSlots) -> Generator[int, None, Result]:
     looked = 0
     while moving.counted < BUCKET_COUNT and looked < _KEYS_PER_COMMAND:
@@ -136,6 +169,7 @@ def _count(databases: Databases, moving: MovingSlots) -> Generator[int, None, Re
 
 def _sweep(databases: Databases) -> Generator[int, None, Result]:
     state, looked, left = databases.migration, 0, 0
+    databases.feeds.incoming = []
     value, parts = state.take_value()
     databases.lazy_free([value, *parts])
     if state.moving is not None and state.moving.is_hidden:

@@ -71,7 +71,7 @@ class Export(KeyObserver):
         self._is_packed = is_packed
         self.walked = 0
         """The buckets that the first round has reached."""
-        self.is_round_over = False
+        self.is_round_over = self.has_begun_rest = False
         self._changed: list[dict[bytes, None]] = [{} for _ in range(BUCKET_COUNT)]
         self._followed: dict[bytes, _Followed] = {}
         self._expiring: dict[bytes, int] = {}
@@ -101,7 +101,8 @@ class Export(KeyObserver):
         self.is_round_over, self._records = False, self._changed_keys()
 
     def begin_rest(self, *, has_scripts: bool, has_functions: bool) -> None:
-        """After the last round, go on with deadlines, and with scripts and functions if asked."""
+        """After the last round, send deadlines and feeds, and scripts and functions if asked."""
+        self.has_begun_rest = True
         self.is_round_over, self._records = False, self._rest(has_scripts, has_functions)
 
     def close(self) -> None:
@@ -223,6 +224,9 @@ class Export(KeyObserver):
             yield _encode((chunks.DEADLINE, name[0], name[1:], deadline_ms))
         for source in [*store.sources()] if has_scripts else []:
             yield _encode((chunks.SCRIPT, source))
+        for records in [feed.records() for feed in self._databases.feeds.feeds]:
+            for record in records:
+                yield _encode((chunks.FEED, record))
         if has_functions:
             yield _encode((chunks.LIBRARIES, store.libraries))
 

@@ -10,7 +10,7 @@ from rafter_kv.command_spec import CommandSpec
 from rafter_kv.data_commands.declare import VARIES_IN_ORDER
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import SYNTAX_ERROR
-from rafter_kv.server_commands.local_command import ANYTIME, REGISTRY, server_commands
+from rafter_kv.server_commands.local_command import ANYTIME, MANY, REGISTRY, server_commands
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
@@ -156,8 +156,9 @@ def _count(_connection: ClientConnection, _command: list[bytes]) -> Result:
 def _info(connection: ClientConnection, command: list[bytes]) -> Result:
     if len(command) == 2:
         return _all(connection, command)
-    found = (find(REGISTRY, name) for name in command[2:])
-    return [describe(spec) if spec is not None else None for spec in found]
+    specs = {name.upper(): find(REGISTRY, name) for name in command[2:]}
+    found = {name: describe(spec) for name, spec in specs.items() if spec is not None}
+    return [found.get(name.upper()) for name in command[2:]]
 
 
 @local(b"COMMAND|DOCS", -2, ANYTIME, "7.0.0", "Returns documentary information about commands.",
@@ -192,7 +193,7 @@ def _list_names(_connection: ClientConnection, command: list[bytes]) -> Result:
 
 @local(b"COMMAND|GETKEYS", -3, ANYTIME, "2.8.13",
        "Extracts the key names from an arbitrary command.",
-       "O(N) where N is the number of arguments to the command")  # fmt: skip
+       "O(N) where N is the number of arguments to the command", arguments_max=MANY)  # fmt: skip
 def _get_keys(_connection: ClientConnection, command: list[bytes]) -> Result:
     inner = command[2:]
     spec = None if b"|" in inner[0] else find(REGISTRY, inner[0])
@@ -210,7 +211,7 @@ def _get_keys(_connection: ClientConnection, command: list[bytes]) -> Result:
 @local(b"COMMAND|GETKEYSANDFLAGS", -3, ANYTIME, "7.0.0",
        "Extracts the key names and access flags from a command.",
        "O(N) where N is the number of arguments to the command",
-       differs="Reports the same flags for all keys.")  # fmt: skip
+       differs="Reports the same flags for all keys.", arguments_max=MANY)  # fmt: skip
 def _get_keys_and_flags(connection: ClientConnection, command: list[bytes]) -> Result:
     keys = _get_keys(connection, command)
     if not isinstance(keys, list):

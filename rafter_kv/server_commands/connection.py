@@ -17,7 +17,14 @@ from rafter_kv.server_commands.authentication import log_in, user_without_login
 from rafter_kv.server_commands.client_line import client_line
 from rafter_kv.server_commands.client_queries import LIST_CLIENTS, UNBLOCK_CLIENT
 from rafter_kv.server_commands.every_shard import ask_shards
-from rafter_kv.server_commands.local_command import ADMIN, FAST, NO_SCRIPT, quoted, server_commands
+from rafter_kv.server_commands.local_command import (
+    ADMIN,
+    FAST,
+    MANY,
+    NO_SCRIPT,
+    quoted,
+    server_commands,
+)
 from rafter_kv.version import REDIS_VERSION
 
 if TYPE_CHECKING:
@@ -232,7 +239,8 @@ def _client_info(connection: ClientConnection, _command: list[bytes]) -> Result:
     return Verbatim(client_line(connection, monotonic(), b"client|info"))
 
 
-@local(b"CLIENT|LIST", -2, ADMIN, "2.4.0", "Lists open connections.", tips=VARIES)
+@local(b"CLIENT|LIST", -2, ADMIN, "2.4.0", "Lists open connections.", tips=VARIES,
+       arguments_max=MANY)  # fmt: skip
 def _client_list(connection: ClientConnection, command: list[bytes]) -> Result:
     filters = []
     if len(command) > 2:

@@ -22,6 +22,11 @@ if TYPE_CHECKING:
 
 QUOTED_BYTES_MAX: Final = 128
 
+# Values of `CommandSpec.arguments_max`.
+MANY: Final = 1 << 16
+UNLIMITED: Final = 1 << 20
+"""For commands that work incrementally, or check a limit of their own."""
+
 # Flags, as COMMAND reports them.
 ANYTIME: Final = ("loading", "stale")
 FAST: Final = (*ANYTIME, "fast")
@@ -32,16 +37,23 @@ REGISTRY: Final[dict[bytes, CommandSpec]] = {}
 """`table.COMMANDS`, for the handlers of COMMAND and ACL, which that module imports."""
 
 
-def _bind_handler(spec: CommandSpec, handler: Handler) -> CommandSpec:
-    def in_cluster_mode(connection: ClientConnection, command: list[bytes]) -> Result:
-        if connection.front_end.limits.announced_mode != "cluster":
+def bind_handler(spec: CommandSpec, handler: Handler) -> CommandSpec:
+    """Give a server command its handler, behind the checks that its declaration asks for."""
+    length_max = spec.arguments_max + len(spec.name.split(b"|"))
+    needs_cluster = Trait.CLUSTER_MODE in spec.traits
+
+    def checked(connection: ClientConnection, command: list[bytes]) -> Result:
+        if len(command) > length_max:
+            name = spec.name.decode().lower()
+            return f"-ERR '{name}' takes at most {spec.arguments_max} arguments; send several"
+        if needs_cluster and connection.front_end.limits.announced_mode != "cluster":
             return "-ERR This instance has cluster support disabled"
         return handler(connection, command)
 
-    return replace(spec, handler=in_cluster_mode if Trait.CLUSTER_MODE in spec.traits else handler)
+    return replace(spec, handler=checked if needs_cluster or spec.arity < 0 else handler)
 
 
-server_commands = Declarations(CommandSpec, _bind_handler).with_defaults
+server_commands = Declarations(CommandSpec, bind_handler).with_defaults
 """Returns the decorator for a module of server commands."""
 
 

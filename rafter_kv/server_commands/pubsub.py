@@ -15,7 +15,7 @@ from rafter_kv.front_end.reply_slot import SilentSlot
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.push_encoding import encode_push
 from rafter_kv.results import unfit_subcommand
-from rafter_kv.server_commands.local_command import server_commands
+from rafter_kv.server_commands.local_command import MANY, server_commands
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -35,11 +35,11 @@ local: Final = server_commands(group="pubsub")
 
 
 @local(b"SUBSCRIBE", -2, _SUBSCRIPTION, "2.0.0", "Subscribes to channels.", _PER_CHANNEL,
-       traits=Trait.SUBSCRIBES)  # fmt: skip
+       traits=Trait.SUBSCRIBES, arguments_max=MANY)  # fmt: skip
 @local(b"PSUBSCRIBE", -2, _SUBSCRIPTION, "2.0.0", "Subscribes to channel patterns.", _PER_CHANNEL,
-       traits=Trait.SUBSCRIBES)  # fmt: skip
+       traits=Trait.SUBSCRIBES, arguments_max=MANY)  # fmt: skip
 @local(b"SSUBSCRIBE", -2, _SUBSCRIPTION, "7.0.0", "Subscribes to shard channels.", _PER_CHANNEL,
-       positions=EACH, traits=Trait.SUBSCRIBES)  # fmt: skip
+       positions=EACH, traits=Trait.SUBSCRIBES, arguments_max=MANY)  # fmt: skip
 def _subscribe(connection: ClientConnection, command: list[bytes]) -> Result:
     kind = _KINDS[command[0].removesuffix(b"SUBSCRIBE")]
     confirmation = command[0].lower()
@@ -58,11 +58,11 @@ def _subscribe(connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 @local(b"UNSUBSCRIBE", -1, _SUBSCRIPTION, "2.0.0", "Unsubscribes from channels.", _PER_CHANNEL,
-       traits=Trait.WHILE_SUBSCRIBED)  # fmt: skip
+       traits=Trait.WHILE_SUBSCRIBED, arguments_max=MANY)  # fmt: skip
 @local(b"PUNSUBSCRIBE", -1, _SUBSCRIPTION, "2.0.0", "Unsubscribes from channel patterns.",
-       _PER_CHANNEL, traits=Trait.WHILE_SUBSCRIBED)  # fmt: skip
+       _PER_CHANNEL, traits=Trait.WHILE_SUBSCRIBED, arguments_max=MANY)  # fmt: skip
 @local(b"SUNSUBSCRIBE", -1, _SUBSCRIPTION, "7.0.0", "Unsubscribes from shard channels.",
-       _PER_CHANNEL, positions=EACH, traits=Trait.WHILE_SUBSCRIBED)  # fmt: skip
+       _PER_CHANNEL, positions=EACH, traits=Trait.WHILE_SUBSCRIBED, arguments_max=MANY)  # fmt: skip
 def _unsubscribe(connection: ClientConnection, command: list[bytes]) -> Result:
     kind = _KINDS[command[0].removesuffix(b"UNSUBSCRIBE")]
     confirmation = command[0].lower()
@@ -141,9 +141,10 @@ def _list_names(connection: ClientConnection, command: list[bytes]) -> Result:
     return hub.find_names(kind, pattern, slot, connection.current_position)
 
 
-@local(b"PUBSUB|NUMSUB", -2, _SURVEY, "2.8.0", "Counts the subscribers of channels.", _PER_CHANNEL)
+@local(b"PUBSUB|NUMSUB", -2, _SURVEY, "2.8.0", "Counts the subscribers of channels.", _PER_CHANNEL,
+       arguments_max=MANY)  # fmt: skip
 @local(b"PUBSUB|SHARDNUMSUB", -2, _SURVEY, "7.0.0", "Counts the subscribers of shard channels.",
-       _PER_CHANNEL)  # fmt: skip
+       _PER_CHANNEL, arguments_max=MANY)  # fmt: skip
 def _count_subscribers(connection: ClientConnection, command: list[bytes]) -> Result:
     kind = SHARD_CHANNEL if command[1].upper().startswith(b"SHARD") else CHANNEL
     slot = connection.own_slot()

@@ -19,9 +19,9 @@ from rafter_kv.front_end.reply_slot import (
     joined_error,
 )
 from rafter_kv.front_end.transaction_lanes import StepResults
-from rafter_kv.results import OK, Result
+from rafter_kv.results import OK, LongResult, Result
 from rafter_kv.script_requests import EFFECTS_LEVEL, FUNCTION_KIND, KILL, RUN, SCRIPT_KIND
-from rafter_kv.server_commands.local_command import server_commands
+from rafter_kv.server_commands.local_command import MANY, bind_handler, server_commands
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -74,7 +74,8 @@ local: Final = server_commands(
 
 def _any_true(results: list[Result]) -> Result:
     """Join arrays of 0 and 1."""
-    rows = [result for result in results if isinstance(result, list)]
+    whole = [each.whole() if isinstance(each, LongResult) else each for each in results]
+    rows = [each for each in whole if isinstance(each, list)]
     return [int(any(column)) for column in zip(*rows, strict=True)]
 
 
@@ -98,7 +99,7 @@ def with_handler(spec: CommandSpec) -> CommandSpec:
             _ask_groups(connection.groups, spec, part, slot, position)
         return PENDING
 
-    return replace(spec, handler=ask, operation=None)
+    return bind_handler(replace(spec, operation=None, arguments_max=MANY), ask)
 
 
 def changes_functions(command: Sequence[bytes]) -> bool:

@@ -13,6 +13,7 @@ from rafter_kv.server_commands import (
     command,
     configuration,
     connection,
+    feeds,
     full_sync,
     images,
     info,
@@ -39,7 +40,7 @@ _MODULES: Final = (
     authentication, client_kill, client_pause, client_reply, cluster, command, configuration,
     connection, full_sync, images, info, latency, memory, migrate, monitor, nodes, persistence,
     pubsub, replication, scripts, sentinel, slot_keys, slow_log, tracking, transactions,
-    user_changes, users,
+    user_changes, users, feeds,
 )  # fmt: skip
 _SPECS: Final[list[CommandSpec]] = sorted(
     [*DATA_SPECS, *(spec for each in _MODULES for spec in each.local.specs)],

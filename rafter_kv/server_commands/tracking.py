@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.arguments import parse_integer
@@ -21,20 +23,20 @@ _OTHER_MODE: Final = (
     "before disabling tracking for this client, and then re-enabling it with a different mode."
 )
 _NO_TARGET: Final = "-ERR The client ID you want redirect to does not exist"
-_NO_REPLICAS: Final = (
-    "-ERR tracking needs a node that has a replica of every group; connect to another node"
-)
+PREFIXES_MAX: Final = 32_768
+_TOO_MANY: Final = f"-ERR A client can track at most {PREFIXES_MAX} prefixes; use shorter ones"
 
 local: Final = server_commands(group="connection")
 
 
 @local(b"CLIENT|TRACKING", -3, NO_SCRIPT, "6.0.0", "Turns client-side caching on or off.",
-       differs="The target of `REDIRECT` must be connected to the same node.")  # fmt: skip
+       differs="The target of `REDIRECT` must be connected to the same node.",
+       arguments_max=2 * PREFIXES_MAX + 8)  # fmt: skip
 def _tracking(connection: ClientConnection, command: list[bytes]) -> Result:
     switch = command[2].lower()
     if switch not in (b"on", b"off"):
         return SYNTAX_ERROR
-    parsed = _options(command[3:])
+    parsed = _options(command)
     if isinstance(parsed, str):
         return parsed
     options, target_id = parsed
@@ -42,65 +44,71 @@ def _tracking(connection: ClientConnection, command: list[bytes]) -> Result:
     if switch == b"off":
         tracked_keys.end(connection.client_id, connection)
         return OK
-    if not connection.front_end.has_all_groups:
-        return _NO_REPLICAS
     error = _refuse(connection.tracking, options)
     if error is not None:
         return error
-    if connection.tracking is not None:
-        options.prefixes = [*connection.tracking.prefixes, *options.prefixes]
-    if target_id is not None:
-        connections = connection.front_end.clients.connections
-        if not (target_id in connections and connections[target_id].pin()):
-            return _track_remotely(connection, options, target_id)
-        options.redirect = LocalRedirect(target_id, connections)
+    present = [] if connection.tracking is None else connection.tracking.prefixes
+    options.prefixes = sorted(present + options.prefixes)
+    connections = connection.front_end.clients.connections
+    if target_id is not None and target_id in connections and connections[target_id].pin():
+        options.redirect, target_id = LocalRedirect(target_id, connections), None
+    if target_id is not None or not tracked_keys.subscribe(None):
+        return reply_later(connection, partial(_begin_later, connection, options, target_id))
     tracked_keys.begin(connection.client_id, connection, options)
-    connection.pause_commands()
     return OK
 
 
-def _track_remotely(
-    connection: ClientConnection, options: ClientTracking, target_id: int
-) -> Result:
-    """Begin tracking once another shard has found the target."""
+def _begin_later(
+    connection: ClientConnection, options: ClientTracking, target_id: int | None, finish: Finish
+) -> None:
+    """Begin tracking once invalidations arrive here, and another shard has found the target."""
     front_end = connection.front_end
 
-    def search(finish: Finish) -> None:
-        def found(redirect: Redirect | None) -> None:
-            if redirect is not None and connection.client_id in front_end.clients.connections:
-                options.redirect = redirect
-                front_end.tracked_keys.begin(connection.client_id, connection, options)
-            finish(_NO_TARGET if redirect is None else OK)
+    def found(redirect: Redirect | None) -> None:
+        if redirect is None and target_id is not None:
+            finish(_NO_TARGET)
+            return
+        if connection.client_id in front_end.clients.connections:
+            options.redirect = redirect
+            front_end.tracked_keys.begin(connection.client_id, connection, options)
+        finish(OK)
 
-        # The connection must not be released before this command's handler has returned.
-        connection.call_later(0.0, lambda: front_end.clients.watch.find_redirect(target_id, found))
+    def subscribed() -> None:
+        if target_id is None:
+            found(options.redirect)
+        else:
+            front_end.clients.watch.find_redirect(target_id, found)
 
-    return reply_later(connection, search)
+    def subscribe() -> None:
+        if front_end.tracked_keys.subscribe(subscribed):
+            subscribed()
+
+    # The connection must not be released before this command's handler has returned.
+    connection.call_later(0.0, subscribe)
 
 
-def _options(words: list[bytes]) -> tuple[ClientTracking, int | None] | str:
+def _options(command: list[bytes]) -> tuple[ClientTracking, int | None] | str:
     """Return the options of CLIENT TRACKING and the id after REDIRECT, or an error."""
     target_id: int | None = None
     prefixes: list[bytes] = []
     flags = set()
-    rest = words
-    while rest:
-        option = rest[0].upper()
-        if option == b"REDIRECT" and len(rest) > 1:
-            if target_id is not None:
-                return "-ERR A client can only redirect to a single other client"
-            target_id = parse_integer(rest[1])
-            if target_id is None:
-                return NOT_AN_INTEGER
-            rest = rest[2:]
-        elif option == b"PREFIX" and len(rest) > 1:
-            prefixes.append(rest[1])
-            rest = rest[2:]
-        elif option in (b"BCAST", b"OPTIN", b"OPTOUT", b"NOLOOP"):
+    words = iter(command[3:])
+    for word in words:
+        option = word.upper()
+        if option in (b"BCAST", b"OPTIN", b"OPTOUT", b"NOLOOP"):
             flags.add(option)
-            rest = rest[1:]
-        else:
+            continue
+        value = next(words, None)
+        if value is None or option not in (b"PREFIX", b"REDIRECT"):
             return SYNTAX_ERROR
+        if option == b"PREFIX":
+            prefixes.append(value)
+            continue
+        if target_id is not None:
+            return "-ERR A client can only redirect to a single other client"
+        target_id = parse_integer(value)
+        if target_id is None:
+            return NOT_AN_INTEGER
     if prefixes and b"BCAST" not in flags:
         return "-ERR PREFIX option requires BCAST mode to be enabled"
     if b"OPTIN" in flags and b"OPTOUT" in flags:
@@ -120,17 +128,17 @@ def _refuse(present: ClientTracking | None, wanted: ClientTracking) -> str | Non
             return f"-ERR You can't switch BCAST mode on/off {_OTHER_MODE}"
         if present.mode and wanted.mode and present.mode != wanted.mode:
             return f"-ERR You can't switch OPTIN/OPTOUT mode {_OTHER_MODE}"
-    for at, prefix in enumerate(wanted.prefixes):
-        for kind, others in (
-            ("an existing", [] if present is None else present.prefixes),
-            ("another provided", wanted.prefixes[at + 1 :]),
-        ):
-            for other in others:
-                if prefix.startswith(other) or other.startswith(prefix):
-                    return (
-                        f"-ERR Prefix '{quoted(prefix)}' overlaps with {kind} prefix "
-                        f"'{quoted(other)}'. Prefixes for a single client must not overlap."
-                    )
+    prefixes = wanted.prefixes + ([] if present is None else present.prefixes)
+    if len(prefixes) > PREFIXES_MAX:
+        return _TOO_MANY
+    for shorter, longer in pairwise(sorted(range(len(prefixes)), key=prefixes.__getitem__)):
+        if prefixes[longer].startswith(prefixes[shorter]):
+            first, second = sorted((shorter, longer))
+            kind = "another provided" if second < len(wanted.prefixes) else "an existing"
+            return (
+                f"-ERR Prefix '{quoted(prefixes[first])}' overlaps with {kind} prefix "
+                f"'{quoted(prefixes[second])}'. Prefixes for a single client must not overlap."
+            )
     return None
 
 
@@ -151,7 +159,6 @@ def _caching(connection: ClientConnection, command: list[bytes]) -> Result:
     if choice == b"no" and tracking.mode != OPT_OUT:
         return "-ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."
     tracking.has_chosen = True
-    connection.pause_commands()
     return OK
 
 
@@ -172,7 +179,7 @@ def _trackinginfo(connection: ClientConnection, command: list[bytes]) -> Result:
             flags.append(b"bcast")
         if tracking.mode:
             flags.append(tracking.mode.encode())
-        if tracking.is_noloop:
+        if tracking.writer:
             flags.append(b"noloop")
         if tracking.redirect is not None and tracking.redirect.is_broken:
             flags.append(b"broken_redirect")

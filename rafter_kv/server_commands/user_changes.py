@@ -30,7 +30,8 @@ local: Final = server_commands(group="server")
 
 
 @local(b"ACL|SETUSER", -3, ADMIN, "6.0.0", "Creates or modifies a user.",
-       differs="Is durable, and applies to all nodes: see [users](users.md).")  # fmt: skip
+       differs="Is durable, and applies to all nodes: see [users](users.md).",
+       arguments_max=16_384)  # fmt: skip
 def _set_user(connection: ClientConnection, command: list[bytes]) -> Result:
     """ACL SETUSER name [rule …]: change a user, or make one who may do nothing else."""
     name, rules = command[2], command[3:]
@@ -56,7 +57,8 @@ def _set_user(connection: ClientConnection, command: list[bytes]) -> Result:
     return _change(connection, edit)
 
 
-@local(b"ACL|DELUSER", -3, ADMIN, "6.0.0", "Removes users, and closes their connections.")
+@local(b"ACL|DELUSER", -3, ADMIN, "6.0.0", "Removes users, and closes their connections.",
+       arguments_max=16_384)  # fmt: skip
 def _delete_users(connection: ClientConnection, command: list[bytes]) -> Result:
     """ACL DELUSER name …: remove users, and close their connections."""
     names = command[2:]

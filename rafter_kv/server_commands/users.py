@@ -18,6 +18,7 @@ from rafter_kv.server_commands.every_shard import ask_shards
 from rafter_kv.server_commands.listed_users import ListedUsers
 from rafter_kv.server_commands.local_command import (
     ADMIN,
+    MANY,
     NO_SCRIPT,
     REGISTRY,
     find_subcommand,
@@ -159,7 +160,8 @@ def _list_categories(_connection: ClientConnection, command: list[bytes]) -> Res
     return [spec.name.lower() for spec in specs if category in categories_of(spec)]
 
 
-@local(b"ACL|DRYRUN", -4, ADMIN, "7.0.0", "Checks whether a user may execute a command.")
+@local(b"ACL|DRYRUN", -4, ADMIN, "7.0.0", "Checks whether a user may execute a command.",
+       arguments_max=MANY)  # fmt: skip
 def _dry_run(connection: ClientConnection, command: list[bytes]) -> Result:
     """ACL DRYRUN user command …: whether that would be allowed, and has a right form."""
     user = _find(connection, command[2])

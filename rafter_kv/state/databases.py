@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence, Sized
 from typing import Final
 
 from rafter_kv.results import Arguments, word_at
+from rafter_kv.state.feed_set import FeedSet
 from rafter_kv.state.key_changes import FLUSHED
 from rafter_kv.state.key_usage import KeyUsage, UsageRules
 from rafter_kv.state.keyspace import KeySpace, Siblings
@@ -52,6 +53,7 @@ class Databases(Siblings):
     __slots__ = (
         "_empty",
         "_others",
+        "feeds",
         "first",
         "keep_image",
         "lazy_free",
@@ -59,6 +61,7 @@ class Databases(Siblings):
         "migration",
         "script_host",
         "scripts",
+        "set_writer",
     )
 
     def __init__(self) -> None:
@@ -71,7 +74,8 @@ class Databases(Siblings):
         self.scripts = ScriptStore()
         self.script_host = None
         self.keep_image = _keep_none
-        self.mark = _keep_none
+        self.mark = self.set_writer = _keep_none
+        self.feeds = FeedSet()
         self.migration = SlotState()
 
     def set_moving(self, moving: MovingSlots | None) -> None:
@@ -186,7 +190,7 @@ class Databases(Siblings):
         """Free all keys part by part, and `close`. Frozen keys can be read to their end."""
         self.clear()
         self.close()
-        self.keep_image = self.mark = _keep_none
+        self.keep_image = self.mark = self.set_writer = _keep_none
 
     def _set(self, number: int, keyspace: KeySpace) -> None:
         keyspace.number = number

@@ -22,7 +22,7 @@ class EventSink:
 
     def emit(self, database: int, event: bytes, key: bytes) -> None:
         """Deliver an event, or hold it back until `end`."""
-        if self._key is not None and key == self._key and event != b"expired":
+        if self._key is not None and key == self._key and event not in (b"expired", b"new"):
             self._held[event] = None
         else:
             self._deliver(database, event, key)

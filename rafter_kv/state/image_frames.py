@@ -62,6 +62,7 @@ class FrameKind(IntEnum):
     PAGES = 13
     PACKED = 14
     CHUNKED = 15
+    FEED = 16
 
 
 def body_of(frame: list[Any]) -> Body:

@@ -18,6 +18,7 @@ from rafter_kv.results import WRONG_TYPE, Arguments, CommandError, Result
 from rafter_kv.state.change_journal import ChangeJournal
 from rafter_kv.state.deadlines import Deadlines, earlier
 from rafter_kv.state.event_sink import EventSink
+from rafter_kv.state.feed_set import FeedSet
 from rafter_kv.state.key_changes import CHANGED, EXPIRED, FLUSHED, REMOVED, KeyChange
 from rafter_kv.state.key_usage import KeyUsage
 from rafter_kv.state.removed import RemovedKeys
@@ -91,6 +92,7 @@ class Siblings:
 
     __slots__ = ()
 
+    feeds: FeedSet
     migration: SlotState
     scripts: ScriptStore
     script_host: ScriptHost | None
@@ -99,6 +101,8 @@ class Siblings:
     """Keeps an image of all databases for a backup that has this name; no part of the state."""
     mark: Callable[[bytes], None]
     """Hears of each RAFTER.MARK with its name, while it is executed; no part of the state."""
+    set_writer: Callable[[bytes], None]
+    """Receives the argument of each RAFTER.WRITER. Not replicated."""
 
     def open(self, number: int) -> KeySpace:
         """Return the key space of a database; it is made if need be."""
@@ -543,6 +547,8 @@ class KeySpace:
 
         It is the one that `take` returned, or a new one for a key that is not there.
         """
+        if self.events is not None and value.is_to_stay and self.table.get(key) is None:
+            self.notify(b"new", key)
         self.note(CHANGED, key, event)
         if not value.is_to_stay:
             self.remove(key)
@@ -592,17 +598,24 @@ class KeySpace:
         self, key: bytes, value: Value, event: bytes = b"", deadline_ms: int | None = None
     ) -> None:
         """Set a key's value and its deadline. A collection must have members."""
-        if self.events is not None and self.is_due(key, self.events.now_ms):
-            self.notify(b"expired", key)
+        if self.events is not None:
+            self._announce_store(key, self.events.now_ms)
         self._store(key, value, 0 if deadline_ms is None else max(1, deadline_ms))
         self.note(CHANGED, key, event)
 
     def replace(self, key: bytes, value: Value, event: bytes = b"") -> None:
         """Set a key's value, and keep its deadline."""
-        if self.events is not None and self.is_due(key, self.events.now_ms):
-            self.notify(b"expired", key)
+        if self.events is not None:
+            self._announce_store(key, self.events.now_ms)
         self.renew(key, value)
         self.note(CHANGED, key, event)
+
+    def _announce_store(self, key: bytes, now_ms: int) -> None:
+        if self.table.get(key) is None:
+            self.notify(b"new", key)
+        elif 0 < self.table.found_ms <= now_ms:
+            self.notify(b"expired", key)
+            self.notify(b"new", key)
 
     def renew(self, key: bytes, value: Value) -> None:
         """Put an equal value in a key's place, which is no change, and keep its deadline."""

@@ -19,10 +19,11 @@ The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
   keys (`rafter_kv.state.table.records`);
 - PACKED `[14, kind, key, deadline_ms or nil, data]`, a `PackedCollection`;
 - CHUNKED `[15, …]`, like COLLECTION, with the parts of `Collection.packed_parts`;
+- FEED `[16, record]`, one of `FeedSet.records`;
 - END `[3, sessions, keys, deadlines]`, the counts, last.
 
 Format versions: 1 (strings in database 0), 2 (any value in any database, and scripts), 3 (SLOTS).
-From feature level 3 on, snapshots have version 4 (PAGES, PACKED and CHUNKED). Before, they have the
+From feature level 3 on, snapshots have version 4 (PAGES and later frames). Before, they have the
 oldest version that can hold them. A build reads every older version and refuses newer ones.
 """
 
@@ -72,6 +73,7 @@ class PreparedSnapshot:
 
     __slots__ = (
         "_expires_count",
+        "_feeds",
         "_forgotten",
         "_hidden",
         "_is_chunked",
@@ -107,6 +109,7 @@ class PreparedSnapshot:
         if is_backup and moving is not None and moving.is_hidden:
             self._hidden = moving
         self._slots = [] if is_backup else databases.migration.records()
+        self._feeds = [] if is_backup and not is_packed else databases.feeds.records()
         self.databases = [(number, keys.freeze()) for number, keys in databases.numbered()]
         self._key_count = sum([keys.key_count for _, keys in self.databases])
         self._expires_count = sum([keys.expires_count for _, keys in self.databases])
@@ -123,11 +126,15 @@ class PreparedSnapshot:
             not keys.collection_count and not (number and keys.key_count)
             for number, keys in self.databases
         )
-        version = FORMAT_VERSION if self._is_packed else 3 if self._slots else 1 if is_plain else 2
+        older = 3 if self._slots else 1 if is_plain else 2
+        version = FORMAT_VERSION if self._is_packed or self._feeds else older
         yield [msgpack.packb([FrameKind.HEADER, FORMAT_NAME, version, self.timestamp_ms])]
         yield from map(body_of, self._owed)
         for record in self._slots:
             yield [msgpack.packb([FrameKind.SLOTS, record])]
+        for records in self._feeds:
+            for record in records:
+                yield body_of([FrameKind.FEED, record])
         if self._forgotten:
             yield [msgpack.packb([FrameKind.FORGOTTEN, self._forgotten])]
         for kind, sources in self._scripts:
@@ -300,6 +307,9 @@ class ImageReader:
     def _take_transaction(self, record: list[Any]) -> None:
         self.transactions.restore(record)
 
+    def _take_feed(self, record: list[Any]) -> None:
+        self.databases.feeds.restore(record)
+
     def _take_slots(self, record: list[Any]) -> None:
         self.databases.migration.restore(record)
         self.databases.set_moving(self.databases.migration.moving)
@@ -409,6 +419,7 @@ _TAKERS: Final[dict[int, Callable[..., None]]] = {
     FrameKind.LIBRARIES: ImageReader._take_libraries,
     FrameKind.PIECE: ImageReader._take_chunk,
     FrameKind.SLOTS: ImageReader._take_slots,
+    FrameKind.FEED: ImageReader._take_feed,
     FrameKind.PAGES: ImageReader._take_pages,
     FrameKind.PACKED: ImageReader._take_packed,
     FrameKind.CHUNKED: ImageReader._take_collection,

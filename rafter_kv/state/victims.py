@@ -46,6 +46,8 @@ class Victims:
         self._names_bytes = 0
         self._has_met_lock = False
         self._seen: dict[int, set[bytes]] = {}
+        for feed in databases.feeds.feeds:
+            self._seen.setdefault(feed.database, set()).add(feed.stream)
         self.is_volatile = rules.policy.startswith("volatile")
         self.hand = hand
         """The bucket at which the next choice goes on."""

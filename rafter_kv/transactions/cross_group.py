@@ -343,7 +343,8 @@ def groups_of(
 def _take_event(
     events: dict[tuple[int, bytes], list[bytes]], database: int, event: bytes, key: bytes
 ) -> None:
-    events.setdefault((database, key), []).append(event)
+    if event != b"new":  # the group of the key emits that itself
+        events.setdefault((database, key), []).append(event)
 
 
 def _combined(results: list[Result], combine: Combine) -> Result:

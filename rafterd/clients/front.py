@@ -212,11 +212,6 @@ class ClientFront:
         return watch
 
     @property
-    def has_all_groups(self) -> bool:
-        """Whether this node has a replica of each group, and so hears of all changes."""
-        return {*self.groups} <= {*self._shared.local_groups()}
-
-    @property
     def feature_level(self) -> int:
         """The feature level of the cluster, as far as this node knows."""
         return self._shared.feature_level

@@ -15,8 +15,8 @@ import xxhash
 from msgspec import Meta
 
 from rafter_kv.front_end.slow_log import ENTRIES_MAX, TIME_MAX
-from rafter_kv.machine.key_events import canonical_classes
 from rafter_kv.password import PASSWORD_BYTES_MAX
+from rafter_kv.state.event_classes import canonical_classes
 from rafterd.config.joining import JoinToken, read_token
 from rafterd.library.address import Address, parse_member
 from rafterd.library.declarations import (
@@ -77,8 +77,8 @@ def _parse_maxmemory(text: str) -> int:
 
 
 def _parse_events(text: str) -> str:
-    if text.strip("KEAg$lshzxetd"):
-        raise ValueError("Invalid event class character. Use 'Ag$lshzxeKEtd'.")
+    if text.strip("KEAg$lshzxetdn"):
+        raise ValueError("Invalid event class character. Use 'Ag$lshzxeKEtdn'.")
     return canonical_classes(text)
 
 
@@ -203,7 +203,7 @@ class ClientSection(TlsListener, HostClient, frozen=True):
     notify_keyspace_events: Annotated[
         str, Form("letters", _parse_events), Redis("notify-keyspace-events", parse=_parse_events)
     ] = ""
-    """Keyspace notifications: `K` or `E` for the channels, plus `A` or any of `g$lshzxetd`."""
+    """Keyspace notifications: `K` or `E` for the channels, plus classes from `Ag$lshzxetdn`."""
     unixsocket: Annotated[File, Redis("unixsocket", False)] = ""
     """Optional Unix socket for clients, without TLS."""
     unixsocketperm: Annotated[

@@ -8,12 +8,13 @@ from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
-from rafter_core.sessions.batch import Batch, with_expiry
-from rafter_kv.machine.admission import needs_check
+from rafter_core.sessions.batch import Batch, with_expiry, with_paused
+from rafter_kv.machine.admission import needs_check, within_feed_limits
 from rafter_kv.machine.batch_rules import without_growth
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times, with_wall_times
+from rafter_kv.migration.commands import prepared_handover
 from rafter_kv.results import CHANGED
 from rafter_kv.script_requests import (
     DIRECT_REQUESTS,
@@ -28,6 +29,7 @@ from rafter_kv.slot_table import MOVED
 from rafter_kv.state.transactions import Outcome
 from rafterd.kv_service import long_answers
 from rafterd.kv_service.entry_keys import EntryKeys
+from rafterd.kv_service.feed_pauses import FeedPauses
 from rafterd.kv_service.lock_reports import LockReports
 from rafterd.kv_service.locked_keys import LockedKeys, refuse
 from rafterd.kv_service.memory_claims import MemoryClaims
@@ -53,7 +55,7 @@ def _call_nobody(_waiter: WaiterId, _is_called: bool) -> None:
 
 
 def _do_nothing() -> None:
-    """Stand for what cancels a timer, while none runs."""
+    """Stand in for a callback that is not set."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -87,6 +89,9 @@ class KvService(GroupService):
         self.scripts: ScriptHooks | None = None
         self.may_grow = True
         """Whether all nodes of the group have memory left."""
+        self.feed_pauses = FeedPauses(machine, self.locked_keys)
+        self.deliver_feeds: Callable[[], None] = _do_nothing
+        """Set by the host: sends the outboxes of feeds to other groups."""
         self.claims = MemoryClaims(machine)
         self.waiting = WaitingList(machine, call_waiter, self.locked_keys.holder_of)
 
@@ -109,6 +114,8 @@ class KvService(GroupService):
         self._count(request.batch)
         if not (self.may_grow or request.is_read):
             request.batch = without_growth(request.batch)
+        if not request.is_read and self.machine.databases.feeds.feeds:
+            request.batch = within_feed_limits(request.batch, self.machine.databases.feeds)
         if not request.is_read and needs_check(request.batch):
             self.claims.admit(request, self.pending_writes())
         may_be_known = request.attempt > 1 or self.locked_keys.find(request) is not None
@@ -253,6 +260,7 @@ class KvService(GroupService):
             self.time.approach(self.machine.timestamp_ms)
             if not self.locked_keys.is_idle:
                 self.enqueue(self.locked_keys.end_waits(self.now_ms()))
+            self._poll_feeds()
             if self._queue or self._barrier.waiting:
                 self._scheduler.mark(self.replica)  # one may wait for a change of members
         else:
@@ -305,6 +313,8 @@ class KvService(GroupService):
         """Begin to serve: the entries of the leaders before are applied, which may lock keys."""
         self._is_settled = True
         self.locked_keys.begin(self.now_ms())
+        self.feed_pauses.begin_term()
+        self._poll_feeds()
         waiting = [*self._queue]
         self._queue.clear()
         self._queued_writes = 0
@@ -316,6 +326,8 @@ class KvService(GroupService):
 
     def advance(self) -> None:
         """Do as `GroupService.advance`, and propose the entries that expiration needs."""
+        if not self.in_flight:
+            self.append_feed_backlog()
         if self._may_expire_more:
             self._may_expire_more = False
             self.expire_due_keys()
@@ -329,6 +341,22 @@ class KvService(GroupService):
             else:
                 self._propose([], [], [], set(), self.now_ms())
         super().advance()
+
+    def append_feed_backlog(self) -> None:
+        """Propose an empty entry if changes wait for a stream that is no longer paused."""
+        if not (self.machine.databases.feeds.feeds and self.is_settled) or self._has_evaluated():
+            return
+        may_propose = self._chunks is None and not self._scheduler.is_disk_full
+        if may_propose and self.feed_pauses.has_backlog(self.machine.timestamp_ms):
+            self._propose([], [], [], set(), self.now_ms())
+
+    def _has_evaluated(self) -> bool:
+        return any(request.timestamp_ms for request in self._queue)
+
+    def _poll_feeds(self) -> None:
+        if self.machine.databases.feeds.used_bytes:
+            self._scheduler.mark(self.replica)
+            self.deliver_feeds()
 
     def _start_reads(self) -> None:
         super()._start_reads()
@@ -349,6 +377,7 @@ class KvService(GroupService):
     def entry_applied(self, writes: list[Request]) -> None:
         """Wake blocked clients, and propose in the next round what waited for the entry."""
         self.waiting.poll()
+        self._poll_feeds()
         self._may_expire_more = not writes  # an entry removes only so many keys
         if self._barrier.waiting:
             self._scheduler.mark(self.replica)
@@ -454,6 +483,8 @@ class KvService(GroupService):
         return node.applied == node.last_index and not keys.touch(writes, header[2::3])
 
     def _expiry_ms(self, now_ms: int) -> int:
+        if self.machine.holds and prepared_handover(self.machine.holds):
+            return 0  # the migration decides in which group a key expires
         return now_ms if self.scripts is None else self.scripts.expiry_ms(now_ms)
 
     def count_keys(self) -> None:
@@ -468,9 +499,16 @@ class KvService(GroupService):
 
     def _append(self, payload: bytes, entry: ProposedEntry, now_ms: int) -> bool:
         entry.expiry_ms = self._expiry_ms(now_ms)
-        if entry.expiry_ms < now_ms:
+        paused = self._paused_streams(entry) if self.machine.databases.feeds.feeds else None
+        if paused:
+            payload = with_paused(payload, entry.expiry_ms, paused)
+        elif entry.expiry_ms < now_ms:
             payload = with_expiry(payload, entry.expiry_ms)
         return super()._append(payload, entry, now_ms)
+
+    def _paused_streams(self, entry: ProposedEntry) -> list[bytes]:
+        is_evaluated = bool(entry.writes) and entry.writes[0].timestamp_ms > 0
+        return self.feed_pauses.streams(is_evaluated or self._has_evaluated())
 
     def _in_group_time(self, request: Request) -> Batch:
         # Evaluation converts the times.

@@ -1,6 +1,7 @@
 """The host of a server's shard: adds transactions, blocking commands and the slot table."""
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import cast
 
 from rafter_core.sessions.served_machine import ServedMachine
@@ -8,6 +9,7 @@ from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slot_table import initial_table
 from rafter_transport.payload import Channel
+from rafterd.kv_service.feed_delivery import FeedDelivery
 from rafterd.kv_service.follower_reads import FollowerReads
 from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.key_waits import ClientKeyWaits
@@ -55,6 +57,7 @@ class KvHost(GroupHost):
         self._reads = FollowerReads(self.services, self.engine, self._loop.time, self.buggify)
         self.router.follower_reads = self._reads
         self._in_doubt = InDoubtTransactions(self.lanes, self.services)
+        self._feeds = FeedDelivery(self.lanes, self.rerouter, self.services)
         self.key_waits = self._make_key_waits()
         self.exchanger.serve_channel(Channel.WAITING, self.key_waits.receive)
 
@@ -93,6 +96,7 @@ class KvHost(GroupHost):
             self._config.client.request_timeout_seconds,
             self._surroundings.environment.buggify,
         )
+        service.deliver_feeds = partial(self._feeds.poll, group)
         if self.make_scripts is not None:
             service.scripts = self.make_scripts(service, replica)
         return service
@@ -100,6 +104,7 @@ class KvHost(GroupHost):
     def _tick_requests(self) -> None:
         self.lanes.tick()
         self._in_doubt.tick()
+        self._feeds.tick()
         self.router.tick()
         self.key_waits.tick()
         if self._reads.waiting:
@@ -111,6 +116,7 @@ class KvHost(GroupHost):
         self.lanes.housekeep()
         self._reads.housekeep(is_sick=bool(condition_of(self._shared)))
         self._in_doubt.poll()
+        self._feeds.housekeep()
         self._counters[Counter.TRANSACTIONS_HOLDING] = self._in_doubt.locking_count
         self._counters[Counter.WAITING_FOR_KEYS] = self._in_doubt.waiting_count
 

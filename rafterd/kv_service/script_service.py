@@ -22,6 +22,7 @@ from rafter_kv.machine.steps import NOT_STARTED, TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times
 from rafter_kv.results import Arguments, LongCommand, Result, in_parts
 from rafter_kv.script_requests import EXECUTE, KILL, LOST
+from rafterd.kv_service.feed_pauses import EVALUATION
 from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.locked_keys import refuse
 from rafterd.kv_service.script_hooks import ScriptHooks
@@ -69,8 +70,15 @@ class ScriptService(ScriptHooks):
         self._workspaces = Workspaces(service, machine, slices, self._new_number)
         machine.run_read_only = self._run_read_only
 
-    def _evaluator(self, now_ms: int, fiber: Fiber, claim: Claim) -> Evaluator:
+    def _evaluator(
+        self,
+        now_ms: int,
+        fiber: Fiber,
+        claim: Claim,
+        pause_feed: Callable[[bytes], None] | None = None,
+    ) -> Evaluator:
         base = AppliedState(self._machine.databases)
+        base.pause_feed = pause_feed
         overlay = Overlay(base, now_ms, self._new_number(), fiber)
         overlay.lazy_free = self._slices.lazy_free
         table = self._machine.migration.table
@@ -106,7 +114,9 @@ class ScriptService(ScriptHooks):
 
     def _evaluate(self, requests: list[Request], now_ms: int, fiber: Fiber) -> None:
         """Evaluate batches for as long as it is certain which of them their sessions will run."""
-        evaluator = self._evaluator(now_ms, fiber, self._service.locked_keys.are_free)
+        evaluator = self._evaluator(
+            now_ms, fiber, self._service.locked_keys.are_free, self._pause_feed
+        )
         overlay, sessions = evaluator.overlay, self._machine.sessions
         last_sequences: dict[int, int] = {}
         is_certain = True
@@ -131,6 +141,9 @@ class ScriptService(ScriptHooks):
             overlay.close()
             self.is_evaluating, self._fiber = False, None
         self._scheduler.mark(self._replica)
+
+    def _pause_feed(self, stream: bytes) -> None:
+        self._service.feed_pauses.add(stream, EVALUATION)
 
     def _run_read_only(self, database: int, command: Arguments, now_ms: int) -> Result:
         """Run a script as a read, at its place between the entries."""

@@ -25,6 +25,7 @@ from rafter_kv.migration.commands import (
     COPY,
     DISTURBED,
     ENDED,
+    EXPIRE,
     EXPORT,
     HANDOVER,
     IMPORT,
@@ -35,6 +36,7 @@ from rafter_kv.migration.commands import (
 )
 from rafter_kv.migration.export import CHUNK_BYTES, Export
 from rafter_kv.slot_table import MigrationReport
+from rafter_kv.slots import SLOT_COUNT
 from rafter_kv.state.table.hashing import BUCKET_COUNT
 from rafter_kv.transactions.commit import Answer, Commit
 from rafter_kv.version import PACKED_LEVEL
@@ -280,7 +282,7 @@ class Driver:
                 return False
             self._steps.wait(commit.decide([]))
         except StepError as error:
-            if error.line in (TOO_LATE, BEHIND_SCRIPT):
+            if error.line in (TOO_LATE, BEHIND_SCRIPT) and not export.has_begun_rest:
                 return False
             raise
         finally:
@@ -291,6 +293,14 @@ class Driver:
     def _send_last_changes(self, export: Export, chunks_max: int) -> bool:
         """Complete the copy while both groups are locked, unless that takes too many chunks."""
         self._check_source()
+        # For feeds, each key must expire in exactly one group: up to this time in the source.
+        expiry_ms = 0
+        if self._machine.databases.feeds.feeds:
+            (target_ms,) = self._execute(self._target, IMPORT, bytes(SLOT_COUNT))
+            expiry_ms = max(target_ms, self._service.now_ms())
+            if self._execute(self._source, EXPIRE, expiry_ms)[0]:
+                return False
+            self._check_source()
         export.begin_round()
         chunk = self._next_chunk(export)
         while not export.is_round_over:
@@ -306,6 +316,8 @@ class Driver:
         if not export.is_round_over:
             self._send_round(export)
         self._wait_for_chunks(0)
+        while expiry_ms and self._execute(self._target, EXPIRE, expiry_ms)[0]:
+            self._check_source()
         return True
 
     def _resolve_handover(self) -> None:

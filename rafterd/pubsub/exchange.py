@@ -13,14 +13,13 @@ from typing import Any
 from rafter_core.slices import Slices
 from rafter_kv.front_end.message_hub import CHANNEL, KINDS
 from rafter_kv.front_end.reply_slot import ReplySlot
-from rafter_kv.front_end.tracked_keys import TrackedKeys
 from rafter_kv.pubsub.local_hub import LocalHub, counted_names
 from rafter_kv.results import Result
+from rafter_kv.slot_table import SlotTable
 from rafter_transport.payload import PayloadError
-from rafterd.library.counters import Counter
 from rafterd.library.shared import SharedState
 from rafterd.pubsub.announcements import Announcements
-from rafterd.pubsub.caches import NodeCaches
+from rafterd.pubsub.caches import Invalidations
 from rafterd.pubsub.interest import ALL_CHANNELS, OthersInterest, OwnInterest, Peer
 from rafterd.pubsub.peers import UNCOUNTED, Item, MessageLinks, Peers, ShardCounts
 from rafterd.pubsub.publications import Publications
@@ -39,6 +38,7 @@ class MessageExchange(LocalHub):
         shared: SharedState,
         links: MessageLinks,
         shard_counts: ShardCounts,
+        table: Callable[[], SlotTable],
         slices: Slices,
         schedule: Callable[[], None],
         call_soon: Callable[[Callable[[], None]], object],
@@ -52,10 +52,8 @@ class MessageExchange(LocalHub):
         self._announcements = Announcements(self._interest, self._peers, call_soon, now_seconds)
         self._timers = TickTimers(now_seconds)
         self._publications = Publications(self._peers, self._timers, now_seconds)
-        self.tracked_keys = TrackedKeys(
-            lambda count: shared.set_counter(shard, Counter.TRACKING_CLIENTS, count)
-        )
-        self.caches = NodeCaches(node, shard, shared, self._peers, self.tracked_keys)
+        self.caches = Invalidations((node, shard), shared, self._peers, table, now_seconds)
+        self.tracked_keys = self.caches.tracked_keys
         self._surveys = Surveys(self, self._peers, slices, self._timers)
 
     @property
@@ -190,9 +188,5 @@ class MessageExchange(LocalHub):
                 self._surveys.query(peer, number, kind, about)
             case [Item.ANSWER, int(number), int(is_last), list(values)]:
                 self._surveys.answer(peer, number, bool(is_last), values)
-            case [Item.FORGET, None]:
-                self.caches.told(None)
-            case [Item.FORGET, list(keys)] if all(type(key) is bytes for key in keys):
-                self.caches.told(keys)
             case _:
-                raise PayloadError("not a Pub/Sub message")
+                self.caches.receive(peer, item)

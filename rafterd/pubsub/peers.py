@@ -7,6 +7,7 @@ from enum import IntEnum
 from typing import Any, Final, Protocol
 
 from rafter_transport.payload import Channel
+from rafterd.library.placement import shard_of_group
 from rafterd.pubsub.interest import Peer
 
 MESSAGES_VERSION: Final = 5
@@ -32,7 +33,11 @@ class Item(IntEnum):
     ANSWER = 6
     """number, is_last, names or counts"""
     FORGET = 7
-    """keys that have changed, or None for all: see `rafterd.pubsub.caches`"""
+    """changed keys or None for all, writer: see `rafterd.pubsub.caches`"""
+    RENEW = 8
+    """group, epoch of the slot table, time in ms"""
+    RENEWED = 9
+    """group, token, the time of the RENEW"""
 
 
 UNCOUNTED: Final = 0
@@ -89,6 +94,11 @@ class Peers:
                 ((node, shard), None) for shard in range(self._counts.shard_count(node) or 0)
             )
         return [*peers]
+
+    def owner_of(self, group: int, node: int) -> Peer | None:
+        """Return the shard that owns a group on a node; None if the node is not known."""
+        count = self._counts.shard_count(node) if node else None
+        return (node, shard_of_group(group, count)) if count else None
 
     def post(self, peer: Peer, item: list[object]) -> bool:
         """Queue one item; False if it was refused. A post to a shard without a link dials it."""

@@ -84,7 +84,7 @@ class DataGroups:
         machine.may_stop = True
         machine.slices = self._host.engine.slices
         machine.has_new_formats = self._has_new_formats
-        self._watches[group] = KeyWatch(self._events, self._messages.caches)
+        self._watches[group] = KeyWatch(self._events, self._messages.caches.owners_of(group))
         machine.watch_with(self._watches[group])
         count = self._config.cluster.groups
         machine.feature_level = lambda: self._shared.feature_level
@@ -99,7 +99,7 @@ class DataGroups:
             self._classes = classes
             self._events = KeyEvents(classes, self._messages.tell) if classes else None
             for watch in self._watches.values():
-                watch.use_events(self._events)
+                watch.events = self._events
 
     def _make_scripts(self, service: KvService, replica: Replica) -> ScriptService:
         engine = self._host.engine
@@ -129,10 +129,7 @@ class DataGroups:
                 self._host.router.set_members(group, self._places.holders(group))
 
     def forget(self, replica: Replica) -> None:
-        """Free the keys of a replica that was closed for good, and clear what was known of it.
-
-        Caches of clients were told of its changes, and are not from now on.
-        """
+        """Free the keys of a replica that was closed for good, and clear what was known of it."""
         group, machine = replica.group, replica.machine
         assert isinstance(machine, KeyValueMachine), "it is of a data group"
         replica.call_between_entries(machine.discard)
@@ -141,5 +138,4 @@ class DataGroups:
         for word in range(len(words)):
             if word != GroupCounter.ROUTE:
                 words[word] = 0
-        self._messages.caches.forget(None)
         self.follow([group])

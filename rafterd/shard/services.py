@@ -256,6 +256,7 @@ class ShardServices:
             shared=self._shared,
             links=self.exchanger,
             shard_counts=self.host.registry,
+            table=lambda: self.front.table,
             slices=slices,
             schedule=self.engine.schedule,
             call_soon=self._loop.call_soon,
@@ -472,13 +473,7 @@ class ShardServices:
             self._sentinel.poll()
 
     def tell(self, event: GroupEvent) -> None:
-        """Forget a group that is out of service. Its other replicas still serve it.
-
-        Other shards read leaders from shared memory. While a group has none, this node may be cut
-        off and miss changes, so that caches of clients cannot be trusted.
-        """
-        if isinstance(event, LeaderChanged) and event.leader is None:
-            self._messages.caches.forget(None)
+        """Forget a group that is out of service. Its other replicas still serve it."""
         if isinstance(event, LeaderChanged) and event.leader == self._config.node.id:
             self._evictor.elected(event.group, self._loop.time())
         if not isinstance(event, GroupStopped):

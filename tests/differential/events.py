@@ -18,7 +18,7 @@ class Subscriber:
         while len(self._last_keys) < groups:
             key = next(keys)
             self._last_keys[self._groups[slot_of(key)]] = key
-        assert client.command(b"CONFIG", b"SET", b"notify-keyspace-events", b"EA") == b"+OK\r\n"
+        assert client.command(b"CONFIG", b"SET", b"notify-keyspace-events", b"EAn") == b"+OK\r\n"
         self.connection = RawClient(port, seconds=60)
         self.connection.command(b"PSUBSCRIBE", b"__keyevent@*")
 
@@ -37,7 +37,18 @@ class Subscriber:
             *_, channel, _, key = self.connection.reply()[:-2].split(b"\r\n", 8)
             database, event = channel.removeprefix(b"__keyevent").split(b"__:")
             if key in awaited:
-                awaited.remove(key)
+                awaited -= {key} if event == b"set" else set()
             elif event != b"expired":
                 by_group[self._groups[slot_of(key)]].append(b"%b %b%b" % (event, key, database))
-        return [event for events in by_group.values() for event in events]
+        return [event for events in by_group.values() for event in _without_arrivals(events)]
+
+
+def _without_arrivals(events):
+    """Drop `new` for copied and moved keys: Redis emits it early, and also for a replaced key."""
+    kept, following = [], {}
+    for line in reversed(events):
+        event, key = line.split(b" ", 1)
+        if event != b"new" or not following.get(key, b"").endswith((b"_to", b"restore")):
+            kept.append(line)
+        following[key] = event
+    return kept[::-1]

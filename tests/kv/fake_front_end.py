@@ -15,6 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import uvloop
@@ -177,8 +178,8 @@ class FakeFrontEnd:
         self.slice_turns = 0
         self.messages = LocalHub(self.slices)
         self.tracking_clients = 0
+        self._writers: dict[int, bytes] = {}
         self.tracked_keys = TrackedKeys(self._count_tracking)
-        self.has_all_groups = True
         self.clients.watch.answers = client_answers(self)
         self.clients.watch.answers[USE_USERS] = lambda keeps: use_list(
             self.clients, COMMANDS, keeps_changed=keeps[0]
@@ -357,6 +358,7 @@ class FakeFrontEnd:
         number, plain = split_database(command)
         if plain[0] == REFUSED:
             return plain[1].decode()
+        self.databases[group].set_writer = partial(self._writers.__setitem__, group)
         keyspace = self.databases[group].open(number)
         changes: list[KeyChange] = []
         keyspace.changes = changes if self.tracking_clients else None
@@ -369,7 +371,7 @@ class FakeFrontEnd:
         if (FLUSHED, b"") in changes:
             self.tracked_keys.flushed()
         elif changes:
-            self.tracked_keys.changed([key for _, key in changes])
+            self.tracked_keys.changed([key for _, key in changes], self._writers.get(group, b""))
         return result
 
     def request_status(self, slot: ReplySlot, position: int) -> None:

@@ -10,6 +10,8 @@ from rafter_core.slices import Slices
 from rafter_kv.front_end.message_hub import CHANNEL, Subscriber
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import Result
+from rafter_kv.slot_table import SlotTable
+from rafter_kv.slots import slot_ranges
 from rafter_transport.payload import Channel
 from rafterd.library.shared import SharedState
 from rafterd.pubsub.exchange import MessageExchange
@@ -78,6 +80,7 @@ class Shard:
             shared=world.shared[place[0]],
             links=self.links,
             shard_counts=endpoint,
+            table=lambda: world.tables[place[0]],
             slices=Slices(world.call_soon, world.errors.append),
             schedule=lambda: None,
             call_soon=world.call_soon,
@@ -115,6 +118,7 @@ class World:
         self.versions: dict[int, int] = {}
         self.errors: list[BaseException] = []
         self.shared = {node: SharedState(count, 1) for node, count in shards.items()}
+        self.tables = dict.fromkeys(shards, SlotTable(1, slot_ranges(1)))
         self._soon: deque[Callable[[], None]] = deque()
         places = [(node, shard) for node, count in shards.items() for shard in range(count)]
         self.shards = {place: Shard(self, place) for place in places}

@@ -1,10 +1,11 @@
-"""The shards of one node tell each other's clients which keys have changed."""
+"""Leaders invalidate the caches of all nodes; a shard that may miss a change flushes its own."""
 
 import pytest
 
 from rafter_kv.front_end.client_tracking import ClientTracking
-from rafterd.library.counters import Counter, GroupCounter, GroupState
-from tests.daemon.pubsub.kit import NODES, Listener, Shard, World
+from rafter_kv.slot_table import SlotTable
+from rafterd.library.counters import Condition, Counter, GroupCounter, GroupState
+from tests.daemon.pubsub.kit import NODES, STEPS_PER_SECOND, Listener, World
 
 FORGET_ALL = b">2\r\n$10\r\ninvalidate\r\n_\r\n"
 
@@ -13,64 +14,85 @@ def forget(key: bytes) -> bytes:
     return b">2\r\n$10\r\ninvalidate\r\n*1\r\n$%d\r\n%b\r\n" % (len(key), key)
 
 
-def cache(shard: Shard, *keys: bytes) -> Listener:
-    """Have a client of a shard remember keys."""
-    client = Listener()
-    client.protocol = 3
-    tracking = ClientTracking("", is_broadcast=False, is_noloop=False)
-    shard.hub.tracked_keys.begin(7, client, tracking)
-    shard.hub.tracked_keys.remember(7, keys)
-    return client
+class Bench:
+    """Shard (1, 1) leads the only group."""
+
+    def __init__(self, level=3):
+        self.world = World(NODES)
+        for shared in self.world.shared.values():
+            shared.set_feature_level(level)
+            shared.set_route(1, 1, 1)
+        self.world.shared[1].set_group(1, GroupCounter.STATE, GroupState.SERVING)
+        self.leader = self.world.shards[1, 1]
+        self.owners = self.leader.hub.caches.owners_of(1)
+
+    def cache(self, place):
+        client, keys, ready = Listener(), self.world.shards[place].hub.tracked_keys, []
+        client.protocol = 3
+        if not keys.subscribe(lambda: ready.append(1)):
+            self.world.run(until=lambda: ready)
+        keys.begin(7, client, ClientTracking("", is_broadcast=False, is_noloop=False))
+        keys.remember(7, [b"a", b"b"])
+        return client
+
+    def wait(self, seconds):
+        self.world.run(steps=int(seconds * STEPS_PER_SECOND))
 
 
-def test_clients_of_all_shards_of_the_node_hear_of_a_change() -> None:
-    world = World(NODES)
-    one, other = world.shards[1, 0], world.shards[1, 1]
-    assert not one.hub.caches.are_there()
-    clients = [cache(shard, b"a", b"b") for shard in (one, other)]
-    assert one.hub.caches.are_there()
-    assert not world.shards[2, 0].hub.caches.are_there()
-    one.hub.caches.forget([b"a", b"c"])
-    world.run(steps=5)
-    assert [client.pushed for client in clients] == [[forget(b"a")]] * 2
+def test_the_clients_of_all_shards_get_a_change():
+    bench = Bench()
+    assert not bench.owners.are_there()
+    clients = [*map(bench.cache, bench.world.shards)]
+    bench.owners.forget([b"a", b"c"])
+    bench.wait(3)
+    assert [client.pushed for client in clients] == [[forget(b"a")]] * len(clients)
 
 
-def test_all_is_forgotten_when_a_shard_of_the_node_ends() -> None:
-    world = World(NODES)
-    client, far = cache(world.shards[1, 0], b"a"), cache(world.shards[2, 0], b"a")
-    world.fabric.detach((1, 1))
-    del world.shards[1, 1]
-    world.run(steps=20)
-    assert (client.pushed, far.pushed) == ([FORGET_ALL], [])
+def test_below_level_3_no_message_leaves_the_node():
+    bench = Bench(level=2)
+    near, far = bench.cache((1, 0)), bench.cache((2, 0))
+    bench.owners.forget([b"a"])
+    bench.wait(1.5)
+    assert (near.pushed, {*far.pushed}) == ([forget(b"a")], {FORGET_ALL})
 
 
-def test_all_is_forgotten_when_a_link_did_not_take_a_change() -> None:
-    world = World(NODES)
-    client, shard = cache(world.shards[1, 0], b"a", b"b"), world.shards[1, 1]
-    shard.links.refusals = 1
-    shard.hub.caches.forget([b"a"])
-    shard.hub.caches.forget([b"b"])
-    world.run(steps=5)
+def test_a_subscription_ends_after_the_last_client():
+    bench = Bench()
+    bench.world.shards[2, 0].hub.tracked_keys.end(7, bench.cache((2, 0)))
+    for _ in range(11):
+        bench.wait(1)
+        bench.leader.hub.housekeep()
+    assert not bench.owners.are_there()
+
+
+@pytest.mark.parametrize("cause", ["full link", "snapshot", "reopened"])
+def test_a_change_that_may_be_lost_flushes_once(cause):
+    bench = Bench()
+    client = bench.cache((2, 0))
+    if cause == "full link":
+        bench.leader.links.refusals = 1
+        bench.owners.forget([b"a"])
+    elif cause == "snapshot":
+        bench.world.shared[1].add(1, Counter.SNAPSHOTS_INSTALLED_TOTAL)
+    else:
+        bench.leader.hub.caches.owners_of(1)
+    bench.wait(3)
     assert client.pushed == [FORGET_ALL]
 
 
-def test_all_is_forgotten_when_changes_came_as_a_snapshot() -> None:
-    world = World(NODES)
-    client = cache(world.shards[1, 0], b"a")
-    world.shared[1].add(1, Counter.SNAPSHOTS_INSTALLED_TOTAL)
-    world.run(steps=5)
-    assert client.pushed == [FORGET_ALL]
-
-
-@pytest.mark.parametrize("state", [GroupState.DAMAGED, GroupState.ABSENT])
-def test_nothing_is_remembered_for_long_while_a_group_is_not_served(state: GroupState) -> None:
-    world = World(NODES)
-    client = cache(world.shards[1, 0], b"a")
-    for group in range(1, world.shared[1].groups + 1):
-        world.shared[1].set_group(group, GroupCounter.STATE, GroupState.SERVING)
-    world.shards[1, 0].hub.housekeep()
-    assert client.pushed == []
-    world.shared[1].set_group(1, GroupCounter.STATE, state)
-    for _ in range(2):
-        world.shards[1, 0].hub.housekeep()
-    assert client.pushed == [FORGET_ALL] * 2
+@pytest.mark.parametrize("cause", ["gone", "silent", "deposed", "stalled", "damaged", "old table"])
+def test_without_a_leader_that_answers_caches_are_flushed_every_second(cause):
+    bench = Bench()
+    client, world = bench.cache((2, 0)), bench.world
+    {
+        "gone": lambda: (world.fabric.detach((1, 1)), world.shards.pop((1, 1))),
+        "silent": lambda: setattr(bench.leader.links, "refusals", 1000),
+        "deposed": lambda: world.shared[1].set_route(1, 0, 2),
+        "stalled": lambda: world.shared[1].set_counter(0, Counter.CONDITION, Condition.STALLED),
+        "damaged": lambda: world.shared[1].set_group(1, GroupCounter.STATE, GroupState.DAMAGED),
+        "old table": lambda: world.tables.update({1: SlotTable(2, world.tables[1].ranges)}),
+    }[cause]()
+    for seconds in (2.1, 1.1, 1.1):
+        client.pushed.clear()
+        bench.wait(seconds)
+        assert {*client.pushed} == {FORGET_ALL}

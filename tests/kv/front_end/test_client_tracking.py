@@ -18,7 +18,7 @@ def test_a_choice_counts_for_one_command(
     mode: str, is_broadcast: bool, usually: bool, once: bool
 ) -> None:
     tracking = ClientTracking(mode, is_broadcast=is_broadcast, is_noloop=False)
-    assert tracking.takes_next() is usually
+    assert tracking.caches(object()) is usually
     tracking.has_chosen = True
-    assert tracking.takes_next() is once
-    assert tracking.takes_next() is usually
+    assert tracking.caches(mode) is tracking.caches(mode) is once
+    assert tracking.caches(object()) is usually

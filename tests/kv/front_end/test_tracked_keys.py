@@ -23,7 +23,7 @@ class Bench:
 
     def client(self, client_id: int, *prefixes: bytes, protocol: int = 3) -> Listener:
         client = self.clients[client_id] = Listener(protocol)
-        tracking = ClientTracking("", is_broadcast=bool(prefixes), is_noloop=False)
+        tracking = ClientTracking("", is_broadcast=bool(prefixes), is_noloop=True)
         tracking.prefixes = [*prefixes]
         self.table.begin(client_id, client, tracking)
         return client
@@ -61,14 +61,38 @@ def test_who_wants_prefixes_hears_of_keys_that_it_never_read() -> None:
     assert all_keys.pushed == [forget(b"b1", b"a1", b"a2", b"c1")]
 
 
-def test_a_client_does_not_hear_of_what_it_wrote_itself() -> None:
+def test_a_noloop_client_is_spared_its_own_changes_and_keeps_tracking():
     bench = Bench()
     client, other = bench.client(1), bench.client(2)
     bench.table.remember(1, [b"a", b"b"])
     bench.table.remember(2, [b"a"])
-    bench.table.written(1, [b"a", b"b", b"c"])
-    bench.table.changed([b"a", b"b"])
+    bench.table.changed([b"a", b"b"], client.tracking.writer)
     assert (client.pushed, other.pushed) == ([], [forget(b"a")])
+    bench.table.changed([b"a"], other.tracking.writer)
+    assert client.pushed == [forget(b"a")]
+
+
+def test_turning_tracking_off_forgets_the_keys():
+    bench = Bench()
+    client = bench.client(1)
+    bench.table.remember(1, [b"a", b"b"])
+    tracking = client.tracking
+    bench.table.end(1, client)
+    bench.table.begin(1, client, tracking)
+    bench.table.changed([b"a"])
+    bench.table.sweep()
+    assert (client.pushed, bench.table.key_count) == ([], 0)
+
+
+def test_a_key_that_another_client_changes_during_a_script_is_invalidated_after_it():
+    bench = Bench()
+    client = bench.client(1)
+    bench.table.changed([b"before"])
+    bench.table.begin_read(1)
+    bench.table.changed([b"both", b"unread"])
+    bench.table.changed([b"both", b"own"], client.tracking.writer)
+    bench.table.end_read(1, [b"before", b"both", b"own"])
+    assert client.pushed == [forget(b"both")]
 
 
 def test_all_is_forgotten_at_once() -> None:

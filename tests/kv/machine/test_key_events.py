@@ -7,11 +7,12 @@ import pytest
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.effects import begin_command
-from rafter_kv.machine.key_events import KeyEvents, canonical_classes
+from rafter_kv.machine.key_events import KeyEvents
 from rafter_kv.machine.key_watch import CacheOwners, KeyWatch
 from rafter_kv.machine.machine import DUE_KEYS_PER_UPDATE_MAX, KeyValueMachine
 from rafter_kv.results import LongResult
 from rafter_kv.state.databases import Databases
+from rafter_kv.state.event_classes import canonical_classes
 from rafter_kv.state.event_sink import EventSink
 from tests.differential.writes import WRITES
 from tests.kv.differential import canonical_name

@@ -18,8 +18,8 @@ class Owners(CacheOwners):
     def are_there(self) -> bool:
         return self.is_there
 
-    def forget(self, keys: list[bytes] | None) -> None:
-        self.told.append(keys)
+    def forget(self, keys, writer=b""):
+        self.told.append([b"by", writer, *keys] if writer else keys)
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
@@ -35,6 +35,14 @@ def test_every_replica_tells_which_keys_an_entry_has_changed(is_leader: bool) ->
     owners.is_there = False
     apply(machine, log.entry(1010, log.batch(b"SET a 1")))
     assert len(owners.told) == 3
+
+
+def test_only_the_changes_after_a_writer_command_and_in_its_batch_are_attributed():
+    machine, owners, log = KeyValueMachine(), Owners(), Log()
+    machine.watch_with(KeyWatch(None, owners))
+    first = log.batch(b"SET a 1", b"RAFTER.WRITER a me", b"SET a 2", b"SET b 2")
+    apply(machine, log.entry(1000, first, log.batch(b"SET b 3")))
+    assert owners.told == [[b"a"], [b"by", b"me", b"a", b"b"], [b"b"]]
 
 
 def test_a_key_that_expires_has_changed() -> None:

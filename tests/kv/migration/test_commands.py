@@ -94,7 +94,7 @@ def test_moved_keys_cause_no_events_but_invalidate_caches_and_watches() -> None:
         def are_there(self) -> bool:
             return True
 
-        def forget(self, keys: object) -> None:
+        def forget(self, keys, writer=b""):
             heard.append(keys)
 
     move = Move(HALF)

@@ -59,8 +59,12 @@ def test_a_client_that_leaves_tracks_nothing(server: FakeServer) -> None:
     until(lambda: server.front_end.tracking_clients == 0)
 
 
-def test_what_cannot_be_promised_is_refused(server: FakeServer) -> None:
+def test_thirty_thousand_prefixes_work_and_more_than_the_limit_are_refused(server):
+    words = [word for number in range(30_000) for word in (b"PREFIX", b"%d:" % number)]
+    start = b"CLIENT", b"TRACKING", b"ON", b"BCAST", b"PREFIX", b"a"
     with RawClient(server.port) as client:
-        server.front_end.has_all_groups = False
-        refusal = client.command(b"CLIENT", b"TRACKING", b"ON")
-        assert refusal.startswith(b"-ERR tracking needs a node that has a replica of every group")
+        client.command(b"HELLO", b"3")
+        assert client.command(*start, *words) == OK
+        assert b"at most 32768 prefixes" in client.command(*start, *words)
+        server.call(lambda: server.front_end.tracked_keys.changed([b"a", b"17"]))
+        assert client.reply() == FORGET_A

@@ -1,0 +1,224 @@
+"""Change feeds on real nodes."""
+
+import asyncio
+import json
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+
+from tests.cluster.growing import cli
+from tests.cluster.kit import HOST, running_cluster, wait_for
+from tests.cluster.test_resharding_under_load import reshard
+from tests.cluster.workload import connect
+from tests.nemesis.feed_mirror import FeedMirror
+
+
+@pytest.fixture(scope="module", params=[1, 3])
+def node(request, module_path):
+    with running_cluster(module_path / str(request.param), 1, groups=request.param) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def client(node):
+    with redis.Redis(HOST, node[1].client_port, decode_responses=True, protocol=2) as client:
+        yield client
+        for each in feeds(client):
+            assert feed(client, "DROP", each["stream"]) == 1
+        client.flushall()
+
+
+def feed(client, *words):
+    return client.execute_command("RAFTER.FEED", *words)
+
+
+def feeds(client):
+    return [dict(zip(row[::2], row[1::2], strict=True)) for row in feed(client, "LIST")]
+
+
+def entries(client, stream="s"):
+    wait_for(lambda: not any(each["pending"] for each in feeds(client)), "all is delivered")
+    return [" ".join(fields.values()) for _, fields in client.xrange(stream)]
+
+
+def test_entries_have_event_key_sequence_and_value(client):
+    client.set("a", "before")
+    feed(client, "CREATE", "s", "MATCH", "a*", "VALUES")
+    for line in (
+        "SET a 1",
+        "SET b 1",
+        "SET a 9 NX",
+        "INCR a",
+        "DEL a",
+        "HSET a f v",
+        "COPY a a DB 1",
+    ):
+        client.execute_command(line)
+    client.eval("redis.call('PEXPIRE', 'a', 1)", 0)
+    wait_for(lambda: client.xlen("s") == 6, "the key has expired")
+    expected = ["set a 1 1", "incrby a 2 2", "del a 3", "hset a 4", "expire a 5", "expired a 6"]
+    assert entries(client) == expected
+
+
+def test_feeds_filter_by_class_are_trimmed_and_do_not_feed_each_other(client):
+    feed(client, "CREATE", "s", "MAXLEN", 2)
+    feed(client, "CREATE", "t", "EVENTS", "n")
+    for value in range(5):
+        client.set("a", value)
+    assert (entries(client), entries(client, "t")) == (["set a 4", "set a 5"], ["new a 1"])
+
+
+def test_in_the_group_of_the_stream_the_entry_is_part_of_the_write(client):
+    feed(client, "CREATE", "s")
+    assert client.pipeline().set("{s}a", 1).xlen("s").execute() == [True, 1]
+
+
+@pytest.mark.parametrize("removal", ["DEL s", "RENAME s other", "SET s text"])
+def test_a_feed_outlives_its_stream(client, removal):
+    feed(client, "CREATE", "s", "MATCH", "a")
+    client.set("a", 1)
+    assert entries(client) == ["set a 1"]
+    client.execute_command(removal)
+    client.set("a", 2)
+    if removal.startswith("SET"):
+        assert client.getdel("s") == "text"
+    assert entries(client) == ["set a 2"]
+
+
+def test_the_flush_events_cover_all_slots(client):
+    feed(client, "CREATE", "s", "MATCH", "a")
+    client.flushall()
+    ranges = [entry.split()[-1].split("-") for entry in entries(client)]
+    slots = [slot for first, last in ranges for slot in range(int(first), int(last) + 1)]
+    assert sorted(slots) == [*range(16384)]
+    assert {entry.split()[0] for entry in entries(client)} == {"flush"}
+
+
+def test_the_writes_of_a_stopped_script_never_appear(client):
+    feed(client, "CREATE", "s")
+    script = "local v = ('x'):rep(2^23) for i = 1, 9 do redis.call('SET', 'a', v) end"
+    with pytest.raises(redis.ResponseError, match="changed nothing"):
+        client.eval(script, 1, "a")
+    assert entries(client) == []
+
+
+def test_a_full_outbox_refuses_matching_writes_and_loses_nothing(client):
+    feed(client, "CREATE", "s", "MATCH", "a", "VALUES", "MAXLEN", 1)
+    client.set("s", "blocks the feed")
+    replies = [client.pipeline(False).set("a", bytes(4 << 20)).execute(False)[0] for _ in range(24)]
+    assert "BUSY" in str(replies[-1])
+    with pytest.raises(redis.ResponseError, match="BUSY"):
+        client.eval("redis.call('SET', 'a', 1)", 0)
+    assert client.set("b", 1)
+    client.delete("s")
+    assert int(entries(client)[0].split()[2]) == replies.count(True)
+    assert client.set("a", 1)
+
+
+def test_evictions_appear_and_spare_the_stream(client):
+    feed(client, "CREATE", "s", "EVENTS", "e")
+    client.mset({f"k{number}": bytes(1000) for number in range(50)})
+    client.config_set("maxmemory-policy", "allkeys-random", "maxmemory", 1)
+    try:
+        wait_for(lambda: client.xlen("s") == 50, "all keys are evicted")
+    finally:
+        client.config_set("maxmemory-policy", "noeviction", "maxmemory", 0)
+    assert client.keys() == ["s"]
+
+
+@pytest.mark.parametrize(
+    ("rules", "is_allowed"),
+    [
+        ("+@all ~s %R~app:*", True),
+        ("+@all ~s ~app:1", False),
+        ("+@all ~s %W~app:*", False),
+        ("+@all ~app:*", False),
+        ("+@all -@admin ~*", False),
+    ],
+)
+def test_creating_needs_admin_rights_and_read_access(node, client, rules, is_allowed):
+    client.execute_command(f"ACL SETUSER u reset on >p {rules}")
+    with redis.Redis(HOST, node[1].client_port, username="u", password="p") as user:
+        (reply,) = feed(user.pipeline(False), "CREATE", "s", "MATCH", "app:1*").execute(False)
+    assert isinstance(reply, redis.exceptions.NoPermissionError) != is_allowed
+    assert len(feeds(client)) == is_allowed
+
+
+@pytest.mark.parametrize(
+    ("options", "error"),
+    [
+        ("s MAXLEN 5", "other options"),
+        ("text", "WRONGTYPE"),
+        ("t MAXLEN 0", "positive"),
+        ("t EVENTS ?", "event class"),
+        ("t MATCH", "syntax"),
+    ],
+)
+def test_wrong_definitions_are_refused(client, options, error):
+    client.set("text", 1)
+    assert feed(client, "CREATE", "s") == feed(client, "CREATE", "s") == "OK"
+    with pytest.raises(redis.ResponseError, match=error):
+        feed(client, "CREATE", *options.split())
+
+
+def test_a_restored_feed_continues_its_sequence(node, client, tmp_path):
+    feed(client, "CREATE", "s", "MATCH", "a*", "VALUES")
+    client.set("a", 1)
+    cli(node, "backup", str(tmp_path / "backup"))
+    feed(client, "DROP", "s")
+    client.flushall()
+    cli(node, "restore", str(tmp_path / "backup"))
+    client.set("a", 2)
+    assert entries(client) == ["set a 1 1", "set a 2 2"]
+
+
+@pytest.mark.timeout(300)
+def test_consumers_miss_nothing_through_kills_and_resharding(tmp_path):
+    with running_cluster(tmp_path, groups=1) as cluster, ThreadPoolExecutor() as pool:
+        mirror = FeedMirror([(HOST, node.client_port) for node in cluster], 1)
+        running = pool.submit(asyncio.run, mirror.run())
+        try:
+            for groups in (4, 1):
+                least = mirror.sequence + 200
+                wait_for(lambda least=least: mirror.sequence > least, "changes arrive")
+                spared = cluster.leader_of(1) % 3 + 1
+                victims = [node for node in cluster if node.node != spared]
+                reshard(cluster, connect(cluster[spared].client_port), groups, victims, bool)
+        finally:
+            mirror.is_over = True
+            running.result()
+
+
+def test_watch_continues_after_a_failover_and_drops_its_feed(tmp_path):
+    with running_cluster(tmp_path, groups=1) as cluster:
+        leader = cluster[cluster.leader_of(1)]
+        client = connect(cluster[leader.node % 3 + 1].client_port)
+        endpoints = f"{leader.endpoint},{cluster.endpoints}"
+        command = [sys.executable, "-m", "rafter_kv.cli", "--endpoints", endpoints, "watch", "a*"]
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+        with (
+            subprocess.Popen(command, **pipes) as text,
+            subprocess.Popen([*command, "-o", "json"], **pipes) as objects,
+        ):
+            try:
+                assert all("Watching" in each.stdout.readline() for each in (text, objects))
+                client.set("a", "two\nlines")
+                leader.kill()
+                wait_for(
+                    lambda: client.pipeline(False).delete("a").execute(False)[0] in (0, 1), "DEL"
+                )
+                assert [text.stdout.readline() for _ in "12"] == [
+                    "set\ta\ttwo\\nlines\n",
+                    "del\ta\n",
+                ]
+                assert [json.loads(objects.stdout.readline()) for _ in "12"] == [
+                    {"event": "set", "key": "a", "value": "two\nlines", "sequence": 1},
+                    {"event": "del", "key": "a", "sequence": 2},
+                ]
+            finally:
+                text.terminate()
+                objects.terminate()
+        assert (feed(client, "LIST"), client.dbsize(), text.returncode) == ([], 0, 0)

@@ -1,0 +1,68 @@
+"""Server commands with as many arguments as they accept leave the shard running."""
+
+from itertools import count, islice
+
+import pytest
+
+from rafter_kv.server_commands.table import COMMANDS
+from tests.cluster.kit import running_cluster
+from tests.kv.raw_client import RawClient
+
+SHAPES = {
+    "ACL|DRYRUN": ["default MGET / #"],
+    "ACL|SETUSER": ["u / ~#", "u / >#", "u / +@all -@read", "u / &#", "u / (~#)", "u / +select|#"],
+    "CLIENT|KILL": ["/ ID 9#", "/ ADDR #"],
+    "CLIENT|LIST": ["ID / 1#"],
+    "CLIENT|TRACKING": ["ON BCAST / PREFIX #:", "ON / NOLOOP"],
+    "COMMAND|DOCS": ["/ client"],
+    "COMMAND|GETKEYS": ["MGET / #"],
+    "COMMAND|GETKEYSANDFLAGS": ["MGET / #"],
+    "COMMAND|INFO": ["/ client"],
+    "CONFIG|GET": ["/ *#*", "/ *"],
+    "CONFIG|SET": ["/ timeout 0"],
+    "FUNCTION|LIST": ["/ WITHCODE"],
+    "HELLO": ["3 / SETNAME #", "3 / AUTH default #"],
+    "INFO": ["/ all", "/ #"],
+    "LATENCY|HISTOGRAM": ["/ client", "/ #"],
+    "PSUBSCRIBE": ["/ *#?*"],
+    "RAFTER.RESHARD": ["MOVE 1 / 0-16383"],
+    "REPLCONF": ["/ capa eof"],
+}
+"""The first arguments and the repeated ones, where not just numbers. `#` counts."""
+VARIADIC = [
+    spec
+    for each in COMMANDS.values()
+    for spec in each.subcommands or [each]
+    if spec.handler is not None and spec.arity < 0 and spec.name != b"MIGRATE"  # it yields
+]
+
+
+def long_commands(spec, length):
+    for shape in SHAPES.get(spec.name.decode(), ["/ #"]):
+        head, repeated = (part.split() for part in shape.encode().split(b"/"))
+        head = spec.name.split(b"|") + head
+        words = (word.replace(b"#", b"%d" % number) for number in count() for word in repeated)
+        yield [*head, *islice(words, (length - len(head)) // len(repeated) * len(repeated))]
+
+
+@pytest.fixture(scope="module")
+def node(module_path):
+    with running_cluster(module_path, 1, groups=2) as cluster:
+        yield cluster[1]
+
+
+@pytest.mark.parametrize("spec", VARIADIC, ids=lambda spec: spec.name.decode())
+def test_the_longest_command_is_answered_and_a_longer_one_is_refused(node, spec):
+    length = spec.arguments_max + len(spec.name.split(b"|"))
+    for command in long_commands(spec, length):
+        with RawClient(node.client_port, seconds=30) as client:
+            assert b"takes at most" in client.command(*command, b"", b"", b"")
+            client.command(b"ACL", b"DELUSER", b"u")
+            assert b"takes at most" not in client.command(*command)
+
+
+def test_script_exists_answers_for_each_of_many_names(node):
+    with RawClient(node.client_port) as client:
+        assert (
+            client.command(b"SCRIPT", b"EXISTS", *[b"x"] * 9000) == b"*9000\r\n" + b":0\r\n" * 9000
+        )

@@ -1,0 +1,64 @@
+"""Change feeds through crashes and slot migration."""
+
+import pytest
+
+from rafterd.cluster_map.sharding_changes import table_of
+from tests.nemesis.feed_mirror import FeedMirror
+from tests.scale import scaled
+from tests.sim.nodes import newest_map
+from tests.sim.plans import CLIENT_PORT
+from tests.sim.scripted import ask, scripted
+from tests.sim.test_leaders import let_pass
+
+
+def has_groups(cluster, count):
+    state = newest_map(cluster.nodes)
+    return state and not state.sharding.is_running and len(table_of(state).groups) == count
+
+
+def crash_one(cluster):
+    draw = cluster.world.draw
+    node = cluster.nodes[draw.choice([*cluster.nodes])]
+    stop, start = draw.choice([(node.kill, node.start), (node.lose_power, node.power_up)])
+    stop()
+    let_pass(cluster, draw.uniform(0.1, 1.5))
+    start()
+
+
+@pytest.mark.parametrize("seed", range(scaled(1, 20)))
+def test_a_consumer_rebuilds_a_prefix_through_crashes_and_resharding(seed):
+    with scripted(seed=seed) as cluster:
+        world = cluster.world
+        addresses = [(node.host, CLIENT_PORT) for node in cluster.nodes.values()]
+        mirror = FeedMirror(addresses, seed, think_seconds=0.05)
+        task = cluster._make_loop("of the mirror").create_task(mirror.run())
+        let_pass(cluster, 1)
+        for groups in (4, 1):
+            while not has_groups(cluster, groups):
+                assert world.now < 300
+                ask(cluster, world.draw.choice([*cluster.nodes]), f"RAFTER.RESHARD {groups}")
+                let_pass(cluster, world.draw.uniform(0, 1.5))
+                crash_one(cluster)
+                let_pass(cluster, 1.5)
+        mirror.is_over = True
+        world.wait(60, task.done)
+        task.result()
+        assert mirror.sequence > 300
+        let_pass(cluster, 5)
+        assert len({each.hash() for each in machines(cluster)}) == 1
+
+
+def machines(cluster):
+    (group,) = table_of(newest_map(cluster.nodes)).groups
+    engines = [node.shards[0].services.engine for node in cluster.nodes.values()]
+    return [engine.replicas[group].machine for engine in engines]
+
+
+def test_a_feed_that_is_not_renewed_ends_with_its_stream():
+    with scripted() as cluster:
+        assert ask(cluster, 1, "RAFTER.FEED CREATE s TTL 3", "SET a 1") == ["OK", "OK"]
+        for _ in range(3):
+            let_pass(cluster, 2)
+            assert ask(cluster, 2, "RAFTER.FEED RENEW s", "XLEN s") == ["1", "1"]
+        let_pass(cluster, 6)
+        assert ask(cluster, 3, "RAFTER.FEED LIST", "EXISTS s") == ["[]", "0"]
