@@ -54,10 +54,6 @@ from typing import Final
 from rafter_kv.command_spec import CommandSpec
 from rafter_kv.results import Arguments
 
-EFFECTS_LEVEL: Final = 2
-DEADLINES_LEVEL: Final = 3
-"""Requests carry their remaining time, and leaders know EXECUTE and PEEK."""
-
 RUN: Final = b"RAFTER.RUN"
 REPORTS_READS: Final = b" "
 PREPARED: Final = b"RAFTER.PREPARED"

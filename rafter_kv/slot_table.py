@@ -11,8 +11,6 @@ from rafter_kv.slots import SLOT_COUNT, SlotRange, slot_ranges
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-MIGRATIONS_LEVEL: Final = 2
-"""The feature level from which slots may move."""
 
 MOVED: Final = "-RAFTER.MOVED"
 """The result of a command that was routed by an outdated table, and so was not executed."""

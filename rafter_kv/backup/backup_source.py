@@ -17,6 +17,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, Self
 
+from rafter_core.features import PACKED_LEVEL
 from rafter_kv.backup.all_groups import (
     check_count,
     execute_together,
@@ -35,7 +36,6 @@ from rafter_kv.client.connection import (
     UnknownOutcome,
 )
 from rafter_kv.data_commands.images import PACKED_PREFIX, RELEASE_OFFSET
-from rafter_kv.version import PACKED_LEVEL
 
 PATIENCE_SECONDS: Final = 30.0
 """How long a cluster, or a node with a snapshot, may not answer before the backup ends."""

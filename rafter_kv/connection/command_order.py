@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_kv.front_end.front_end import ClientConnection
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.front_end.transaction import Step, Transaction
 from rafter_kv.results import Result
-from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.transactions.contention import COMMIT_BYTES, size_of
 from rafter_kv.transactions.planner import LOGGED, plan
 from rafter_kv.transactions.single_group import as_block

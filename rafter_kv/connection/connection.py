@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from mypy_extensions import mypyc_attr
 
+from rafter_core.features import FEATURE_LEVEL, TRANSACTIONS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.connection.client_watch import ClientWatch
 from rafter_kv.connection.dispatcher import CommandDispatcher
@@ -33,9 +34,7 @@ from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.server_commands.authentication import user_without_login
 from rafter_kv.server_commands.revocation import may_listen, recheck
-from rafter_kv.server_commands.transactions import TRANSACTIONS_LEVEL
 from rafter_kv.transactions.watching import watch_keys
-from rafter_kv.version import FEATURE_LEVEL
 
 if TYPE_CHECKING:
     from collections.abc import Callable

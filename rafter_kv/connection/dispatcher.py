@@ -7,6 +7,7 @@ from functools import partial
 from time import monotonic
 from typing import Final
 
+from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
 from rafter_kv.command_spec import CommandSpec
 from rafter_kv.connection.command_order import CommandOrder, has_outage, is_ordered
 from rafter_kv.connection.deferred_messages import DeferredMessages, follows_others
@@ -32,9 +33,7 @@ from rafter_kv.front_end.front_end import ClientConnection
 from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.results import wrong_arity
-from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.slots import slot_of
-from rafter_kv.version import FEATURE_LEVEL
 
 _LEVEL_POLL_SECONDS: Final = 0.02
 _LEVEL_POLLS_MAX: Final = 250

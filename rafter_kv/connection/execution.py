@@ -9,6 +9,7 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_kv.command_spec import CommandSpec, Trait
@@ -29,7 +30,6 @@ from rafter_kv.front_end.transaction import Step, Transaction
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.resp.reply_encoding import Encoder
 from rafter_kv.results import CROSS_SLOT, NO_ARRAY, CommandError, Result, is_error
-from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.local_command import find_subcommand
 from rafter_kv.server_commands.revocation import recheck, revoked_commands
 from rafter_kv.server_commands.table import COMMANDS

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.features import FEATURE_LEVEL, TRANSACTIONS_LEVEL
 from rafter_kv.command_spec import Trait
 from rafter_kv.connection.refusals import level_refusal, refuse_forbidden
 from rafter_kv.connection.routes import ROUTES, find_route
@@ -11,8 +12,6 @@ from rafter_kv.resp.marked_values import RefusedCommand
 from rafter_kv.results import wrong_arity
 from rafter_kv.server_commands.local_command import find_subcommand
 from rafter_kv.server_commands.table import commands_with
-from rafter_kv.server_commands.transactions import TRANSACTIONS_LEVEL
-from rafter_kv.version import FEATURE_LEVEL
 
 if TYPE_CHECKING:
     from rafter_kv.command_spec import CommandSpec

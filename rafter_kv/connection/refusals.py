@@ -8,11 +8,11 @@ from __future__ import annotations
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_kv.command_spec import Trait
 from rafter_kv.connection.routes import Route, find_route
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.resp.marked_values import RefusedCommand
-from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.client_line import log_refusal
 from rafter_kv.server_commands.local_command import unknown_command
 from rafter_kv.server_commands.permissions import why_forbidden

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_kv.connection.execution import submit_held
 from rafter_kv.connection.routes import find_route
 from rafter_kv.connection.tracked_commands import marks_writes, valid_spec
@@ -17,7 +18,6 @@ from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.front_end.transaction import Step
-from rafter_kv.script_requests import EFFECTS_LEVEL
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection

@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from rafter_core.features import TRACKING_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import NO_WAIT, CommandSpec
 from rafter_kv.connection.routes import Route, find_route
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.data_commands.writer import TRACKING_LEVEL, WRITER
+from rafter_kv.data_commands.writer import WRITER
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.front_end.reply_slot import Answers, ReplySlot
 from rafter_kv.front_end.transaction import Step, Transaction

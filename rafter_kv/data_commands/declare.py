@@ -62,8 +62,6 @@ LEVEL_0_COMMANDS: Final = frozenset((
     "PEXPIRETIME", "PSETEX", "PTTL", "SCAN", "SET", "SETEX", "SETNX", "SETRANGE", "STRLEN",
     "SUBSTR", "TOUCH", "TTL", "TYPE", "UNLINK",
 ))  # fmt: skip
-READ_OPTIONS_LEVEL: Final = 2
-"""For HSCAN NOVALUES and XREAD with `+`: transactions log their reads and keep the results."""
 
 # How commands on many members of one key are divided.
 COUNTED: Final = Division()

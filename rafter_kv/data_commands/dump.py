@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from rafter_core.features import NEWER_PAYLOADS_LEVEL
 from rafter_kv.command_spec import Access
 from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.absolute_times import shifted
@@ -13,7 +14,7 @@ from rafter_kv.data_commands.declare import DANGEROUS_TO_KEYS, GROW, READ, VARIE
 from rafter_kv.data_commands.dumped_deadlines import AHEAD, has_field_deadlines
 from rafter_kv.data_commands.hash_access import of_live_fields
 from rafter_kv.data_commands.long_commands import incremental, run_inline
-from rafter_kv.data_commands.newer_payloads import NEWER, NEWER_LEVEL
+from rafter_kv.data_commands.newer_payloads import NEWER
 from rafter_kv.data_commands.plain_streams import plain_parts_of_stream
 from rafter_kv.data_commands.plain_values import (
     keep_parts,
@@ -132,7 +133,7 @@ def restore(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incrementa
     deadline_ms = 0
     if ttl_ms:
         deadline_ms = ttl_ms if b"ABSTTL" in options else min(ttl_ms + now_ms, INTEGER_MAX)
-    if level_of(payload) >= NEWER_LEVEL and NEWER not in options:
+    if level_of(payload) >= NEWER_PAYLOADS_LEVEL and NEWER not in options:
         return _BAD_FOOTER
     try:
         if len(payload) > _WHOLE_BYTES_MAX:
@@ -177,7 +178,7 @@ def _options(arguments: Arguments) -> dict[bytes, int]:
         elif option == AHEAD and has_field_deadlines(arguments[3]):
             found[option] = parse_integer(next(remaining, b"")) or 0
         elif option in (b"REPLACE", b"ABSTTL") or (
-            option == NEWER and level_of(arguments[3]) >= NEWER_LEVEL
+            option == NEWER and level_of(arguments[3]) >= NEWER_PAYLOADS_LEVEL
         ):
             found[option] = 0
         else:

@@ -10,13 +10,13 @@ It changes no data, and clients cannot send it.
 from collections.abc import Sequence
 from typing import Final
 
+from rafter_core.features import EVENTS_LEVEL
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.declare import WRITE_FAST, data_commands
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.state.keyspace import KeySpace
 
 EVENTS: Final = b"RAFTER.EVENTS"
-EVENTS_LEVEL: Final = 2
 
 command: Final = data_commands(group="server")
 

@@ -2,13 +2,13 @@
 
 from typing import Final
 
+from rafter_core.features import EVICTION_LEVEL
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.declare import PER_KEY, data_commands
 from rafter_kv.results import Arguments, Result
 from rafter_kv.state.keyspace import KeySpace
 
 EVICT: Final = b"RAFTER.EVICT"
-EVICTION_LEVEL: Final = 2
 ANY: Final = b"ANY"
 VOLATILE: Final = b"VOLATILE"
 

@@ -6,11 +6,12 @@ from typing import Final
 
 import msgspec
 
+from rafter_core.features import FEEDS_LEVEL
 from rafter_kv.command_spec import Routing, Trait
 from rafter_kv.data_commands.declare import NONE, data_commands
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.slot_table import unpack_table
-from rafter_kv.state.feed_definition import FEEDS_LEVEL, unpack_definition
+from rafter_kv.state.feed_definition import unpack_definition
 from rafter_kv.state.feed_set import FEEDS_MAX, Change, Feed
 from rafter_kv.state.keyspace import KeySpace
 

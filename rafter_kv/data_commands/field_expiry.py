@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from rafter_core.features import FIELD_EXPIRY_LEVEL
 from rafter_kv.command_spec import Access, Trait
 from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.absolute_times import shifted
@@ -21,8 +22,6 @@ from rafter_kv.results import (
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.expiring_hash import DEADLINE_MAX, ExpiringHash, as_expiring
 from rafter_kv.values.hash_value import HashValue
-
-FIELD_EXPIRY_LEVEL: Final = 2
 
 _NO_FIELD: Final = -2
 _NO_DEADLINE: Final = -1

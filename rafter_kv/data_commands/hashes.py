@@ -4,6 +4,7 @@ from functools import partial
 from itertools import chain
 from typing import Final
 
+from rafter_core.features import READ_OPTIONS_LEVEL
 from rafter_kv.algorithms import long_double
 from rafter_kv.command_spec import Access, Division, Joining, Trait
 from rafter_kv.data_commands.arguments import INTEGER_MAX, INTEGER_MIN, parse_integer
@@ -13,7 +14,6 @@ from rafter_kv.data_commands.declare import (
     LISTED,
     READ,
     READ_FAST,
-    READ_OPTIONS_LEVEL,
     VARIES,
     VARIES_IN_ORDER,
     WRITE_FAST,

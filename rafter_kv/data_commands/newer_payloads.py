@@ -6,18 +6,22 @@ accepts these payloads only with an option that leaders add from level 2 on.
 
 from typing import Final
 
+from rafter_core.features import NEWER_PAYLOADS_LEVEL
 from rafter_kv.rdb.payload import level_of
 from rafter_kv.results import Arguments
 from rafter_kv.state.databases import split_database, with_database
 
 NEWER: Final = b"RAFTER.NEWER"
-NEWER_LEVEL: Final = 2
 RESTORING: Final = frozenset((b"RESTORE", b"RESTORE-ASKING"))
 
 
 def permitted(marked: Arguments) -> Arguments:
     """Return a command with the option if it needs it; otherwise the same object."""
     database, command = split_database(marked)
-    if command[0] not in RESTORING or level_of(command[3]) < NEWER_LEVEL or NEWER in command[4:]:
+    if (
+        command[0] not in RESTORING
+        or level_of(command[3]) < NEWER_PAYLOADS_LEVEL
+        or NEWER in command[4:]
+    ):
         return marked
     return with_database(database, [*command[:4], NEWER, *command[4:]])

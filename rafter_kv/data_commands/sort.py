@@ -7,6 +7,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
 
+from rafter_core.features import SORT_LIMIT_LEVEL
 from rafter_core.sessions.session import ITEM_BYTES, kept_bytes
 from rafter_core.slices import STEPS_PER_SLICE, STEPS_PER_TURN
 from rafter_kv.algorithms.doubles import DIGITS_MAX, parse_double
@@ -44,7 +45,6 @@ _COMPARED_BYTES_MAX: Final = 16 << 10
 _SPACES: Final = b" \t\n\v\f\r"
 MAX_BYTES: Final = b"RAFTER.MAXBYTES"
 """An option that the leader adds: with a larger result, STORE fails with -OOM."""
-MAX_BYTES_LEVEL: Final = 3
 _WORDS_BEHIND: Final = {MAX_BYTES: 1, b"LIMIT": 2, b"GET": 1, b"BY": 1, b"STORE": 1}
 _PER_ELEMENT: Final = (
     "O(N+M*log(M)) where N is the number of elements and M the number of those returned."
@@ -167,7 +167,7 @@ def _find_patterns(arguments: Arguments) -> list[int]:
 
 
 def _find_level(arguments: Arguments) -> int:
-    return MAX_BYTES_LEVEL if _positions(arguments, MAX_BYTES) else 1
+    return SORT_LIMIT_LEVEL if _positions(arguments, MAX_BYTES) else 1
 
 
 def stores_lookups(arguments: Arguments) -> bool:

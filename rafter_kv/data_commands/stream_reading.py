@@ -7,10 +7,11 @@ With BLOCK they are tried again and again until there is an entry: see
 from collections.abc import Sequence
 from typing import Final
 
+from rafter_core.features import READ_OPTIONS_LEVEL
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.command_spec import NO_WAIT, Access, Blocking, Trait
 from rafter_kv.costs import Incremental
-from rafter_kv.data_commands.declare import NONE, READ_OPTIONS_LEVEL, data_commands
+from rafter_kv.data_commands.declare import NONE, data_commands
 from rafter_kv.data_commands.long_commands import incremental
 from rafter_kv.data_commands.stream_access import (
     entry_reply,

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from rafter_core.features import TRACKING_LEVEL
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.declare import data_commands
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.state.keyspace import KeySpace
 
-TRACKING_LEVEL: Final = 3
-"""Groups know WRITER and REPORTS_READS, and leaders send invalidations to other nodes."""
 WRITER: Final = b"RAFTER.WRITER"
 
 command: Final = data_commands(

@@ -23,6 +23,7 @@ from collections.abc import Callable, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import Status, status_of
 from rafter_kv.command_spec import NO_WAIT, CommandSpec
@@ -32,7 +33,6 @@ from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.front_end.transaction import Step, Transaction
 from rafter_kv.machine.steps import NOT_STARTED, TOO_LATE
 from rafter_kv.results import BY_KEY, NO_ARRAY, CommandError, Result, is_error
-from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 

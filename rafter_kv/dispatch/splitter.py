@@ -11,10 +11,11 @@ from collections.abc import Generator, Iterator, Sequence
 from itertools import accumulate, chain
 from typing import TYPE_CHECKING, Any, Final
 
+from rafter_core.features import EVENTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices, Work
 from rafter_kv.command_spec import CommandSpec, Division, Joining, Routing
-from rafter_kv.data_commands.event_scope import EVENTS_LEVEL, as_one_command
+from rafter_kv.data_commands.event_scope import as_one_command
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.blocking import block
 from rafter_kv.dispatch.keyless import ask_groups

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.front_end.reply_slot import PENDING
@@ -12,9 +12,6 @@ from rafter_kv.results import Result
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
-
-SETTINGS_LEVEL: Final = 2
-"""Below this feature level each node has its own users and settings."""
 
 
 def replicated_settings(connection: ClientConnection) -> ClusterSettings | None:

@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.results import Result
-from rafter_kv.version import FEATURE_LEVEL
 
 ANY_KEY: Final = -1
 """In a call: the leader does not say which key is ready."""

@@ -11,6 +11,7 @@ from typing import Any, Final
 from mypy_extensions import mypyc_attr
 
 from rafter_core.entries import new_tuple
+from rafter_core.features import NEWER_PAYLOADS_LEVEL, SORT_LIMIT_LEVEL
 from rafter_core.sessions.batch import (
     Batch,
     BatchError,
@@ -28,8 +29,6 @@ from rafter_core.state_machine import Update
 from rafter_kv.costs import Incremental
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.long_commands import run_inline
-from rafter_kv.data_commands.newer_payloads import NEWER_LEVEL
-from rafter_kv.data_commands.sort import MAX_BYTES_LEVEL
 from rafter_kv.data_commands.table import OPERATIONS, READ_OPERATIONS
 from rafter_kv.machine.admission import admitted, with_bounded_sorts, with_newer_payloads
 from rafter_kv.machine.batch_rules import REFUSED
@@ -99,11 +98,11 @@ class KeyValueMachine(MachineState):
         self, batch: Batch, pending: Sequence[Batch], allowance: Allowance | None = None
     ) -> Batch:
         """Return the batch to propose behind `pending`: see `rafter_kv.machine.admission`."""
-        if self.feature_level() >= NEWER_LEVEL:
+        if self.feature_level() >= NEWER_PAYLOADS_LEVEL:
             batch = with_newer_payloads(batch)
         allowance = allowance or Allowance()
         batch = admitted(batch, pending, self._databases, self._timestamp_ms, allowance)
-        is_known = self.feature_level() >= MAX_BYTES_LEVEL
+        is_known = self.feature_level() >= SORT_LIMIT_LEVEL
         return with_bounded_sorts(batch, allowance) if is_known else batch
 
     def rest(self, live_bytes_max: int) -> bool:

@@ -11,6 +11,7 @@ from mypy_extensions import mypyc_attr
 from xxhash import xxh3_64_intdigest
 
 from rafter_core.errors import InvariantError
+from rafter_core.features import FEATURE_LEVEL, PACKED_LEVEL
 from rafter_core.sessions.session import Sessions
 from rafter_core.slices import Slices
 from rafter_kv.data_commands.long_strings import whole_text
@@ -51,7 +52,6 @@ from rafter_kv.state.watched_keys import WatchedKeys
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.id_table import ID_MAX
 from rafter_kv.values.stream import Stream
-from rafter_kv.version import FEATURE_LEVEL, PACKED_LEVEL
 
 _HASH_MASK: Final = (1 << 64) - 1
 

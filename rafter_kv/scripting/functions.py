@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
+from rafter_core.features import SERVER_ALIAS_LEVEL
 from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.rdb.checksum import crc64
 from rafter_kv.rdb.errors import RdbError
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
     from rafter_kv.state.scripts import ScriptStore
 
 LIBRARIES_MAX: Final = 1000
-_ALIAS_LEVEL: Final = 3
 _LOAD_TICKS_MAX: Final = 5000
 _RELOAD_TICKS_MAX: Final = 20 * _LOAD_TICKS_MAX
 """Tick counts vary a little, and a library that one node has accepted must load on all."""
@@ -258,13 +258,13 @@ class Functions:
 
 def check_library_level(source: bytes, level: int, tick: Tick) -> None:
     """Raise CommandError if a valid library would not load on every node of this feature level."""
-    if level < _ALIAS_LEVEL and b"server" in source:
+    if level < SERVER_ALIAS_LEVEL and b"server" in source:
         limit = TickLimit(_LOAD_TICKS_MAX, _LOAD_TIMEOUT, tick)
         try:
             load_library(read_library(source)[1], limit.tick, hides_alias=True)
         except CompileError as error:
             raise CommandError(
-                f"-ERR a library that uses 'server' needs feature level {_ALIAS_LEVEL}: use "
+                f"-ERR a library that uses 'server' needs feature level {SERVER_ALIAS_LEVEL}: use "
                 "'redis', or upgrade and start all nodes"
             ) from error
 

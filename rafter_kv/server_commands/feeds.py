@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from rafter_core.features import FEEDS_LEVEL
 from rafter_kv.algorithms.patterns import literal_prefix
 from rafter_kv.command_spec import Access, Trait
 from rafter_kv.data_commands.arguments import parse_integer
@@ -18,12 +19,7 @@ from rafter_kv.results import SYNTAX_ERROR, WRONG_TYPE, CommandError, Result, is
 from rafter_kv.server_commands.local_command import server_commands
 from rafter_kv.slots import slot_of
 from rafter_kv.state.event_classes import CLASS_LETTERS, canonical_classes
-from rafter_kv.state.feed_definition import (
-    FEEDS_LEVEL,
-    MAXLEN_DEFAULT,
-    FeedDefinition,
-    unpack_definition,
-)
+from rafter_kv.state.feed_definition import MAXLEN_DEFAULT, FeedDefinition, unpack_definition
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection, FrontEnd

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
 from rafter_kv.results import CommandError
-from rafter_kv.script_requests import EFFECTS_LEVEL
 from rafter_kv.server_commands.client_line import log_refusal
 from rafter_kv.server_commands.local_command import REGISTRY
 from rafter_kv.server_commands.permissions import Forbidden, why_forbidden

@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data_commands.declare import EVERY_SHARD
@@ -20,7 +21,7 @@ from rafter_kv.front_end.reply_slot import (
 )
 from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.results import OK, LongResult, Result
-from rafter_kv.script_requests import EFFECTS_LEVEL, FUNCTION_KIND, KILL, RUN, SCRIPT_KIND
+from rafter_kv.script_requests import FUNCTION_KIND, KILL, RUN, SCRIPT_KIND
 from rafter_kv.server_commands.local_command import MANY, bind_handler, server_commands
 
 if TYPE_CHECKING:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.features import TRANSACTIONS_LEVEL
 from rafter_kv.command_spec import Access, Trait
 from rafter_kv.data_commands.declare import EACH
 from rafter_kv.front_end.queued_commands import QueuedCommands
@@ -18,8 +19,6 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
 
 _FLAGS: Final = ("noscript", "loading", "stale", "fast", "allow_busy")
-TRANSACTIONS_LEVEL: Final = 1
-"""The feature level that transactions need."""
 
 local: Final = server_commands(group="transactions")
 

@@ -9,7 +9,8 @@ import re
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL, replicated_settings, reply_later
+from rafter_core.features import SETTINGS_LEVEL
+from rafter_kv.front_end.cluster_settings import replicated_settings, reply_later
 from rafter_kv.front_end.command_watch import LOAD_USERS, SAVE_USERS, USE_USERS
 from rafter_kv.front_end.user import DEFAULT_USER
 from rafter_kv.front_end.user_list import EditUsers

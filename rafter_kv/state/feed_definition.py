@@ -4,7 +4,6 @@ from typing import Final
 
 import msgspec
 
-FEEDS_LEVEL: Final = 3
 MAXLEN_DEFAULT: Final = 100_000
 
 

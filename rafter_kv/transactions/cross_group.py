@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, Final
 
+from rafter_core.features import EVENTS_LEVEL
 from rafter_kv.command_spec import CommandSpec, Routing, Trait
-from rafter_kv.data_commands.event_scope import EVENTS_LEVEL, as_one_command
+from rafter_kv.data_commands.event_scope import as_one_command
 from rafter_kv.data_commands.msetex import MSETEX, MsetexRequest
 from rafter_kv.data_commands.slot_scan import Round, scan_now
 from rafter_kv.data_commands.sort import has_valid_options

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_core.sessions.session import kept_bytes
 from rafter_kv.data_commands.scripts import SOURCE
@@ -16,7 +17,7 @@ from rafter_kv.front_end.reply_slot import Answers, CommandSource
 from rafter_kv.front_end.transaction import End, Step
 from rafter_kv.machine.steps import ABORTED, HELD, TOO_LATE
 from rafter_kv.results import Arguments, PagedArray, Result, in_parts
-from rafter_kv.script_requests import CROSS_GROUP, DEADLINES_LEVEL, EFFECTS_LEVEL, EXECUTE
+from rafter_kv.script_requests import CROSS_GROUP, EXECUTE
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.table import DATA_COMMANDS
@@ -13,7 +14,7 @@ from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, SPLIT_BY_KEYS
 from rafter_kv.front_end.transaction import Step, Transaction
 from rafter_kv.machine.steps import ONLY_KEY, TRANSACTION
 from rafter_kv.results import Arguments
-from rafter_kv.script_requests import EFFECTS_LEVEL, RUN, is_logged
+from rafter_kv.script_requests import RUN, is_logged
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import with_database

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
@@ -13,7 +14,7 @@ from rafter_kv.front_end.transaction import Step, Transaction
 from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.steps import TRANSACTION
 from rafter_kv.results import OK, OUT_OF_MEMORY, Result
-from rafter_kv.script_requests import EFFECTS_LEVEL, LOCKED_KEYS_MAX, RUN
+from rafter_kv.script_requests import LOCKED_KEYS_MAX, RUN
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.transactions.cluster_data import ClusterData
 from rafter_kv.transactions.contention import Member

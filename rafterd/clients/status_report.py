@@ -13,9 +13,9 @@ from typing import Any, Protocol
 import msgspec
 
 from rafter_core import NO_NODE
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.balancing.quorum_risks import Redundancy, Replicas
 from rafter_kv.slot_table import SlotTable
-from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.registry import NodeInfo, Registry
 from rafterd import __version__
 from rafterd.cluster_map.layout import AS_FOUNDED, LayoutRecord, Placement, Stage

@@ -22,7 +22,7 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
-from rafter_kv.slot_table import MIGRATIONS_LEVEL
+from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import NodeInfo
 from rafterd.cluster_map.messages import Publication, publication_of

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from rafter_core.features import LAYOUT_LEVEL, REPAIR_LEVEL
 from rafterd.cluster_map.layout import (
     AS_FOUNDED,
     AddNode,
@@ -32,11 +33,6 @@ from rafterd.library.placement import SYSTEM_GROUP, node_of, replica_id
 from rafterd.library.settings import NODES_MAX
 
 Record = TypeVar("Record")
-
-LAYOUT_LEVEL = 1
-"""The feature level from which on all nodes can apply these commands."""
-REPAIR_LEVEL = 2
-"""The same for `RebuildReplica` and `ReplicaRemoved`."""
 
 
 def change_layout(state: MapState, command: LayoutCommand) -> MapState | str:

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from rafter_core import Entry, EntryKind
+from rafter_core.features import LAYOUT_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.state_machine import Update
 from rafter_storage.errors import CorruptionError
 from rafter_storage.group_log import GroupLog
 from rafterd.cluster_map.layout import AS_FOUNDED
-from rafterd.cluster_map.layout_changes import LAYOUT_LEVEL
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.records import MapState, NodeRecord
 from rafterd.library.placement import SYSTEM_GROUP

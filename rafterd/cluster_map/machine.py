@@ -11,8 +11,8 @@ from typing import TypeVar
 import msgspec
 from xxhash import xxh3_64_intdigest
 
+from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.state_machine import Update
-from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL
 from rafterd.cluster_map.layout import LayoutCommand
 from rafterd.cluster_map.layout_changes import change_layout, groups_on, placement_of
 from rafterd.cluster_map.records import (

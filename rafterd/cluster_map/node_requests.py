@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL
 from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.front_end.user_list import Finish
 from rafter_kv.results import Result

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
+from rafter_core.features import LAYOUT_LEVEL
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.balancing.plan import planned_moves
 from rafter_kv.balancing.spread import Load, Move, Steps
 from rafterd.cluster_map.layout import PlaceGroup, Placement
 from rafterd.cluster_map.layout_changes import (
-    LAYOUT_LEVEL,
     is_as_founded,
     placement_of,
     replication_of,

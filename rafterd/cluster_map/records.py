@@ -14,8 +14,8 @@ import msgspec
 from msgspec import Meta
 
 from rafter_core import DecodeError
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.slots import slot_ranges
-from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.handshake import Hello
 from rafter_transport.registry import NodeInfo
 from rafterd.cluster_map.layout import (
@@ -170,7 +170,7 @@ class MapState(NamedTuple):
     """The cluster's map at one version. Immutable: each command makes a new state.
 
     `version` counts the changes. The mappings are sorted by id. `feature_level` says which commands
-    the entries of all groups may have (`rafter_kv.version.FEATURE_LEVEL`); it only grows.
+    the entries of all groups may have (`rafter_core.features`); it only grows.
     """
 
     version: int = 0

@@ -10,8 +10,9 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final, Protocol
 
+from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_core.log_event import LogEvent
-from rafter_kv.slot_table import MIGRATIONS_LEVEL, SlotTable
+from rafter_kv.slot_table import SlotTable
 from rafterd.cluster_map.layout import PlaceGroup
 from rafterd.cluster_map.layout_changes import placement_of, replication_of
 from rafterd.cluster_map.machine import apply_command

@@ -6,7 +6,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from rafter_kv.slot_table import MIGRATIONS_LEVEL, SlotTable, unpack_table
+from rafter_core.features import MIGRATIONS_LEVEL
+from rafter_kv.slot_table import SlotTable, unpack_table
 from rafterd.cluster_map.layout_changes import serving_nodes
 from rafterd.cluster_map.records import GroupRecord, MapState
 from rafterd.cluster_map.sharding import (

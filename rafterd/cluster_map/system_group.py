@@ -9,8 +9,8 @@ import logging
 from collections.abc import Callable, Collection, Mapping
 from typing import Protocol
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.log_event import LogEvent
-from rafter_kv.version import FEATURE_LEVEL
 from rafter_storage.group_log import GroupLog
 from rafter_transport.handshake import Hello
 from rafterd.cluster_map.distribution import MapDistribution

@@ -10,6 +10,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
+from rafter_core.features import INTEGRITY_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_storage.file_system import FileSystem
 from rafter_transport.payload import Channel, PayloadError
@@ -25,7 +26,6 @@ from rafterd.library.repair.verdict import ALARM, INCOMPLETE, OK, REBUILDING, Ve
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
-LEVEL: Final = 2
 SOON_SECONDS: Final = 600.0
 """The longest wait for the first check after a start, and for the next one after a fault."""
 
@@ -72,7 +72,7 @@ class Checker:
         self._examiner.housekeep()
         self._alarms = {group for group in self._alarms if group in replicas}
         self._counters[Counter.INTEGRITY_ALARMS] = len(self._alarms)
-        if not self._interval_seconds or self._shared.feature_level < LEVEL:
+        if not self._interval_seconds or self._shared.feature_level < INTEGRITY_LEVEL:
             return
         self._due_seconds = max(self._due_seconds, now_seconds - 1)
         while replicas and self._due_seconds <= now_seconds:
@@ -92,8 +92,8 @@ class Checker:
         """
         if len(query) != 1:
             raise PayloadError("a check request is malformed")
-        if self._shared.feature_level < LEVEL:
-            reply(f"-ERR checks need feature level {LEVEL}: upgrade and start all nodes")
+        if self._shared.feature_level < INTEGRITY_LEVEL:
+            reply(f"-ERR checks need feature level {INTEGRITY_LEVEL}: upgrade and start all nodes")
             return
         if query[0]:
             self._verdicts.pop(group, None)

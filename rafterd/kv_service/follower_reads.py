@@ -23,7 +23,6 @@ from rafterd.library.routing.batch_forming import split_off_reads
 from rafterd.library.routing.outbound import OutboundBatch
 from rafterd.library.routing.requests import Reply
 
-FOLLOWER_READS_LEVEL: Final = 3
 WORDS_MIN: Final = 16
 """A smaller batch than eight GETs costs the leader little more than the request for an index."""
 SPLIT_WORDS_MIN: Final = 32

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from enum import IntEnum
 from typing import Any, Final
 
+from rafter_core.features import CROSS_GROUP_WAITS_LEVEL, WAIT_DETAILS_LEVEL
 from rafter_kv.data_commands.stream_ids import parse_id
 from rafter_kv.front_end.key_waiter import AwaitedKeys, KeyWaiter, KeyWaits
 from rafter_kv.results import CommandError
@@ -42,8 +43,6 @@ _FIELDS: Final[dict[int, list[list[type]]]] = {
     END: [[int, int, int]],
     ANSWER: [[int, int, int, int]],
 }
-_DETAILS_LEVEL: Final = 2
-_CROSS_GROUP_LEVEL: Final = 3
 _KEYS_MAX: Final = 1 << 20
 REPLANS_MAX: Final = 512
 """Waiters that follow a new slot table at once, and then with each tick."""
@@ -232,9 +231,9 @@ class ClientKeyWaits(KeyWaits):
         waited_ms = int(1000 * (now_seconds - waiter.began_seconds))
         item: list[Any] = [BEGIN, group, number, max(0, waited_ms)]
         item += [awaited.database, awaited.kind, awaited.keys, awaited.seen]
-        if awaited.is_cross_group and self.feature_level >= _CROSS_GROUP_LEVEL:
+        if awaited.is_cross_group and self.feature_level >= CROSS_GROUP_WAITS_LEVEL:
             item += [awaited.consumer_group, awaited.wanted, True]
-        elif awaited.consumer_group is not None and self.feature_level >= _DETAILS_LEVEL:
+        elif awaited.consumer_group is not None and self.feature_level >= WAIT_DETAILS_LEVEL:
             item += [awaited.consumer_group, awaited.wanted]
         if not self._post(leader, group, item):
             self._groups[group][number] = None
@@ -277,7 +276,7 @@ class ClientKeyWaits(KeyWaits):
         if is_called:
             self._calling.add(group)
             service = self._services.get(group)
-            if service is not None and self.feature_level >= _DETAILS_LEVEL:
+            if service is not None and self.feature_level >= WAIT_DETAILS_LEVEL:
                 state = int(Answer.CALLED_FOR) + service.waiting.first_ready(waiter)
         self._send(node, shard, [ANSWER, group, number, state])
 

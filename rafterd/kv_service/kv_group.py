@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.batch import Batch, with_expiry, with_paused
 from rafter_kv.machine.admission import needs_check, within_feed_limits
 from rafter_kv.machine.batch_rules import without_growth
@@ -18,7 +19,6 @@ from rafter_kv.migration.commands import prepared_handover
 from rafter_kv.results import CHANGED
 from rafter_kv.script_requests import (
     DIRECT_REQUESTS,
-    EFFECTS_LEVEL,
     LEASE,
     PREPARED,
     READ_INDEX,

@@ -2,16 +2,12 @@
 
 from typing import Any, Final
 
+from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL, FOLLOWER_READS_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver
 from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.machine.steps import FINISH, NOT_STARTED, TOO_LATE, TRANSACTION, step_of
-from rafter_kv.script_requests import (
-    DEADLINES_LEVEL,
-    EFFECTS_LEVEL,
-    RECALL,
-    has_scripts,
-)
+from rafter_kv.script_requests import RECALL, has_scripts
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.kv_service.detours import (
@@ -22,7 +18,7 @@ from rafterd.kv_service.detours import (
     note_timeout,
     return_idle,
 )
-from rafterd.kv_service.follower_reads import FOLLOWER_READS_LEVEL, FollowerReads
+from rafterd.kv_service.follower_reads import FollowerReads
 from rafterd.kv_service.inquiry import take_over
 from rafterd.kv_service.long_answers import take_page, whole_results
 from rafterd.library.counters import Counter

@@ -9,10 +9,11 @@ The lanes also renew the leases of the transactions that are prepared on them.
 from collections.abc import Callable
 from typing import Final
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_kv.front_end.reply_slot import CommandSource, Replies
 from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults, TransactionLanes
 from rafter_kv.machine.steps import DECIDE, FINISH, FORGET, HOLD, TOGETHER, step_of
-from rafter_kv.script_requests import EFFECTS_LEVEL, LEASE
+from rafter_kv.script_requests import LEASE
 from rafter_kv.state.transactions import HOLD_SECONDS_MAX
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.library.routing.clock import Clock

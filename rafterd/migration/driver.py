@@ -10,6 +10,7 @@ import logging
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
+from rafter_core.features import PACKED_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.evaluation.fiber import Fiber
 from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
@@ -39,7 +40,6 @@ from rafter_kv.slot_table import MigrationReport
 from rafter_kv.slots import SLOT_COUNT
 from rafter_kv.state.table.hashing import BUCKET_COUNT
 from rafter_kv.transactions.commit import Answer, Commit
-from rafter_kv.version import PACKED_LEVEL
 from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN
 from rafterd.library.routing.router import DISK_FULL
 from rafterd.migration.step_sender import StepError, StepSender, words

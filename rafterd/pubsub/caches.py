@@ -16,7 +16,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from rafter_kv.data_commands.writer import TRACKING_LEVEL
+from rafter_core.features import TRACKING_LEVEL
 from rafter_kv.front_end.tracked_keys import TrackedKeys
 from rafter_kv.machine.key_watch import CacheOwners
 from rafter_kv.slot_table import SlotTable

@@ -8,10 +8,9 @@ from typing import NamedTuple
 import msgspec
 
 from rafter_core.entries import EntryKind
+from rafter_core.features import FEATURE_LEVEL, LAYOUT_LEVEL, MIGRATIONS_LEVEL, SETTINGS_LEVEL
 from rafter_core.state_machine import Update
-from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL
-from rafter_kv.slot_table import MIGRATIONS_LEVEL, SlotTable
-from rafter_kv.version import FEATURE_LEVEL
+from rafter_kv.slot_table import SlotTable
 from rafter_storage.file_system import FileSystem
 from rafter_storage.identity import draw_incarnation
 from rafter_storage.salvage import Salvaged
@@ -26,7 +25,6 @@ from rafterd.cluster_map.layout import (
     StageNode,
 )
 from rafterd.cluster_map.layout_changes import (
-    LAYOUT_LEVEL,
     groups_on,
     placement_of,
     replication_of,

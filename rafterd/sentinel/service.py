@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from rafter_core.features import SENTINEL_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.front_end.message_hub import CHANNEL
 from rafter_kv.front_end.sentinel_view import (
@@ -36,7 +37,6 @@ from rafterd.sentinel.port import SentinelPort
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-_LEVEL: Final = 2
 _REPORT: Final = "sentinel-report"
 _VIEW: Final = "sentinel-view"
 _POLL_MS: Final = 100
@@ -153,7 +153,7 @@ class SentinelService:
         )
         self._use(view)
         self._send(_VIEW, view, [(self._node, shard) for shard in range(1, self._shared.shards)])
-        if self._shared.feature_level >= _LEVEL:
+        if self._shared.feature_level >= SENTINEL_LEVEL:
             self._send(_REPORT, own._replace(vote=vote), [(node, 0) for node in heard])
 
     def _hears(self, node: int) -> bool:

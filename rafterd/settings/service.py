@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.log_event import LogEvent
-from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL
 from rafter_kv.front_end.command_watch import USE_USERS
 from rafter_kv.front_end.user import DEFAULT_USER, User
 from rafter_kv.front_end.user_list import EditUsers, Finish

@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Callable
 from functools import partial
 
+from rafter_core.features import COLLECTIONS_LEVEL
 from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.machine.key_events import KeyEvents
@@ -120,7 +121,7 @@ class DataGroups:
             self._images.keep(group, name, machine, service.time.ahead_ms)
 
     def _has_new_formats(self) -> bool:
-        return self._shared.feature_level > 0
+        return self._shared.feature_level >= COLLECTIONS_LEVEL
 
     def follow(self, groups: list[int]) -> None:
         """Ask others who leads these groups, whose replicas are elsewhere now."""

@@ -6,8 +6,9 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from rafter_core.features import EVICTION_LEVEL
 from rafter_kv.costs import pages_of
-from rafter_kv.data_commands.evict import ANY, EVICT, EVICTION_LEVEL, VOLATILE
+from rafter_kv.data_commands.evict import ANY, EVICT, VOLATILE
 from rafter_kv.front_end.transaction_lanes import StepResults
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER

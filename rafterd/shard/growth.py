@@ -4,8 +4,8 @@ import os
 from collections.abc import Callable, Collection
 from typing import Final
 
+from rafter_core.features import REPAIR_LEVEL
 from rafterd.cluster_map.layout import SetReplication, Stage
-from rafterd.cluster_map.layout_changes import REPAIR_LEVEL
 from rafterd.cluster_map.messages import ChangeRequest, Publication
 from rafterd.cluster_map.places import Places
 from rafterd.config.joining import NEW_CLUSTER_FILE

@@ -8,6 +8,7 @@ import logging
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
+from rafter_core.features import LAYOUT_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.balancing.spread import Load
 from rafter_transport.exchanger import Exchanger
@@ -15,7 +16,6 @@ from rafter_transport.registry import Registry
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.distribution import MapDistribution
 from rafterd.cluster_map.layout import LabelNode, LayoutRecord, Stage
-from rafterd.cluster_map.layout_changes import LAYOUT_LEVEL
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.member_check import MemberCheck
 from rafterd.cluster_map.messages import ChangeRequest, MessageReader, Publication

@@ -21,9 +21,9 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
+from rafter_core.features import PACKED_LEVEL
 from rafter_kv.machine.growth import UNLIMITED
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX
-from rafter_kv.version import PACKED_LEVEL
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.kv_service.kv_group import KvService
 from rafterd.library.counters import Counter

@@ -11,13 +11,13 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from rafter_core.features import REPAIR_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_storage.quarantine import PastRepair, Quarantine
 from rafter_storage.segment import sequence_of
 from rafter_storage.snapshot_directory import group_directory
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.layout import RebuildReplica
-from rafterd.cluster_map.layout_changes import REPAIR_LEVEL
 from rafterd.cluster_map.places import Places
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.counters import Counter, GroupCounter, GroupState

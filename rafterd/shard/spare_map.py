@@ -15,9 +15,9 @@ from pathlib import Path
 import msgspec
 from xxhash import xxh3_64_digest
 
+from rafter_core.features import REPAIR_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_storage.file_system import FileSystem, read_exactly, replace_file
-from rafterd.cluster_map.layout_changes import REPAIR_LEVEL
 from rafterd.cluster_map.messages import Publication
 
 logger = logging.getLogger(f"rafter.{__name__}")

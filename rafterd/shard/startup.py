@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from rafter_core import Membership
-from rafter_kv.version import FEATURE_LEVEL
+from rafter_core.features import FEATURE_LEVEL
 from rafter_storage.data_directory import shard_directory
 from rafter_storage.file_system import FileSystem
 from rafter_storage.segment_manager import SegmentManager

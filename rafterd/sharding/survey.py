@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from rafter_kv.slot_table import MIGRATIONS_LEVEL
+from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_transport.payload import Channel, PayloadError
 from rafterd.library.engine.raft_sender import PeerLinks
 from rafterd.library.placement import SYSTEM_GROUP

@@ -17,10 +17,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_kv.command_line.printing import announce
 from rafter_kv.compilation import describe
-from rafter_kv.front_end.cluster_settings import SETTINGS_LEVEL
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import LockedError, StorageError
 from rafter_storage.identity import Identity, OtherIdentityError

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
-from rafter_kv.version import FEATURE_LEVEL
+from rafter_core.features import FEATURE_LEVEL
 from tests import warm
 from tests.ports import free_ports
 

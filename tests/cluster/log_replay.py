@@ -4,11 +4,11 @@ import pickle
 import sys
 from typing import Any
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import LongResult, finish
 from rafter_kv.state.digest import StateDigest
-from rafter_kv.version import FEATURE_LEVEL
 
 
 def fingerprint(machine: KeyValueMachine) -> tuple[int, int]:

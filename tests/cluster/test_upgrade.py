@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data_commands.declare import LEVEL_0_COMMANDS
-from rafter_kv.version import FEATURE_LEVEL
 from tests.cluster.growing import join, settled
 from tests.cluster.kit import Cluster, Node, wait_for
 from tests.cluster.test_snapshots import OPTIONS, fill

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.slices import Slices
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.evaluation.script_run import ScriptEnvironment
@@ -24,7 +25,6 @@ from rafter_kv.front_end.transaction_lanes import TransactionLanes
 from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.slot_table import initial_table
 from rafter_kv.slots import group_by_slot
-from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.kv_service.kv_router import KvRouter
 from rafterd.library.engine.interfaces import RoundScheduler

@@ -19,6 +19,7 @@ from itertools import accumulate
 from typing import Any, NamedTuple
 
 from rafter_core import Config, Membership, MemoryStorage, Message, RawNode, Ready
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.message_wire import messages_from_wire, messages_to_wire
 from rafter_core.slices import Slices
 from rafter_kv.front_end.reply_slot import ReplySlot
@@ -26,7 +27,6 @@ from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.slots import owned_slots
 from rafter_kv.transactions.coordinator import Coordinator
-from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.payload import Channel
 from rafterd.kv_service.in_doubt import InDoubtTransactions
 from rafterd.kv_service.kv_group import KvService

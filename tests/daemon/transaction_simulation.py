@@ -26,6 +26,7 @@ from typing import Any
 
 import click
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.front_end import transaction as record
 from rafter_kv.front_end.reply_slot import Replies
 from rafter_kv.machine.steps import ABORTED, TOO_LATE, WATCH
@@ -33,7 +34,6 @@ from rafter_kv.results import Result, finish
 from rafter_kv.slots import group_by_slot, slot_of
 from rafter_kv.transactions.division import Division
 from rafter_kv.transactions.static_commit import StaticCommit
-from rafter_kv.version import FEATURE_LEVEL
 from rafterd.kv_service import locked_keys
 from tests.daemon.fakes import FakeConnection
 from tests.daemon.routing_simulation import (

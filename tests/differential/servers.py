@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from itertools import pairwise, zip_longest
 from pathlib import Path
 
-from rafter_kv.version import FEATURE_LEVEL
+from rafter_core.features import FEATURE_LEVEL
 from tests.cluster.kit import Cluster, running_cluster, wait_for
 from tests.differential.events import Subscriber
 from tests.differential.replies import are_alike, are_alike_together

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import uvloop
 
+from rafter_core.features import EFFECTS_LEVEL, FEATURE_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices
@@ -48,7 +49,7 @@ from rafter_kv.results import (
     LongResult,
     finish,
 )
-from rafter_kv.script_requests import EFFECTS_LEVEL, has_scripts
+from rafter_kv.script_requests import has_scripts
 from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.server_commands.client_queries import client_answers
 from rafter_kv.server_commands.table import COMMANDS
@@ -62,7 +63,6 @@ from rafter_kv.state.transactions import Transactions
 from rafter_kv.state.watched_keys import WatchedKeys
 from rafter_kv.transactions.coordinator import Coordinator
 from rafter_kv.values.stream import Stream
-from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.tls_session import TlsSession
 from rafter_transport.tls_stream import TlsStream
 from rafterd.config.parameters import PARSERS, parameter_values

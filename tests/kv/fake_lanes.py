@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_kv.evaluation.evaluator import Evaluator
@@ -17,17 +18,7 @@ from rafter_kv.machine.batch_rules import check_commands
 from rafter_kv.machine.effects import pack_effects
 from rafter_kv.machine.steps import TOGETHER, begin_batch, fit_results, step_of
 from rafter_kv.results import CHANGED, OK, Result
-from rafter_kv.script_requests import (
-    CALL,
-    CLOSE,
-    CROSS_GROUP,
-    EFFECTS_LEVEL,
-    EXECUTE,
-    KILL,
-    LOST,
-    OPEN,
-    PREPARED,
-)
+from rafter_kv.script_requests import CALL, CLOSE, CROSS_GROUP, EXECUTE, KILL, LOST, OPEN, PREPARED
 from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.state.databases import split_database
 from rafter_kv.state.transactions import Transactions

@@ -9,8 +9,8 @@ from collections import Counter as Tally
 from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.version import FEATURE_LEVEL
 from rafterd.cluster_map.layout_changes import placement_of
 from rafterd.library.engine.replica import Replica
 from rafterd.library.placement import group_members, node_of

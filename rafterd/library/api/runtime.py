@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from rafter_core import Membership
+from rafter_core.features import CATALOG_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.batch import CommandRules
 from rafter_core.sessions.outcome import Outcome, Status
@@ -28,7 +29,7 @@ from rafterd.library.api.session_machine import CHECK, SessionMachine, Wanted, c
 from rafterd.library.api.settling import Settler
 from rafterd.library.api.status import GroupStatus, status_of_replica
 from rafterd.library.api.storage import OpenedStorage
-from rafterd.library.catalog.gossip import CATALOG_LEVEL, Gossip
+from rafterd.library.catalog.gossip import Gossip
 from rafterd.library.engine.environment import Environment
 from rafterd.library.engine.replica import Replica
 from rafterd.library.host.events import GroupEvent, GroupStopped, MembershipChanged

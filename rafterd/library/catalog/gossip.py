@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
+from rafter_core.features import CATALOG_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import StorageError
@@ -24,8 +25,6 @@ from rafterd.library.host.group_host import GroupHost
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-CATALOG_LEVEL: Final = 3
-"""The feature level in the hello of nodes that exchange catalogs."""
 GREETING_SECONDS: Final = 3.0
 """How long a new group waits to hear from a node that is not known to be down."""
 RETRY_SECONDS: Final = 1.0

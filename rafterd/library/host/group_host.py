@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from rafter_core import DecodeError, InvariantError
+from rafter_core.features import DELAYS_LEVEL
 from rafter_core.sessions.batch import CommandRules
 from rafter_core.sessions.served_machine import ServedMachine
 from rafter_storage.errors import CorruptionError
@@ -29,7 +30,7 @@ from rafterd.library.host.settings import link_limits
 from rafterd.library.leaders.first_election import FirstElection
 from rafterd.library.leaders.leadership import Leadership
 from rafterd.library.leaders.peer_watch import PeerWatch
-from rafterd.library.leaders.progress_watch import DELAYS_LEVEL, ProgressWatch
+from rafterd.library.leaders.progress_watch import ProgressWatch
 from rafterd.library.routing.clock import Clock
 from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.inbound import InboundRequests

@@ -22,7 +22,6 @@ from rafterd.library.placement import shard_of_group
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
-DELAYS_LEVEL: Final = 3
 SLOW_FACTOR: Final = 5
 WINDOW_CHECKS: Final = 5
 """A shard becomes slow, and recovers, after so many consecutive measurements."""

@@ -24,7 +24,6 @@ From level 3, all four may follow, and then the remaining time."""
 BRIEF_LOCK: Final = 0
 """The only result of BLOCKED and RECALLED lists the position of each command that touches a locked
 key, followed by the transaction that has the lock; or by this, if the lock is young."""
-CONFIRMATION_LEVEL: Final = 2
 RESULTS_BYTES_PER_ITEM = 512 << 10
 _VALUE_BYTES: Final = 512
 """What a value of an array counts besides its content: each is unpacked into an object."""

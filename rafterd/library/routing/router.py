@@ -32,6 +32,7 @@ from collections.abc import Callable, Mapping
 from itertools import takewhile
 from typing import Any, Final
 
+from rafter_core.features import CONFIRMATION_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver
@@ -51,13 +52,7 @@ from rafterd.library.routing.batch_forming import (
 from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.leader_lookup import LeaderLookup
 from rafterd.library.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
-from rafterd.library.routing.requests import (
-    CONFIRMATION_LEVEL,
-    Reply,
-    ReplyStatus,
-    Request,
-    encode_request,
-)
+from rafterd.library.routing.requests import Reply, ReplyStatus, Request, encode_request
 from rafterd.library.shared import SharedState
 
 logger: Final = logging.getLogger(f"rafter.{__name__}")

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.balancing.quorum_risks import Redundancy, Replicas
 from rafter_kv.results import finish
-from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport import NodeInfo, Registry
 from rafterd.clients.status_report import (
     is_valid_report,

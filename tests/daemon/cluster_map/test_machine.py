@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafter_core import DecodeError, StateMachine
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.state_machine import Update
-from rafter_kv.version import FEATURE_LEVEL
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.records import (
     Command,

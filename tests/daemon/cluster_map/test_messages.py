@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafter_core import DecodeError
-from rafter_kv.version import FEATURE_LEVEL
+from rafter_core.features import FEATURE_LEVEL
 from rafter_transport.payload import pack_item, unpack
 from rafterd.cluster_map.layout import LayoutRecord, NodePlan, Placement
 from rafterd.cluster_map.messages import (

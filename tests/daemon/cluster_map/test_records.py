@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafter_core import DecodeError
-from rafter_kv.version import FEATURE_LEVEL
+from rafter_core.features import FEATURE_LEVEL
 from rafter_transport import NodeInfo
 from rafterd.cluster_map.layout import AS_FOUNDED, Layout, NodePlan, Placement, Stage
 from rafterd.cluster_map.records import (

@@ -10,7 +10,7 @@ import pytest
 
 from rafter_core import Config as CoreConfig
 from rafter_core import Entry, EntryKind, HardState, Membership, MemoryStorage, RawNode
-from rafter_kv.version import FEATURE_LEVEL
+from rafter_core.features import FEATURE_LEVEL
 from rafter_transport import Hello, NodeInfo
 from rafterd.cluster_map.distribution import MapDistribution
 from rafterd.cluster_map.layout import LabelNode

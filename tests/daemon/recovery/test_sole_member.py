@@ -10,9 +10,9 @@ import pytest
 from rafter_core.changer import change_membership
 from rafter_core.conf_change import decode
 from rafter_core.entries import EntryKind
+from rafter_core.features import FEATURE_LEVEL
 from rafter_core.membership import Membership
 from rafter_core.state_machine import Update
-from rafter_kv.version import FEATURE_LEVEL
 from rafterd.cluster_map.layout import AddNode, PlaceGroup, SetReplication
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.records import (

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 import uvloop
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.front_end.front_end import ClientLimits
-from rafter_kv.version import FEATURE_LEVEL
 from rafter_transport.tls_session import TlsSession
 from tests.garbage import collected
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving

@@ -1,9 +1,9 @@
 import sys
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.command_spec import Routing
 from rafter_kv.connection.routes import ROUTES, find_route
 from rafter_kv.server_commands.table import COMMANDS
-from rafter_kv.version import FEATURE_LEVEL
 
 
 def test_every_command_has_exactly_one_way_to_be_executed() -> None:

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.machine.steps import step_of
-from rafter_kv.version import FEATURE_LEVEL
 from tests.differential.trees import Tree, parse
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.raw_client import RawClient, request

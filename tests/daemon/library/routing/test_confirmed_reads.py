@@ -4,16 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from rafter_core.features import CONFIRMATION_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_kv.results import Result
 from rafter_transport.payload import PayloadError
-from rafterd.library.routing.requests import (
-    CONFIRMATION_LEVEL,
-    Request,
-    decode_request,
-    encode_request,
-)
+from rafterd.library.routing.requests import Request, decode_request, encode_request
 from tests.daemon.library.routing.test_group_service import DONE, A, B, Bench
 from tests.daemon.router_bench import leading
 

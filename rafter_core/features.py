@@ -1,0 +1,40 @@
+"""The feature level that each feature needs.
+
+The cluster map has the level in force. It rises once all nodes support the next one, so no node
+receives what it cannot apply. Levels 0 to 2 are released: their log entries, snapshots and messages
+must not change. Commands declare their level in `CommandSpec`.
+"""
+
+from typing import Final
+
+FEATURE_LEVEL: Final = 3
+"""The highest level that this version supports."""
+
+COLLECTIONS_LEVEL: Final = 1  # snapshots with types other than strings, and with databases
+LAYOUT_LEVEL: Final = 1  # membership changes
+TRANSACTIONS_LEVEL: Final = 1
+
+CONFIRMATION_LEVEL: Final = 2  # a forwarded read carries its follower's confirmation of the leader
+EFFECTS_LEVEL: Final = 2  # leaders evaluate scripts and log their effects; ordered pipelines
+EVENTS_LEVEL: Final = 2  # a divided command emits the keyspace events of the whole
+EVICTION_LEVEL: Final = 2
+FIELD_EXPIRY_LEVEL: Final = 2
+INTEGRITY_LEVEL: Final = 2
+MIGRATIONS_LEVEL: Final = 2
+NEWER_PAYLOADS_LEVEL: Final = 2  # RESTORE accepts the formats of newer Redis versions
+READ_OPTIONS_LEVEL: Final = 2  # HSCAN NOVALUES and XREAD with `+`, which transactions may log
+REPAIR_LEVEL: Final = 2
+SENTINEL_LEVEL: Final = 2
+SETTINGS_LEVEL: Final = 2  # users and settings are cluster-wide
+WAIT_DETAILS_LEVEL: Final = 2  # blocked clients name their consumer group
+
+CATALOG_LEVEL: Final = 3  # library nodes exchange group catalogs
+CROSS_GROUP_WAITS_LEVEL: Final = 3  # blocked clients keep their order across groups
+DEADLINES_LEVEL: Final = 3  # requests carry their remaining time; leaders know EXECUTE and PEEK
+DELAYS_LEVEL: Final = 3  # nodes compare their disk delays
+FEEDS_LEVEL: Final = 3
+FOLLOWER_READS_LEVEL: Final = 3
+PACKED_LEVEL: Final = 3  # snapshots and slot migrations contain packed data
+SERVER_ALIAS_LEVEL: Final = 3  # `server` in Lua libraries
+SORT_LIMIT_LEVEL: Final = 3  # SORT with STORE has a memory limit
+TRACKING_LEVEL: Final = 3  # WRITER, REPORTS_READS, and invalidations between nodes
