@@ -1,6 +1,6 @@
 """An archive of a node: how fast logs are archived, and applied again.
 
-    python -m bench.archives
+    python -m bench archives
 
 Clients write SETs in pipelines, of values that can be halved by compression. Then one piece is
 archived, and brought to its moment again.
@@ -37,7 +37,7 @@ MIB = 1 << 20
 
 def main() -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.archives")
+    parser = argparse.ArgumentParser(prog="python -m bench archives")
     parser.add_argument("--json", action="store_true")
     parser.add_argument("--scale", type=float, default=1.0, help="length of the runs")
     arguments = parser.parse_args()

@@ -1,4 +1,4 @@
-"""`python -m bench.backups`: what a backup and a restore take, and what clients notice of them.
+"""What a backup and a restore take, and what clients notice of them.
 
 One node with one shard holds keys with values of 1,000 bytes, which compress to half. A client
 sends SET, GET and PING in turn, each when it has the reply to the one before. First it is *alone*.
@@ -50,7 +50,7 @@ class Seen(NamedTuple):
 def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.backups", description=__doc__.splitlines()[0]
+        prog="python -m bench backups", description=__doc__.splitlines()[0]
     )
     parser.add_argument("--mib", type=int, default=MIB, help=f"of values; default {MIB}")
     parser.add_argument("--json", action="store_true")

@@ -1,4 +1,4 @@
-"""`python -m bench.command_cpu`: the CPU time of commands that compute, on rafter and on Redis.
+"""The CPU time of commands that compute, on rafter and on Redis.
 
 One node with one shard and one group, and one Redis server, hold the same data: collections of
 20,000 members and a bitmap of 1 MiB. One client sends one command at a time. The figure is the user
@@ -102,7 +102,7 @@ def compare(name: str, rafter: Server, redis: Server, rounds: int, seconds: floa
 
 def main() -> None:
     """Measure and print a table, or JSON."""
-    parser = argparse.ArgumentParser(prog="python -m bench.command_cpu", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench command_cpu", description=__doc__)
     parser.add_argument("--only", default="", help="the cases whose names start with this")
     parser.add_argument("--members", type=int, default=20_000)
     parser.add_argument("--rounds", type=int, default=7)

@@ -1,4 +1,4 @@
-"""`python -m bench.core`: the CPU time of the core alone, of a leader's replica in one process.
+"""The CPU time of the core alone, of a leader's replica in one process.
 
 Measured is process time within the calls on the leader: `propose` or `propose_many`, `has_ready`,
 `ready`, `storage_done`, `step` of the acknowledgements, `apply_done` and `tick`. Followers do not
@@ -318,7 +318,7 @@ def measure_interpreted() -> dict[str, float]:
 
 def main() -> None:
     """Measure and print."""
-    parser = argparse.ArgumentParser(prog="python -m bench.core")
+    parser = argparse.ArgumentParser(prog="python -m bench core")
     parser.add_argument("--json", action="store_true", help="print the figures as JSON alone")
     arguments = parser.parse_args()
     figures = measure()

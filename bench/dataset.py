@@ -71,7 +71,7 @@ class Cost(NamedTuple):
 
 def main() -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.dataset", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench dataset", description=__doc__)
     parser.add_argument("--shapes", nargs="+", choices=SHAPES, default=[*SHAPES])
     parser.add_argument("--items", type=int, default=1_000_000)
     add_update_option(parser)

@@ -1,4 +1,4 @@
-"""`python -m bench.eviction`: the hit rate of a cache on a Zipf load, on rafter and on Redis.
+"""The hit rate of a cache on a Zipf load, on rafter and on Redis.
 
 Both servers get the same requests at the same pace: GET, and SET after a miss. Redis needs less
 memory for a key, so its limit is adjusted continually to make it hold as many keys as rafter. Hits
@@ -76,7 +76,7 @@ def compare(servers: list[Any], policy: str, load: Iterator[list[str]], count: i
 
 def main() -> None:
     """Measure and print a table, or JSON."""
-    parser = argparse.ArgumentParser(prog="python -m bench.eviction", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench eviction", description=__doc__)
     parser.add_argument("--policies", nargs="+", default=POLICIES)
     parser.add_argument("--requests", type=int, default=300_000)
     parser.add_argument("--exponent", type=float, default=0.99)

@@ -1,4 +1,4 @@
-"""`python -m bench.failover`: how long Sentinel clients pause when their master fails.
+"""How long Sentinel clients pause when their master fails.
 
 Three nodes with default timing and passwords serve all programs at once. Each round has a new
 cluster. The failing node is also the first sentinel that the clients ask. A figure is the longest

@@ -16,7 +16,7 @@ ROUNDS = 5
 
 def main() -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.feeds", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench feeds", description=__doc__)
     parser.add_argument("--seconds", type=float, default=2.0, help="time of a run (2)")
     add_update_option(parser)
     options = parser.parse_args()

@@ -25,7 +25,7 @@ MEASURE_SECONDS = 10.0
 def main() -> None:
     """Measure one cluster for each number of groups, one after the other."""
     about = __doc__.splitlines()[0]
-    parser = argparse.ArgumentParser(prog="python -m bench.idle", description=about)
+    parser = argparse.ArgumentParser(prog="python -m bench idle", description=about)
     parser.add_argument("--groups", type=int, action="append", help="only so many, such as 1000")
     parser.add_argument("--seconds", type=float, default=MEASURE_SECONDS, help="for each of them")
     parser.add_argument("--json", action="store_true")

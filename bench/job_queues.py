@@ -1,4 +1,4 @@
-"""`python -m bench.job_queues`: jobs per second of BullMQ and Celery, on rafter and on Redis.
+"""Jobs per second of BullMQ and Celery, on rafter and on Redis.
 
 The programs are unmodified and have their default settings; `make programs` installs them. Redis
 is one server with `appendfsync always`. Each round tops the queue up to backlog + jobs, which is
@@ -184,7 +184,7 @@ def lost_through_kill(cluster: Cluster, directory: Path, options: argparse.Names
 def parse_options(arguments: list[str]) -> argparse.Namespace:
     """Parse a command line; `--kill` has defaults of its own."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.job_queues",
+        prog="python -m bench job_queues",
         description=__doc__.splitlines()[0],
         formatter_class=argparse.ArgumentDefaultsHelpFormatter,
     )

@@ -26,7 +26,7 @@ _SNAPSHOT = re.compile(r"snapshot taken.* group=1 index=(\d+) bytes=(\d+) second
 
 def main() -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.large_group", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench large_group", description=__doc__)
     parser.add_argument("--keys", type=int, default=10_000_000)
     add_update_option(parser)
     options = parser.parse_args()

@@ -1,4 +1,4 @@
-"""The library beside PySyncObj: `python -m bench.library`.
+"""The library beside PySyncObj.
 
 Three nodes replicate a counter, each in a process of its own, and all in one. The program with the
 leader proposes, one command after the other, and 100 at once. What rafter acknowledges is on the
@@ -214,7 +214,7 @@ def simulation_cpu_seconds() -> float:
 
 def main() -> None:
     """Measure both in turns, and print a table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.library", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench library", description=__doc__)
     parser.add_argument("--seconds", type=float, default=5.0, help="of each measurement")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--worker", help=argparse.SUPPRESS)

@@ -1,4 +1,4 @@
-"""`python -m bench.long_commands`: how long commands on large values keep other clients waiting.
+"""How long commands on large values keep other clients waiting.
 
 One node with one shard and two groups; with `--nodes 3` the first leads, and the last has the
 clients. One client sends a command on values of a million members, or of 16 MiB, while another one
@@ -178,7 +178,7 @@ time."""
 def main() -> None:
     """Measure and print a table."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.long_commands", description=__doc__.splitlines()[0]
+        prog="python -m bench long_commands", description=__doc__.splitlines()[0]
     )
     parser.add_argument("--members", type=int, default=MEMBERS)
     parser.add_argument("--nodes", type=int, default=1)

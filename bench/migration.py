@@ -28,7 +28,7 @@ COLUMNS = (
 
 def main() -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.migration", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench migration", description=__doc__)
     parser.add_argument("--small", type=int, default=1_000_000, help="keys with 64 bytes")
     parser.add_argument("--large", type=int, default=250_000, help="keys with 1 KiB")
     parser.add_argument("--turns", type=int, default=3, help="migrations for each size (3)")

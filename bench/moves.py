@@ -1,6 +1,6 @@
 """What it takes to move a group to another node, and what a client notices of it.
 
-    python -m bench.moves --mebibytes 1024
+    python -m bench moves --mebibytes 1024
 
 One group with so many data is on three of four nodes. In turn, a node is drained that follows, and
 one that leads, so that the fourth gets the replica. Meanwhile a client sends a GET and a SET, one
@@ -39,7 +39,7 @@ WATCHED_KEYS = [f"watched {number}" for number in range(16)]
 
 def main() -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.moves", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench moves", description=__doc__)
     parser.add_argument("--json", action="store_true")
     parser.add_argument("--mebibytes", type=int, default=1024)
     parser.add_argument("--turns", type=int, default=3)

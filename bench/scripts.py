@@ -1,4 +1,4 @@
-"""`python -m bench.scripts`: the CPU time that scripts take at the leader of their group.
+"""The CPU time that scripts take at the leader of their group.
 
 Batches of 50 commands, each on a key of its own, are evaluated, packed into an entry and applied.
 Between two entries the keys are set again, which is not measured. The figure is that of the
@@ -99,7 +99,7 @@ def measure(command: Callable[[bytes], tuple[bytes, ...]], entries: int = ENTRIE
 def main() -> None:
     """Measure and print a table, or JSON."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.scripts", description=__doc__.splitlines()[0]
+        prog="python -m bench scripts", description=__doc__.splitlines()[0]
     )
     parser.add_argument("--json", action="store_true")
     arguments = parser.parse_args()

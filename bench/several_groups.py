@@ -42,7 +42,7 @@ CLUSTERS = {
 
 def main() -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.several_groups", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench several_groups", description=__doc__)
     parser.add_argument("--seconds", type=float, default=2.0, help="time of a run (2)")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each, in turns (3)")
     add_update_option(parser)

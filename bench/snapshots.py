@@ -1,4 +1,4 @@
-"""`python -m bench.snapshots`: what snapshots of a large key-value group cost the loop.
+"""What snapshots of a large key-value group cost the loop.
 
 One process holds a group of a million keys with values of a thousand bytes, and then another one
 of some values of 16 MiB (*large*). Its loop goes on writing while a probe (`bench.pauses`) looks.
@@ -51,7 +51,7 @@ KEYS_PER_WRITE = 16
 def main() -> None:
     """Measure what the arguments ask for and print a table, or JSON."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.snapshots", description=__doc__.splitlines()[0]
+        prog="python -m bench snapshots", description=__doc__.splitlines()[0]
     )
     parser.add_argument("--directory", type=Path, help="where to write (default: a temporary one)")
     parser.add_argument("--keys", type=int, default=KEYS, help=f"default {KEYS:,}")

@@ -72,7 +72,7 @@ APPLICATIONS: dict[str, list[Callable[[redis.Redis], None]]] = {
 
 def main() -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.splits", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench splits", description=__doc__)
     parser.add_argument("--seconds", type=float, default=10.0, help="time of a measurement (10)")
     parser.add_argument("--settle", type=float, default=35.0, help="seconds to settle (35)")
     options = parser.parse_args()

@@ -1,4 +1,4 @@
-"""`python -m bench.storage`: the shard's log on a real disk, in ratios of one run and CPU time.
+"""The shard's log on a real disk, in ratios of one run and CPU time.
 
 - *Group commit*: jobs of 256 entries of 100 bytes, against a bare loop that writes and syncs the
   same number of bytes to a prewritten file. The jobs run on a flusher thread, as in rafterd, and
@@ -55,7 +55,7 @@ Call = Callable[[], tuple[float, float]]
 def main() -> None:
     """Measure what the arguments ask for and print a table, or JSON."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.storage", description=__doc__.splitlines()[0]
+        prog="python -m bench storage", description=__doc__.splitlines()[0]
     )
     parser.add_argument("--directory", type=Path, help="where to write (default: a temporary one)")
     parser.add_argument("--log-mib", type=int, default=1024, help="log of the start (default 1024)")

@@ -30,7 +30,7 @@ Medians = Mapping[Row, Mapping[str, Run]]
 
 def main() -> None:
     """Measure for about seven minutes, and print the tables."""
-    parser = argparse.ArgumentParser(prog="python -m bench.summary", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench summary", description=__doc__)
     parser.add_argument("--seconds", type=float, default=5.0, help="measured time of a run (5)")
     parser.add_argument("--rounds", type=int, default=3, help="runs of each, in turns (3)")
     add_update_option(parser)

@@ -1,6 +1,6 @@
 """Transactions on three nodes: what they take beside pipelines and single writes.
 
-    python -m bench.transactions
+    python -m bench transactions
 
 All clients talk to one node, and send the next request when all have their replies. The loads take
 turns. CPU is that of all nodes' processes, the median of the turns. Times are medians of all
@@ -56,7 +56,7 @@ class Measured(NamedTuple):
 
 def main() -> None:
     """Print the table."""
-    parser = argparse.ArgumentParser(prog="python -m bench.transactions")
+    parser = argparse.ArgumentParser(prog="python -m bench transactions")
     parser.add_argument("--json", action="store_true")
     parser.add_argument("--turns", type=int, default=TURNS)
     arguments = parser.parse_args()

@@ -1,4 +1,4 @@
-"""`python -m bench.transport`: what carries frames between the shards of a node, in ratios.
+"""What carries frames between the shards of a node, in ratios.
 
 - *Links*: a ring in shared memory against a Unix socketpair, both as a `Link` on uvloop, from one
   process to another. The two take turns, so that both meet the same neighbours on the processor. A
@@ -94,7 +94,7 @@ AnyLink = RingLink | SocketLink
 def main() -> None:
     """Measure and print a table, or JSON."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.transport", description=__doc__.splitlines()[0]
+        prog="python -m bench transport", description=__doc__.splitlines()[0]
     )
     parser.add_argument("--turns", type=int, default=TURNS, help=f"default {TURNS}")
     parser.add_argument("--directory", type=Path, help="where to write (default: a temporary one)")

@@ -1,7 +1,7 @@
 """Plain commands on two versions of rafter, in turns: whether a change has made them slower.
 
     pip wheel --no-deps -w wheels PATH && pip install --no-deps --target one wheels/*.whl
-    python -m bench.versions one other
+    python -m bench versions one other
 
 Each argument is a directory with the packages of a version. Both run three nodes at the same time,
 of which the first leads all groups, and get the same requests in short turns. So whatever else the
@@ -44,7 +44,7 @@ CONFIG = {"storage": 'sync = "inline"\nsegment_bytes = 33554432'}
 def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.versions", description=__doc__.splitlines()[0]
+        prog="python -m bench versions", description=__doc__.splitlines()[0]
     )
     parser.add_argument("versions", nargs=2, type=Path, metavar="DIRECTORY")
     parser.add_argument("--starts", type=int, default=STARTS)

@@ -49,7 +49,7 @@ CASES = {
 def main() -> None:
     """Measure each case with each number of clients, on one node."""
     about = __doc__.splitlines()[0]
-    parser = argparse.ArgumentParser(prog="python -m bench.waiting_clients", description=about)
+    parser = argparse.ArgumentParser(prog="python -m bench waiting_clients", description=about)
     parser.add_argument("--case", choices=CASES, action="append", help="only this case")
     parser.add_argument("--clients", type=int, action="append", help="only so many clients")
     parser.add_argument("--json", action="store_true")

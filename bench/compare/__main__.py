@@ -1,4 +1,4 @@
-"""`make bench-compare`: rafter, etcd and Redis under the same load, in turns, on this machine."""
+"""Rafter, etcd and Redis under the same load, in turns, on this machine."""
 
 from __future__ import annotations
 
@@ -88,9 +88,7 @@ def _show_storage(
 
 
 def _arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(
-        prog="python -m bench.compare", description=(__doc__ or "").partition(": ")[2]
-    )
+    parser = argparse.ArgumentParser(prog="python -m bench compare", description=__doc__)
     parser.add_argument(
         "--row", action="append", choices=[*(row.name for row in ROWS), FAILOVER],
         help="only this load, or the time until a write succeeds after the leader was killed",
