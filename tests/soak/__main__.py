@@ -1,0 +1,158 @@
+"""Three default nodes, 2 ms apart, under steady load with backups, restarts and a sick disk."""
+
+import contextlib
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from multiprocessing import get_context
+from pathlib import Path
+
+import click
+
+from tests.cluster.kit import wait_for
+from tests.cluster.workload import connect
+from tests.faults.cluster import cluster_behind_proxies
+from tests.faults.proxy import Faults
+from tests.nemesis.cluster import failing_syncs
+from tests.programs.environment import PROGRAMS
+from tests.soak import load
+from tests.soak.report import growth, plot
+
+INTERVALS = 180
+DEFAULTS = {"peer": "", "storage": 'segment_bytes = "64MiB"'}
+"""Undoes what other tests change."""
+
+
+def cli(cluster, *arguments):
+    command = [sys.executable, "-m", "rafter_kv.cli", "--endpoints", cluster.endpoints, *arguments]
+    return subprocess.run(command, capture_output=True, text=True, timeout=600, check=False)
+
+
+def wait_healthy(cluster):
+    wait_for(lambda: cli(cluster, "health").returncode == 0, "the cluster is healthy", 300)
+
+
+def backup(cluster):
+    with tempfile.TemporaryDirectory() as directory:
+        done = cli(cluster, "backup", f"{directory}/backup")
+        assert done.returncode == 0, done.stderr
+
+
+def rolling_restart(cluster):
+    for node in cluster:
+        assert node.terminate() == 0
+        node.start()
+        node.wait_ready(300)
+        wait_healthy(cluster)
+
+
+def sick_disk(cluster):
+    node = cluster[wait_for(lambda: cluster.leader_of(1), "a leader")]
+    with contextlib.ExitStack() as stack:
+        for pid in node.shard_pids():
+            stack.enter_context(failing_syncs(pid, delay_seconds=0.3))
+        time.sleep(40)
+        assert cluster.leader_of(1) != node.node, "the sick node still leads"
+    wait_healthy(cluster)
+
+
+EVENTS = (0.05, backup), (0.17, rolling_restart), (0.4, backup), (0.55, sick_disk), (0.85, backup)
+
+
+def usage(cluster, directory):
+    """Return the MiB of resident memory and of disk that the largest node uses."""
+    memory, disk = dict.fromkeys(cluster, 0), dict.fromkeys(cluster, 0)
+    for node in cluster:
+        with contextlib.suppress(OSError):
+            for pid in node.shard_pids() if node.is_running else ():
+                pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+                memory[node] += pages * os.sysconf("SC_PAGESIZE")
+        with contextlib.suppress(OSError):
+            for path in (directory / f"n{node.node}").rglob("*"):
+                disk[node] += 512 * path.stat().st_blocks
+    return max(memory.values()) / 2**20, max(disk.values()) / 2**20
+
+
+def soak(cluster, directory, sessions, seconds):
+    """Return the series, and the account of the jobs."""
+    began, ports = time.monotonic(), [node.client_port for node in cluster]
+
+    def at(fraction, action, *arguments):
+        time.sleep(max(0, began + fraction * seconds - time.monotonic()))
+        return action(cluster, *arguments)
+
+    program = ["node", Path(__file__).with_name("jobs.js"), f"redis://{cluster[1].endpoint}"]
+    environment = {**os.environ, "NODE_PATH": str(PROGRAMS / "node_modules")}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with (
+        subprocess.Popen(program, env=environment, **pipes) as jobs,
+        ProcessPoolExecutor(1, get_context("spawn")) as clients,
+        ThreadPoolExecutor(1) as operator,
+    ):
+        working = clients.submit(load.run, ports, sessions, began + seconds)
+        events = [operator.submit(at, *event) for event in EVENTS]
+        samples = []
+        for number in range(1, INTERVALS + 1):
+            samples.append(at(number / INTERVALS, usage, directory))
+            if number % 6 == 0:
+                click.echo(
+                    "{:.0%}: memory {:.0f} MiB, disk {:.0f} MiB".format(
+                        number / INTERVALS, *samples[-1]
+                    )
+                )
+        account = json.loads(jobs.communicate(timeout=300)[0])
+    for event in events:
+        event.result()
+    latencies, errors, changes = working.result()
+    click.echo(f"{len(latencies)} requests, errors {errors}; {changes} changes; jobs {account}")
+    intervals = [[0.0] for _ in range(INTERVALS)]
+    for moment, latency in latencies:
+        intervals[int((moment - began) / seconds * INTERVALS)].append(1000 * latency)
+    memory, disk = zip(*samples, strict=True)
+    p99 = [sorted(each)[len(each) * 99 // 100] for each in intervals]
+    return {"memory, MiB": memory, "disk, MiB": disk, "p99, ms": p99}, account
+
+
+@click.command(help=__doc__)
+@click.option("--minutes", default=45.0, show_default=True)
+@click.option("--sessions", default=1_000_000, show_default=True)
+@click.option("--output", default="build/soak", type=Path, help="For the plot and the logs.")
+def main(minutes, sessions, output):
+    output.mkdir(parents=True, exist_ok=True)
+    options = {"shards": len(os.sched_getaffinity(0)), "groups": 0, "extra": DEFAULTS}
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        cluster_behind_proxies(Path(directory), **options) as (cluster, network),
+    ):
+        for proxy in network:
+            proxy.set(*[Faults(delay_seconds=0.001)] * 2)
+        with connect(cluster[1].client_port, seconds=60) as client:
+            client.execute_command("RAFTER.FEED CREATE session-changes MATCH session:*")
+            for first in range(0, sessions, 1000):
+                load.write_sessions(client, range(first, min(first + 1000, sessions)))
+        try:
+            series, account = soak(cluster, Path(directory), sessions, 60 * minutes)
+            check = cli(cluster, "check")
+        finally:
+            logs = "".join(node.log() for node in cluster)
+            (output / "nodes.log").write_text(logs)
+    labels = [(fraction, action.__name__.replace("_", " ")) for fraction, action in EVENTS]
+    (output / "soak.svg").write_text(plot(series, labels, minutes))
+    problems = re.findall(".*Traceback.*", logs) + [check.stdout + check.stderr] * bool(
+        check.returncode
+    )
+    if account["lost"] or not account["added"]:
+        problems.append("jobs are missing")
+    for name, early, late, has_grown in growth(series):
+        click.echo(f"{name}: {early:,.0f} in the second quarter, {late:,.0f} in the last")
+        problems += [f"{name}: does not level off"] * has_grown
+    sys.exit("\n".join(problems) or 0)
+
+
+if __name__ == "__main__":
+    main()

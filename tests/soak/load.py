@@ -1,0 +1,66 @@
+"""The Python clients of the soak test. They run at fixed rates, in a process of their own."""
+
+import asyncio
+import itertools
+import random
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+
+import redis
+
+from tests.cluster.kit import HOST
+from tests.nemesis.feed_mirror import FeedMirror
+
+LIMIT = 5
+LIMITER = """local count = redis.call('INCR', KEYS[1])
+if count == 1 then redis.call('EXPIRE', KEYS[1], 60) end
+return count <= tonumber(ARGV[1])"""
+
+
+def write_sessions(client, numbers):
+    pipeline = client.pipeline(transaction=False)
+    for number in numbers:
+        value = b"%d:" % number + random.randbytes(random.randrange(20, 200))
+        pipeline.set(f"session:{number}", value, ex=86_400)
+    pipeline.execute()
+
+
+def run(ports, sessions, end_seconds):
+    """Return the time and latency of each request, the errors, and the changes that were copied."""
+    latencies, errors, allowed = [], Counter(), Counter()
+
+    def read(client):
+        number = random.randrange(sessions)
+        assert client.get(f"session:{number}").startswith(b"%d:" % number)
+
+    def write(client):
+        write_sessions(client, random.sample(range(sessions), 100))
+
+    def limit(client):
+        key = f"limit:{random.randrange(20)}:{int(time.monotonic() / 10)}"
+        allowed[key] += bool(client.eval(LIMITER, 1, key, LIMIT))
+        assert allowed[key] <= LIMIT
+
+    def repeat(request, per_second, first):
+        clients = [redis.Redis(HOST, port, socket_timeout=10, retry=None) for port in ports]
+        clients = itertools.cycle(clients[first:] + clients[:first])
+        client = next(clients)
+        while (began := time.monotonic()) < end_seconds:
+            try:
+                request(client)
+            except redis.RedisError as error:
+                errors[type(error).__name__] += 1
+                client = next(clients)
+            latencies.append((began, time.monotonic() - began))
+            time.sleep(max(0, began + 1 / per_second - time.monotonic()))
+
+    mirror = FeedMirror([(HOST, port) for port in ports], 1, think_seconds=0.5)
+    with ThreadPoolExecutor(4) as pool:
+        mirroring = pool.submit(asyncio.run, mirror.run())
+        try:
+            [*pool.map(repeat, (read, write, limit), (50, 25, 20), range(3))]
+        finally:
+            mirror.is_over = True
+        mirroring.result()
+    return latencies, dict(errors), mirror.sequence
