@@ -4,6 +4,8 @@
 PYTHON ?= python3
 # Extra arguments for a target's program: make test ARGS='tests/kv -x'
 ARGS ?=
+PYTHONS ?= $(PYTHON)
+ETCD_RAFT_URL ?= https://github.com/etcd-io/raft
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -23,15 +25,18 @@ export PIP_ROOT_USER_ACTION := ignore
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help venv compile run cluster test test-all test-library test-conda test-containers test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
+.PHONY: dist image soak transcripts help venv compile run cluster test test-all test-library test-conda test-containers test-lowest tools servers programs lint format wheel wheel-compiled wheel-interpreted test-wheels bench bench-compare bench-library bench-job-queues bench-failover fuzz fuzz-lua litmus mutate sim sim-transactions mutants crash crash-real diff-redis docs commands nemesis coverage coverage-core coverage-storage clean
 
-help: ## List the targets
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 25
+# List the targets.
+help:
+	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 22
+	@echo "docs/internals/testing.md lists the other test campaigns."
 
-venv: $(STAMP) ## Create .venv with everything needed to run, test and lint
+# Create .venv with everything needed to run, test and lint.
+venv: $(STAMP)
 	@echo "$(VENV) is ready"
 
-$(RUNNABLE): pyproject.toml
+$(RUNNABLE): pyproject.toml constraints.txt
 	@command -v '$(PYTHON)' > /dev/null || { \
 	  echo "rafter needs Python 3.11 or newer, and there is no '$(PYTHON)'. Name one: make PYTHON=/path/to/python3" >&2; exit 1; }
 	@'$(PYTHON)' -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
@@ -41,13 +46,13 @@ $(RUNNABLE): pyproject.toml
 	@echo "Creating $(VENV) (once; later runs reuse it)"
 	@'$(PYTHON)' -m venv $(VENV)
 	@echo "Installing the build tools"
-	@$(BIN)/python -m pip install --quiet hatchling editables setuptools 'mypy[mypyc]>=1.15'
+	@$(BIN)/python -m pip install --quiet --constraint constraints.txt hatchling editables setuptools 'mypy[mypyc]'
 	$(COMPILE)
 	@touch $@
 
 # If compilation is impossible, rafter runs interpreted. RAFTER_COMPILE=1 makes that an error, and
 # RAFTER_COMPILE=0 skips compilation. mypyc uses one core, so dependencies are installed meanwhile.
-INSTALL := $(BIN)/python -m pip install --quiet --no-build-isolation
+INSTALL := $(BIN)/python -m pip install --quiet --constraint constraints.txt --no-build-isolation
 define COMPILE
 @RAFTER_COMPILE=0 $(INSTALL) --editable '.[server]' & libraries=$$!; \
   [ "$$RAFTER_COMPILE" = 0 ] || $(BIN)/python -m compiling.compiler || [ "$$RAFTER_COMPILE" != 1 ]; compiled=$$?; \
@@ -88,7 +93,8 @@ $(REWRITTEN): $(STAMP)
 
 # The wheel reuses build/compiled, so this takes seconds after `make compile`.
 test-library: export RAFTER_COMPILE := 1
-test-library: $(RUNNABLE) ## Run a library example on the compiled wheel, installed without extras
+# Run a library example on the compiled wheel, installed without extras.
+test-library: $(RUNNABLE)
 	set -e; outside=$$(mktemp -d); trap 'rm -rf "$$outside"' EXIT; unset PYTHONPATH; \
 	  $(BIN)/python -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$$outside" .; \
 	  $(BIN)/python -m venv "$$outside/venv"; \
@@ -101,7 +107,8 @@ test-library: $(RUNNABLE) ## Run a library example on the compiled wheel, instal
 # This Python has neither os.memfd_create nor file seals, so shards are linked by sockets.
 # A loopback address of its own lets this run beside `make test`.
 test-conda: export RAFTER_COMPILE := 0
-test-conda: tools ## Run a library example and a server, interpreted, on conda-forge's Python 3.14
+# Run a library example and a server, interpreted, on conda-forge's Python 3.14.
+test-conda: tools
 	[ -d $(CONDA)/python/bin ] || micromamba create --quiet --yes --prefix '$(CURDIR)/$(CONDA)/python' \
 	  --override-channels --channel conda-forge python=3.14 pip
 	set -e; outside=$$(mktemp -d); trap 'rm -rf "$$outside"' EXIT; unset PYTHONPATH; \
@@ -118,7 +125,8 @@ test-conda: tools ## Run a library example and a server, interpreted, on conda-f
 
 # Nothing is compiled for this environment, so the hot path is tested interpreted as well.
 test-lowest: export PYTHONDONTWRITEBYTECODE :=
-test-lowest: tools ## Run the unit tests interpreted, with the oldest supported dependencies
+# Run the unit tests interpreted, with the oldest supported dependencies.
+test-lowest: tools
 	'$(PYTHON)' -m venv --clear $(LOWEST)
 	$(LOWEST)/bin/python -m pip install --quiet $$('$(PYTHON)' -m tests.lowest)
 	$(LOWEST)/bin/python -m pytest -rsfE \
@@ -145,7 +153,8 @@ ifeq ($(CI),true)
 endif
 
 # Each has its own environment, since Redis and Valkey install programs with the same names.
-servers: $(patsubst %,$(CONDA)/.%,redis-server valkey-server seaweedfs) ## Install current Redis, Valkey and SeaweedFS for the tests, with micromamba
+# Install current Redis, Valkey and SeaweedFS for the tests, with micromamba.
+servers: $(patsubst %,$(CONDA)/.%,redis-server valkey-server seaweedfs)
 	@:
 
 $(CONDA)/.%:
@@ -154,8 +163,15 @@ $(CONDA)/.%:
 	  '$(CURDIR)/$(CONDA)/$(*:-server=)'
 	@touch $@
 
+# Fetch the transcripts of etcd's Raft tests, for tests/replay.
+transcripts:
+	rm -rf build/etcd-raft
+	git clone --quiet --no-checkout $(ETCD_RAFT_URL) build/etcd-raft
+	git -C build/etcd-raft checkout --quiet cdfbeed3 -- $$(cat tests/replay/etcd-transcripts.list)
+
 # They have their own environment, so their requirements do not constrain .venv.
-programs: ## Install the Redis applications that tests/programs runs (Celery, BullMQ and others)
+# Install the Redis applications that tests/programs runs (Celery, BullMQ and others).
+programs:
 	@$(MAKE) --silent $(PROGRAMS)/.installed \
 	  || { echo "Cannot install the applications for tests/programs" >&2; [ "$$CI" != true ]; }
 
@@ -182,7 +198,17 @@ format: $(STAMP) ## Format the code and apply automatic lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-wheel: wheel-compiled wheel-interpreted ## Build and check the compiled and the pure-Python wheel in dist/
+dist: ## Build and check the sdist, and a manylinux wheel for each of PYTHONS (needs patchelf)
+	compiling/dist.sh $(PYTHONS)
+
+# Build the container image, and save it in dist/.
+image:
+	set -e; version=$$(sed -n 's/^VERSION = "\(.*\)"/\1/p' rafter_core/release.py); mkdir -p dist; \
+	  docker build --file deploy/Dockerfile --tag rafter:$$version .; \
+	  docker save --output dist/rafter-$$version-image.tar rafter:$$version
+
+# Build and check the compiled and the pure-Python wheel in dist/.
+wheel: wheel-compiled wheel-interpreted
 	@ls dist
 
 wheel-compiled: export RAFTER_COMPILE := 1
@@ -201,7 +227,8 @@ wheel-compiled wheel-interpreted: wheel-%: $(STAMP)
 	mkdir -p dist && cp $(WHEEL_CHECK)/$*/dist/*.whl dist
 
 # BASE= names another Debian image. IMAGE= tests an image that buildah has, without a build.
-test-containers: $(STAMP) ## Build the image and run the chart's pods in network namespaces (needs root and buildah)
+# Build the image and run the chart's pods in network namespaces (needs root and buildah).
+test-containers: $(STAMP)
 	[ -d $(CONDA)/containers/bin ] || micromamba create --quiet --yes --prefix '$(CURDIR)/$(CONDA)/containers' \
 	  --override-channels --channel conda-forge kubernetes-helm docker-compose
 	$(if $(IMAGE),,buildah build --isolation chroot --layers --format docker \
@@ -209,7 +236,8 @@ test-containers: $(STAMP) ## Build the image and run the chart's pods in network
 	PATH='$(CURDIR)/$(CONDA)/containers/bin':"$$PATH" IMAGE=$(or $(IMAGE),rafter-test) \
 	  $(BIN)/python -m pytest tests/containers/deployments.py $(ARGS)
 
-test-wheels: test-wheel-compiled test-wheel-interpreted ## Run the cluster tests against each installed wheel
+# Run the cluster tests against each installed wheel.
+test-wheels: test-wheel-compiled test-wheel-interpreted
 
 # The tests run in a copy without the sources. Upgrade tests take old versions from git.
 test-wheel-%: export PYTHONDONTWRITEBYTECODE :=
@@ -222,40 +250,33 @@ test-wheel-%: wheel-% tools programs
 	cd $(WHEEL_CHECK)/$*/copy && GIT_DIR='$(CURDIR)/.git' ../bin/python -m pytest -rs \
 	  $(or $(ARGS),tests/cluster tests/programs)
 
-bench: $(STAMP) ## Run the component benchmarks, then redis-benchmark on one node and on three
-	$(BIN)/python -m bench.core
-	$(BIN)/python -m bench.storage
-	$(BIN)/python -m bench.transport
-	$(BIN)/python -m bench.snapshots
-	$(BIN)/python -m bench.idle
-	$(BIN)/python -m bench.waiting_clients
-	$(BIN)/python -m bench.transactions
-	$(BIN)/python -m bench.scripts
-	$(BIN)/python -m bench $(ARGS)
+bench: $(STAMP) ## Run the component benchmarks; `python -m bench` lists all
+	set -e; for name in core storage transport snapshots idle waiting_clients transactions scripts; do \
+	  $(BIN)/python -m bench $$name; done
+	$(BIN)/python -m bench throughput $(ARGS)
 
-bench-compare: $(STAMP) ## Compare three-node rafter, etcd and Redis under the same load
-	@$(BIN)/python -m bench.compare $(ARGS)
+bench-job-queues bench-failover: programs
+bench-compare bench-library bench-job-queues bench-failover: bench-%: $(STAMP)
+	@$(BIN)/python -m bench $(subst -,_,$*) $(ARGS)
 
-bench-library: $(STAMP) ## Compare the library with PySyncObj, and measure a thousand idle groups
-	@$(BIN)/python -m bench.library $(ARGS)
+soak: $(STAMP) tools programs ## Run three nodes under load for 45 minutes; the plot is in build/soak
+	$(BIN)/python -m tests.soak $(ARGS)
 
-bench-job-queues: $(STAMP) programs ## Compare BullMQ and Celery on rafter and on Redis
-	@$(BIN)/python -m bench.job_queues $(ARGS)
-
-bench-failover: $(STAMP) programs ## Measure how soon Sentinel clients write again after their node fails
-	@$(BIN)/python -m bench.failover $(ARGS)
-
-litmus: $(STAMP) ## Stress the sleep and wake-up protocol of the shared-memory rings
+# Stress the sleep and wake-up protocol of the shared-memory rings.
+litmus: $(STAMP)
 	$(BIN)/python -m tests.transport.litmus $(ARGS)
 
-fuzz: $(STAMP) ## Feed 200,000 generated inputs to each network and disk decoder
+# Feed 200,000 generated inputs to each network and disk decoder.
+fuzz: $(STAMP)
 	$(BIN)/python -m tests.fuzz $(ARGS)
 
-fuzz-lua: $(STAMP) ## Run generated scripts under a memory cap, in the runtime and in the level 1 engine
+# Run generated scripts under a memory cap, in the runtime and in the level 1 engine.
+fuzz-lua: $(STAMP)
 	$(BIN)/python -m tests.fuzz.lua runtime $(ARGS)
 	$(BIN)/python -m tests.fuzz.lua level1 $(ARGS)
 
-mutate: $(STAMP) ## Run mutation testing on the Raft core
+# Run mutation testing on the Raft core.
+mutate: $(STAMP)
 	$(BIN)/python -m tests.mutation $(ARGS)
 
 SEEDS ?= 1000
@@ -263,8 +284,9 @@ FROM ?= 1
 sim: $(STAMP) ## Simulate SEEDS=1000 clusters under faults, starting at seed FROM=1
 	$(BIN)/python -m tests.sim --seeds $(SEEDS) --from $(FROM) $(ARGS)
 
-sim-transactions: $(STAMP) ## Simulate cross-group transactions under faults (SEEDS, FROM)
-	$(BIN)/python -m tests.daemon.transaction_simulation --seeds $(SEEDS) --from $(FROM) $(ARGS)
+# Simulate cross-group transactions under faults (SEEDS, FROM).
+sim-transactions: $(STAMP)
+	$(BIN)/python -m tests.sim --quick --small --transactions --seeds $(SEEDS) --from $(FROM) $(ARGS)
 
 # Mutants patch the sources, so compiled modules must not be loaded.
 mutants: export RAFTER_COMPILED := 0
@@ -272,16 +294,19 @@ mutants: $(STAMP) ## Inject known bugs one at a time, and check that the tests f
 	$(BIN)/python -m tests.mutants $(ARGS)
 
 STATES ?= 5000
-crash: $(STAMP) ## Recover the storage layer from STATES=5000 simulated crash states
+# Recover the storage layer from STATES=5000 simulated crash states.
+crash: $(STAMP)
 	$(BIN)/python -m tests.crash.enumeration --states $(STATES) $(ARGS)
 
 KILLS ?= 200
-crash-real: $(STAMP) tools ## Kill a real server at KILLS=200 system calls, and check for lost writes
+# Kill a real server at KILLS=200 system calls, and check for lost writes.
+crash-real: $(STAMP) tools
 	$(BIN)/python -m tests.crash.real --kills $(KILLS) $(ARGS)
 
 COMMANDS ?= 200000
 diff-redis: export PYTHONDONTWRITEBYTECODE :=
-diff-redis: $(STAMP) tools ## Compare replies and events with redis-server for COMMANDS=200000 random commands
+# Compare replies and events with redis-server for COMMANDS=200000 random commands.
+diff-redis: $(STAMP) tools
 	$(BIN)/python -m tests.differential --commands $(COMMANDS) $(ARGS)
 
 docs: $(STAMP) ## Regenerate the command, configuration, CLI and metrics references
@@ -297,7 +322,8 @@ nemesis: export PYTHONDONTWRITEBYTECODE :=
 nemesis: $(STAMP) tools ## Check real clusters under faults for MINUTES=10 with SEED=1; reports in build/nemesis
 	$(BIN)/python -m tests.nemesis --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
-coverage: coverage-core coverage-storage ## Require 98% branch coverage of the core and the storage layer
+# Require 98% branch coverage of the core and the storage layer.
+coverage: coverage-core coverage-storage
 
 coverage-core coverage-storage: export RAFTER_TEST_ALL := 1
 coverage-core: TESTS := $(wildcard tests/core tests/paper tests/replay)

@@ -18,7 +18,7 @@ sys.path.insert(0, str(Path(__file__).parents[1]))
 from compiling.compiler import Compiled, NotCompiled, compile_packages, missing_tool, module_path
 
 VARIABLE = "RAFTER_COMPILE"
-REQUIREMENTS = ["mypy[mypyc]>=1.15", "setuptools"]
+REQUIREMENTS = ["mypy[mypyc]>=2.5,<2.6", "setuptools"]
 FINDER = "_rafter_compiled"
 
 

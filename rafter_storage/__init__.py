@@ -8,6 +8,10 @@ formats and what is guaranteed.
 This package has no event loop and takes no decisions of Raft.
 """
 
+from rafter_core import release as _release
+
+_release.require_supported_platform()
+
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import (
     CorruptionError,

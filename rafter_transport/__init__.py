@@ -8,6 +8,10 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
+from rafter_core import release as _release
+
+_release.require_supported_platform()
+
 if TYPE_CHECKING:
     from rafter_transport.public import *  # noqa: F403
 

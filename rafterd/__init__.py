@@ -7,10 +7,13 @@ docs/guides/library.md is about the library, docs/guides/deployment.md about the
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from rafter_core import release as _release
+
 if TYPE_CHECKING:
     from rafterd.public import *  # noqa: F403
 
-__version__ = "0.1.0"
+__version__ = _release.VERSION
+_release.require_supported_platform()
 
 
 def __getattr__(name: str) -> Any:  # noqa: ANN401 - each name has its own type

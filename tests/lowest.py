@@ -13,7 +13,7 @@ from typing import Any
 
 PROJECT = Path(__file__).parents[1] / "pyproject.toml"
 OF_TESTS = {"hypothesis", "pytest", "pytest-timeout", "pytest-xdist", "redis", "trustme"}
-BOUNDED = re.compile(r"([a-z][a-z0-9-]*)>=([0-9.]+)")
+BOUNDED = re.compile(r"([a-z][a-z0-9-]*)>=([0-9.]+)(,<[0-9.]+)?")
 
 
 def lowest(project: dict[str, Any]) -> list[str]:

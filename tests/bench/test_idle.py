@@ -1,4 +1,4 @@
-"""What `python -m bench.idle` reads of a process."""
+"""What `python -m bench idle` reads of a process."""
 
 from __future__ import annotations
 

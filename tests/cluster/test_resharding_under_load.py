@@ -116,9 +116,7 @@ def reshard(
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize(
-    "has_kills", [False, pytest.param(True, marks=pytest.mark.long)], ids=["calm", "kills"]
-)
+@pytest.mark.parametrize("has_kills", [False, True], ids=["calm", "kills"])
 def test_clients_get_exact_replies(tmp_path: Path, has_kills: bool) -> None:
     extra = {"client": 'notify_keyspace_events = "KA"'}
     with (

@@ -40,7 +40,9 @@ def packages_of(commit: str, directory: Path) -> Path:
     try:
         archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError):
-        pytest.skip("needs the history of git: in a shallow clone, run `git fetch --unshallow`")
+        pytest.skip(
+            "old versions are not installed: in a shallow clone, run `git fetch --unshallow`"
+        )
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:
         files.extractall(directory, filter="data")
     return directory

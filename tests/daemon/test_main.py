@@ -21,8 +21,6 @@ def run(*arguments: str, env: dict[str, str] | None = None) -> Result:
 
 
 def test_the_version_is_the_packages() -> None:
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    assert project["version"] == __version__
     assert run("--version").output.splitlines() == [f"rafterd, version {__version__}", describe()]
 
 

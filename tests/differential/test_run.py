@@ -15,7 +15,9 @@ from tests.scale import scaled
 
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(MISSING, reason=MISSING_REASON)
-@pytest.mark.parametrize(("groups", "commands"), scaled([(1, 1500)], [(1, 3500), (8, 1500)]))
+@pytest.mark.parametrize(
+    ("groups", "commands"), scaled([(1, 1500), (8, 700)], [(1, 3500), (8, 1500)])
+)
 def test_any_commands_are_answered_as_redis_does(groups: int, commands: int) -> None:
     # A process of its own: what a seed draws depends on the modules that are loaded.
     program = [sys.executable, "-m", "tests.differential", "--seed", "1"]

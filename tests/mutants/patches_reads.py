@@ -13,6 +13,7 @@ LEASES = "tests/sim/test_leases.py::"
 CORE_LEASES = "tests/core/test_leases.py::"
 BARRIER = "tests/daemon/kv_service/test_read_barrier.py::"
 REPEATERS = Sim(("reset", "shard crash"))
+DEPOSED = Sim(("partition", "pause"))
 RENEWALS = Sim((), change=quick_with_transactions)
 FOLLOWER = "rafterd.kv_service.follower_reads:FollowerReads."
 FOLLOWER_TESTS = "tests/sim/test_follower_reads.py::"
@@ -121,7 +122,7 @@ MUTANTS = (
                 "if False:",
             ),
         ),
-        Script((THESIS + "test_a_read_waits_for_the_first_commit_of_the_term",)),
+        DEPOSED,
     ),
     Mutant(
         "read-of-another-index",
@@ -157,7 +158,7 @@ MUTANTS = (
                 "raft.reads.counter = 1",
             ),
         ),
-        Script((THESIS + "test_answers_to_earlier_heartbeats_confirm_nothing",)),
+        DEPOSED,
     ),
     Mutant(
         "lease-too-long",

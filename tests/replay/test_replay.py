@@ -14,7 +14,8 @@ from tests.replay.__main__ import main
 from tests.replay.runner import normalised, run_file, transcripts
 
 OURS = Path(__file__).parent / "transcripts"
-ETCD_RAFT_DIR = os.environ.get("ETCD_RAFT_DIR", "")
+FETCHED = Path(__file__).parents[2] / "build" / "etcd-raft"
+ETCD_RAFT_DIR = os.environ.get("ETCD_RAFT_DIR", str(FETCHED) if FETCHED.exists() else "")
 """A checkout of etcd-io/raft, or a directory that holds only transcripts from it."""
 
 
@@ -44,7 +45,7 @@ def test_transcripts_of_etcd_pass(path: Path) -> None:
 
 def test_transcripts_of_etcd_are_at_hand() -> None:
     if not ETCD_RAFT_DIR:
-        pytest.skip("etcd's transcripts are not installed: see ETCD_RAFT_DIR in CONTRIBUTING.md")
+        pytest.skip("etcd's transcripts are not installed: make transcripts")
     assert etcd_files(ETCD_RAFT_DIR), f"ETCD_RAFT_DIR={ETCD_RAFT_DIR} holds no transcripts"
 
 
