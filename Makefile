@@ -277,7 +277,7 @@ fuzz-lua: $(STAMP)
 
 # Run mutation testing on the Raft core.
 mutate: $(STAMP)
-	$(BIN)/python -m tests.mutation $(ARGS)
+	$(BIN)/python -m tests.core_mutmut $(ARGS)
 
 SEEDS ?= 1000
 FROM ?= 1

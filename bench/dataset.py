@@ -18,9 +18,10 @@ from bench.compare.storage import memory_of
 from bench.idle import usage_of
 from bench.pages import add_update_option, machine, markdown, publish
 from rafter_kv.client.connection import pack_command
-from tests.cluster.kit import Cluster, wait_for
-from tests.kv.redis_comparison import running_redis_port
-from tests.tools import find_tool
+from tests.cluster.kit import Cluster
+from tests.support.redis_server import running_redis_port
+from tests.support.tools import find_tool
+from tests.support.waiting import wait_for
 
 STEP_SECONDS_MAX = 1200.0
 COLUMNS = ("rafter / Valkey", "bytes per item", "CPU s to fill", "to save", "to restart")

@@ -19,8 +19,7 @@ import redis
 from bench.compare.members import directory_of
 from bench.figures import Figure, show
 from rafter_kv.compilation import describe
-from tests.cluster.kit import HOST, wait_for
-from tests.ports import free_ports
+from tests.cluster.kit import HOST
 from tests.programs.failover import (
     CLIENT_LOGIN,
     SENTINEL_LOGIN,
@@ -30,6 +29,8 @@ from tests.programs.failover import (
     running_drill,
     running_programs,
 )
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
 
 
 def fail_rafter(groups: int, directory: Path, fault: signal.Signals) -> dict[str, float]:

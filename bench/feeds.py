@@ -3,6 +3,7 @@
 import argparse
 import statistics
 import time
+from typing import Any
 
 import redis
 
@@ -33,7 +34,7 @@ def _measure(groups: int, seconds: float) -> list[str]:
     settings = Settings(("node.shards=1", f"cluster.groups={groups}"))
     with directory_of("rafter") as directory, running_rafter(directory, settings) as members:
         ports = [node.client_port for node in members.cluster]
-        call = redis.Redis(port=ports[0]).execute_command
+        call: Any = redis.Redis(port=ports[0]).execute_command
 
         def run(options: str) -> float:
             call("RAFTER.FEED DROP feed")

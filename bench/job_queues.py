@@ -28,9 +28,10 @@ from bench.compare.redis_members import running_redis
 from bench.figures import Figure, show
 from rafter_kv.compilation import describe
 from rafter_kv.slots import group_by_slot, slot_of
-from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.workload import connect
 from tests.programs.environment import PROGRAMS, running
+from tests.support.waiting import wait_for
 
 POLL_SECONDS = 0.05
 REDIS = "Redis"

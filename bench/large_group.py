@@ -16,7 +16,8 @@ from bench.compare.members import directory_of
 from bench.compare.storage import memory_of
 from bench.moves import watched
 from bench.pages import add_update_option, machine, markdown, publish
-from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import Cluster, Node, running_cluster
+from tests.support.waiting import wait_for
 
 VALUE_BYTES = 64
 STEP_SECONDS_MAX = 1200.0

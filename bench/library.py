@@ -25,7 +25,7 @@ from pathlib import Path
 from rafterd import Group, Node, NodeConfig
 from rafterd.testing import simulate
 from tests.daemon.testing.faulty import Store, commands
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 NODES = 3
 ALL = 0

@@ -25,8 +25,9 @@ from bench import probed_node
 from bench.children import Child, Stream
 from bench.figures import Figure, show
 from bench.pauses import PAUSE_TARGET_MS
-from tests.cluster.kit import Cluster, wait_for
-from tests.kv.raw_client import RawClient, request
+from tests.cluster.kit import Cluster
+from tests.support.raw_client import RawClient, request
+from tests.support.waiting import wait_for
 
 MEMBERS = 1_000_000
 ROUNDS = 3

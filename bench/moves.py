@@ -28,7 +28,8 @@ from bench.children import Child, Stream
 from bench.figures import Figure, show
 from bench.transactions import cpu_time
 from tests.cluster.growing import cli, join, status
-from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import Cluster, Node, running_cluster
+from tests.support.waiting import wait_for
 
 VALUE_BYTES = 4096
 KEYS_PER_COMMAND = 256

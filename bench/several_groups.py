@@ -20,7 +20,7 @@ import hiredis
 from bench.compare.members import directory_of
 from bench.compare.rafter_members import SEVERAL_GROUPS, Settings, running_rafter
 from bench.pages import add_update_option, machine, markdown, publish
-from tests.kv.raw_client import request
+from tests.support.raw_client import request
 
 CLIENTS = 32
 KEYS = 100_000

@@ -22,9 +22,10 @@ import redis
 
 from bench.compare.members import directory_of
 from bench.pages import machine, markdown
-from tests.cluster.kit import HOST, wait_for
+from tests.cluster.kit import HOST
 from tests.faults.cluster import cluster_behind_proxies
 from tests.faults.proxy import Faults
+from tests.support.waiting import wait_for
 
 RATIO_MIN = 0.8
 CLIENTS = 16

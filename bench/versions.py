@@ -23,7 +23,7 @@ from bench.compare.rafter_members import GROUPS, ONE_LEADER, RafterMembers
 from bench.figures import Figure, show
 from bench.transactions import VALUE, cpu_time
 from tests.cluster.kit import Cluster
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
 
 STARTS = 16
 TURNS = 20

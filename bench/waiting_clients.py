@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from bench.figures import Figure, show
 from tests.cluster.kit import Node, running_cluster
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 COUNTS = (100, 1000, 10_000)
 WRITES = 100

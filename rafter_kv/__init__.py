@@ -5,5 +5,5 @@ answers `server_commands` itself and submits `data_commands` to groups, by way o
 if they have keys in more than one. There `machine` applies them to `state`. The server around all
 this implements `front_end`.
 
-`client` is for programs, `cli` is `rafter-cli`, and `command_line` is what it shares with rafterd.
+`client` is for programs, `cli` is `rafter-cli`, and `terminal` is what it shares with rafterd.
 """

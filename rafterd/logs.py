@@ -20,7 +20,7 @@ import time
 from collections.abc import Mapping
 
 from rafter_core.log_event import LogEvent, json_text, logfmt
-from rafter_kv.command_line import printing
+from rafter_kv.terminal import printing
 
 LINE_BYTES_MAX = 4096
 """PIPE_BUF: a write up to this size is atomic on a pipe."""

@@ -8,15 +8,11 @@ from pathlib import Path
 
 import click
 
-from rafter_kv.command_line.file_names import FileName
-from rafter_kv.command_line.hidden_arguments import hide_argument
-from rafter_kv.command_line.printing import PrintingGroup, complain, printable
 from rafter_kv.compilation import describe
+from rafter_kv.terminal.file_names import FileName
+from rafter_kv.terminal.hidden_arguments import hide_argument
+from rafter_kv.terminal.printing import PrintingGroup, complain, printable
 from rafterd import __version__, logs
-from rafterd.commands.cert import cert
-from rafterd.commands.library import library
-from rafterd.commands.snapshot import snapshot
-from rafterd.commands.wal import wal
 from rafterd.config.describe import help_text, to_toml
 from rafterd.config.loading import ConfigError, LoadedConfig, load_config
 from rafterd.config.schema import SETTINGS, is_secret
@@ -24,6 +20,10 @@ from rafterd.config.sources import ignored_variables
 from rafterd.config.warnings import config_warnings, password_warnings
 from rafterd.library.address import ADDRESS_FORM, Address
 from rafterd.library.declarations import Flag
+from rafterd.offline_tools.cert import cert
+from rafterd.offline_tools.library import library
+from rafterd.offline_tools.snapshot import snapshot
+from rafterd.offline_tools.wal import wal
 from rafterd.supervisor.bootstrap import with_stored_groups
 
 EXIT_USAGE = 2

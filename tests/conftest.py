@@ -13,8 +13,8 @@ from hypothesis import HealthCheck, settings
 
 from rafter_kv.compilation import is_compiled
 from tests.cluster import kit
-from tests.garbage import freeze_survivors
-from tests.scale import IS_FULL
+from tests.support.garbage import freeze_survivors
+from tests.support.scale import IS_FULL
 
 IS_CI = os.environ.get("CI") == "true"
 

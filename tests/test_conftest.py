@@ -12,7 +12,7 @@ MODULES = {
     "call": "def test(): pytest.skip('etcd is not installed')",
     "marker": "@pytest.mark.skipif(True, reason='etcd is not installed')\ndef test(): pass",
     "module": "pytest.skip('etcd is not installed', allow_module_level=True)",
-    "helper": "from tests.kv.redis_comparison import running_redis\n"
+    "helper": "from tests.support.redis_server import running_redis\n"
     "def test(tmp_path):\n    with running_redis(tmp_path): pass",
     "platform": "def test(): pytest.skip('this file system has no O_DIRECT')",
 }

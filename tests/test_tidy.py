@@ -114,8 +114,6 @@ def _public_definitions(
             if node.name.startswith("_") or _is_variant(node):
                 continue
             yield node
-            if isinstance(node, ast.ClassDef):
-                yield from _public_definitions(node)
 
 
 def _is_variant(node: ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef) -> bool:

@@ -11,8 +11,8 @@ from typing import Any
 
 from bench.compare.failover import Leader
 from bench.compare.members import Processes
-from tests.cluster.kit import wait_for
-from tests.ports import HOST, free_ports
+from tests.support.ports import HOST, free_ports
+from tests.support.waiting import wait_for
 
 MEMBERS = 3
 

@@ -10,9 +10,10 @@ from pathlib import Path
 import redis
 
 from bench.compare.members import Processes
-from tests.cluster.kit import wait_for
 from tests.cluster.workload import connect
-from tests.ports import HOST, free_ports
+from tests.support.ports import HOST, free_ports
+from tests.support.redis_server import redis_command
+from tests.support.waiting import wait_for
 
 
 class RedisMembers(Processes):
@@ -44,12 +45,11 @@ class RedisMembers(Processes):
         # Without snapshots beside the append-only file, which is never written anew, and without a
         # pause before replicas get their first copy. That spares it work, and memory that a child
         # shares would count half.
-        self.start(server, [
-            "redis-server", "--bind", HOST, "--port", str(self._base + server), "--dir", str(data),
-            "--appendonly", "yes", "--appendfsync", "always", "--save", "",
+        self.start(server, redis_command(
+            self._base + server, data, "--appendonly", "yes", "--appendfsync", "always",
             "--auto-aof-rewrite-percentage", "0",
             "--repl-diskless-sync-delay", "0", *replicates,
-        ])  # fmt: skip
+        ))  # fmt: skip
 
     def load(self) -> list[str]:
         """Return how the load generator is to speak to them: a write waits for one replica."""

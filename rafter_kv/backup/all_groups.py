@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import ClusterStatus, number_of
 from rafter_kv.client.connection import RafterError, ServerError, Unavailable
-from rafter_kv.command_line.output import cell_text
+from rafter_kv.terminal.output import cell_text
 
 
 def execute_together(client: Client, commands: Sequence[Sequence[bytes | str]]) -> object:

@@ -6,7 +6,7 @@ from itertools import chain
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import ClusterStatus, record_of
-from rafter_kv.command_line.printing import complain
+from rafter_kv.terminal.printing import complain
 
 
 def settings_of(status: ClusterStatus) -> dict[str, str] | None:

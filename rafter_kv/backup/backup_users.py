@@ -7,7 +7,7 @@ from typing import Final
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import ServerError
-from rafter_kv.command_line.printing import complain, printable
+from rafter_kv.terminal.printing import complain, printable
 
 USERS_BYTES_MAX: Final = 900_000
 """They have to fit into the first block."""

@@ -14,10 +14,10 @@ from rafter_kv.backup.import_commands import BATCH_COMMANDS_MAX
 from rafter_kv.backup.key_copies import TOLERANCE_MS, ask, info_fields
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError, ServerError
-from rafter_kv.command_line.printing import complain, printable
 from rafter_kv.rdb.file_reader import Entry
 from rafter_kv.rdb.spool import Spool, spooled
 from rafter_kv.rdb.values import HashData
+from rafter_kv.terminal.printing import complain, printable
 
 _SETTLE_SECONDS: Final = 1.0
 """Eviction runs ten times a second, after the writes that cause it."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
 
-from rafter_kv.command_line.whole_file import sync_directory, written_whole
+from rafter_kv.terminal.whole_file import sync_directory, written_whole
 
 if TYPE_CHECKING:
     from rafter_kv.backup.s3_bucket import Bucket

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Final, Protocol
 
-from rafter_kv.command_line.output import escaped
-from rafter_kv.command_line.printing import complain, printable
 from rafter_kv.rdb.errors import RdbError, RdbFileError
 from rafter_kv.rdb.file_reader import NAMED_KEYS_MAX, Entry
 from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, StreamData, Value
+from rafter_kv.terminal.output import escaped
+from rafter_kv.terminal.printing import complain, printable
 
 DATABASES: Final = 16
 KEY_BYTES_DEFAULT: Final = 64 << 10

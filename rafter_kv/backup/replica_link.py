@@ -26,7 +26,7 @@ from rafter_kv.client.connection import (
     pack_command,
     reason_of,
 )
-from rafter_kv.command_line.printing import complain, printable
+from rafter_kv.terminal.printing import complain, printable
 
 BACKLOG_BYTES_MAX: Final = 16 << 30
 SILENCE_SECONDS: Final = 60.0

@@ -16,7 +16,7 @@ from rafter_kv.backup.archive_folder import ArchiveFolder
 from rafter_kv.backup.backup_file import BackupReader
 from rafter_kv.backup.blocks import BackupError
 from rafter_kv.backup.file_store import FileStore
-from rafter_kv.command_line.printing import complain, printable
+from rafter_kv.terminal.printing import complain, printable
 
 _DATED_NAME: Final = re.compile(r"rafter-\d{8}T\d{6}Z\.backup")
 _ABANDONED_MILLISECONDS: Final = 20 * 3_600_000

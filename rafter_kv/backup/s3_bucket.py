@@ -22,7 +22,7 @@ from botocore import exceptions
 from botocore.config import Config
 from urllib3.exceptions import HTTPError
 
-from rafter_kv.command_line.printing import printable
+from rafter_kv.terminal.printing import printable
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer, WriteableBuffer

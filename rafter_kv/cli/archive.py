@@ -14,9 +14,9 @@ import click
 from rafter_kv.backup.file_store import file_store
 from rafter_kv.backup.timestamps import exact_text
 from rafter_kv.cli.opened_files import Location, fail
-from rafter_kv.cli.settings import SECONDS, Settings, common_options
+from rafter_kv.cli.options import SECONDS, Settings, common_options
 from rafter_kv.client.connection import RafterError
-from rafter_kv.command_line.printing import complain, printable
+from rafter_kv.terminal.printing import complain, printable
 
 if TYPE_CHECKING:
     from rafter_kv.backup.archive_folder import ArchiveFolder

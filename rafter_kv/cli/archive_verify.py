@@ -7,8 +7,8 @@ from rafter_kv.backup.archive_folder import ArchiveFolder
 from rafter_kv.backup.file_store import file_store
 from rafter_kv.backup.timestamps import exact_text
 from rafter_kv.cli.opened_files import fail
-from rafter_kv.cli.settings import Settings
-from rafter_kv.command_line.printing import complain, printable
+from rafter_kv.cli.options import Settings
+from rafter_kv.terminal.printing import complain, printable
 
 
 def verify_archive(settings: Settings, name: str) -> None:

@@ -19,8 +19,8 @@ from rafter_kv.backup.file_store import file_store, is_remote, split_location
 from rafter_kv.backup.timestamps import timestamp_text
 from rafter_kv.cli.health import record_backup
 from rafter_kv.cli.opened_files import Location, fail, is_archive, opened_input, opened_output
-from rafter_kv.cli.settings import Settings, common_options
-from rafter_kv.command_line.printing import PrintingGroup, complain, printable
+from rafter_kv.cli.options import Settings, common_options
+from rafter_kv.terminal.printing import PrintingGroup, complain, printable
 
 if TYPE_CHECKING:
     from rafter_kv.backup.backup_file import BackupWriter

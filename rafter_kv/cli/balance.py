@@ -7,9 +7,7 @@ from typing import Final
 
 import click
 
-from rafter_kv.balancing.plan import all_moves
-from rafter_kv.balancing.spread import Load, Move
-from rafter_kv.cli.settings import Settings, common_options
+from rafter_kv.cli.options import Settings, common_options
 from rafter_kv.client.cluster_status import (
     ClusterStatus,
     Record,
@@ -17,8 +15,10 @@ from rafter_kv.client.cluster_status import (
     members_of,
     number_of,
 )
-from rafter_kv.command_line.output import cell_text
-from rafter_kv.command_line.printing import complain
+from rafter_kv.replica_placement.plan import all_moves
+from rafter_kv.replica_placement.spread import Load, Move
+from rafter_kv.terminal.output import cell_text
+from rafter_kv.terminal.printing import complain
 
 MOVE_COLUMNS: Final = ("group", "from", "to", "keys", "bytes", "role")
 NODE_COLUMNS: Final = ("node", "when", "replicas", "leads", "bytes", "writes", "commands")

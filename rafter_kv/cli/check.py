@@ -7,11 +7,11 @@ from typing import Final
 
 import click
 
-from rafter_kv.cli.settings import Settings, common_options
+from rafter_kv.cli.options import Settings, common_options
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import Record, fetch_status, number_of
 from rafter_kv.client.connection import RafterError, ServerError, Unavailable
-from rafter_kv.command_line.output import cell_text
+from rafter_kv.terminal.output import cell_text
 
 COLUMNS: Final = ("group", "result", "detail")
 POLL_SECONDS: Final = 0.05

@@ -15,7 +15,6 @@ from typing import Final, NoReturn
 
 import click
 
-from rafter_kv.balancing.quorum_risks import listed
 from rafter_kv.cli.archive import archive
 from rafter_kv.cli.arguments import TextCommand
 from rafter_kv.cli.backup import backup
@@ -26,10 +25,10 @@ from rafter_kv.cli.health import health
 from rafter_kv.cli.import_file import import_file
 from rafter_kv.cli.leaders import leader
 from rafter_kv.cli.nodes import node, replicas
+from rafter_kv.cli.options import BYTES, SECONDS, VARIABLES, Settings, common_options
 from rafter_kv.cli.quorum import RECOVERY_ADVICE, groups_without_quorum
 from rafter_kv.cli.reshard import reshard
 from rafter_kv.cli.restore import restore
-from rafter_kv.cli.settings import BYTES, SECONDS, VARIABLES, Settings, common_options
 from rafter_kv.cli.status import write_status
 from rafter_kv.cli.watch import watch
 from rafter_kv.client.client import Client
@@ -41,9 +40,10 @@ from rafter_kv.client.connection import (
     Unavailable,
     UnknownOutcome,
 )
-from rafter_kv.command_line.output import cell_text, escaped
-from rafter_kv.command_line.printing import PrintingGroup, complain, printable
-from rafter_kv.command_line.variables import misspelt
+from rafter_kv.replica_placement.quorum_risks import listed
+from rafter_kv.terminal.output import cell_text, escaped
+from rafter_kv.terminal.printing import PrintingGroup, complain, printable
+from rafter_kv.terminal.variables import misspelt
 
 EXIT_ERROR: Final = 1
 EXIT_NOT_FOUND: Final = 3

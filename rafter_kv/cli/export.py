@@ -9,7 +9,7 @@ import click
 
 from rafter_kv.cli.backup import print_summary
 from rafter_kv.cli.opened_files import Location, fail, opened_output
-from rafter_kv.cli.settings import Settings, common_options
+from rafter_kv.cli.options import Settings, common_options
 
 
 @click.command()

@@ -8,9 +8,8 @@ from typing import Final
 
 import click
 
-from rafter_kv.balancing.quorum_risks import listed
+from rafter_kv.cli.options import SECONDS, Settings, common_options
 from rafter_kv.cli.quorum import RECOVERY_ADVICE, groups_without_quorum
-from rafter_kv.cli.settings import SECONDS, Settings, common_options
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import (
     ClusterStatus,
@@ -20,8 +19,9 @@ from rafter_kv.client.cluster_status import (
     records_of,
 )
 from rafter_kv.client.connection import RafterError, ServerError
-from rafter_kv.command_line.output import cell_text
-from rafter_kv.command_line.printing import complain, printable
+from rafter_kv.replica_placement.quorum_risks import listed
+from rafter_kv.terminal.output import cell_text
+from rafter_kv.terminal.printing import complain, printable
 
 _ALARMS: Final = {
     "disk_full": "has a full disk",

@@ -24,14 +24,14 @@ from rafter_kv.backup.import_check import (
 from rafter_kv.backup.importer import Importer, Outcome, load_libraries
 from rafter_kv.cli.import_progress import Progress, shown_progress
 from rafter_kv.cli.opened_files import Location, fail, opened_input
-from rafter_kv.cli.settings import BYTES, ENDPOINTS, Settings, common_options
+from rafter_kv.cli.options import BYTES, ENDPOINTS, Settings, common_options
 from rafter_kv.client.connection import RafterError
 from rafter_kv.client.url import Servers
-from rafter_kv.command_line.file_names import FileName
-from rafter_kv.command_line.output import Output, escaped
-from rafter_kv.command_line.printing import complain, printable
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.file_reader import COMMANDS, FUNCTIONS, Entry, RdbFile
+from rafter_kv.terminal.file_names import FileName
+from rafter_kv.terminal.output import Output, escaped
+from rafter_kv.terminal.printing import complain, printable
 
 _DATABASE: Final = click.IntRange(0, (1 << 31) - 1)
 _NOT_LOCAL: Final = "the commands of an append-only file are read only from a named local file"

@@ -21,10 +21,10 @@ from rafter_kv.cli.import_progress import shown_progress
 from rafter_kv.cli.opened_files import fail
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import ServerError
-from rafter_kv.command_line.output import Output, escaped
-from rafter_kv.command_line.printing import complain, printable
 from rafter_kv.rdb.errors import RdbError
 from rafter_kv.rdb.file_reader import NAMED_KEYS_MAX, RdbFile
+from rafter_kv.terminal.output import Output, escaped
+from rafter_kv.terminal.printing import complain, printable
 
 LINE_SECONDS: Final = 2.0
 READY_LAG_SECONDS: Final = 2.0

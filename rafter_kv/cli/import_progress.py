@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, Protocol
 
-from rafter_kv.command_line.printing import complain
+from rafter_kv.terminal.printing import complain
 
 LINE_SECONDS: Final = 10.0
 """Between two lines."""

@@ -6,7 +6,7 @@ from typing import Final
 
 import click
 
-from rafter_kv.cli.settings import Settings, common_options
+from rafter_kv.cli.options import Settings, common_options
 from rafter_kv.cli.status import NO_LEADER_TEXT
 from rafter_kv.client.cluster_status import fetch_status
 

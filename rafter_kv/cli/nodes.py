@@ -8,9 +8,8 @@ from typing import Final
 
 import click
 
-from rafter_kv.balancing.quorum_risks import listed
+from rafter_kv.cli.options import Settings, common_options
 from rafter_kv.cli.quorum import groups_that_need
-from rafter_kv.cli.settings import Settings, common_options
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import (
     ClusterStatus,
@@ -21,8 +20,9 @@ from rafter_kv.client.cluster_status import (
     number_of,
 )
 from rafter_kv.client.connection import RafterError, ServerError
-from rafter_kv.command_line.output import cell_text
-from rafter_kv.command_line.printing import complain
+from rafter_kv.replica_placement.quorum_risks import listed
+from rafter_kv.terminal.output import cell_text
+from rafter_kv.terminal.printing import complain
 
 COLUMNS: Final = ("id", "state", "stage", "zone", "replicas", "address", "version")
 POLL_SECONDS: Final = 0.5

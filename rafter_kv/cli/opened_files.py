@@ -12,8 +12,8 @@ from typing import Any, BinaryIO, Final, NoReturn
 import click
 
 from rafter_kv.backup.file_store import file_store, is_folder, is_remote, split_location
-from rafter_kv.command_line.file_names import FileName
-from rafter_kv.command_line.printing import complain, printable
+from rafter_kv.terminal.file_names import FileName
+from rafter_kv.terminal.printing import complain, printable
 
 _EXIT_ERROR: Final = 1
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from rafter_kv.balancing.quorum_risks import Replicas
 from rafter_kv.client.cluster_status import ClusterStatus, members_of, number_of, records_of
-from rafter_kv.command_line.output import cell_text
+from rafter_kv.replica_placement.quorum_risks import Replicas
+from rafter_kv.terminal.output import cell_text
 
 RECOVERY_ADVICE: Final = (
     "Start the nodes that are down. If they are permanently lost, use `rafterd recover`: see "

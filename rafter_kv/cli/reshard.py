@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from rafter_kv.cli.settings import Settings, common_options
+from rafter_kv.cli.options import Settings, common_options
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import (
     Record,
@@ -22,10 +22,10 @@ from rafter_kv.client.cluster_status import (
     records_of,
 )
 from rafter_kv.client.connection import RafterError, ServerError
-from rafter_kv.command_line.output import cell_text
-from rafter_kv.command_line.printing import complain
 from rafter_kv.slot_table import unpack_table
 from rafter_kv.slots import SLOT_COUNT
+from rafter_kv.terminal.output import cell_text
+from rafter_kv.terminal.printing import complain
 
 PLAN_COLUMNS: Final = ("source", "target", "slots", "data_bytes")
 POLL_SECONDS: Final = 0.2

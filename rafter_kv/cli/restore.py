@@ -20,11 +20,11 @@ from rafter_kv.backup.timestamps import Timestamp, exact_text, timestamp_text
 from rafter_kv.cli.backup import check
 from rafter_kv.cli.import_progress import Progress, shown_progress
 from rafter_kv.cli.opened_files import Location, fail, is_archive, opened_input
-from rafter_kv.cli.settings import BYTES, Settings, common_options
+from rafter_kv.cli.options import BYTES, Settings, common_options
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError
-from rafter_kv.command_line.output import escaped
-from rafter_kv.command_line.printing import complain, printable
+from rafter_kv.terminal.output import escaped
+from rafter_kv.terminal.printing import complain, printable
 
 if TYPE_CHECKING:
     from rafter_kv.backup.backup_file import GroupSnapshot

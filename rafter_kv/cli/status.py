@@ -14,7 +14,7 @@ from rafter_kv.client.cluster_status import (
     Record,
     number_of,
 )
-from rafter_kv.command_line.output import Output, cell_text
+from rafter_kv.terminal.output import Output, cell_text
 
 NODE_COLUMNS: Final = ("id", "state", "address", "client", "version", "shards")
 SHARD_COLUMNS: Final = (

@@ -13,11 +13,11 @@ from typing import Any, Final
 import click
 
 from rafter_kv.backup.exact_writer import patiently
-from rafter_kv.cli.settings import BYTES, Settings, common_options
+from rafter_kv.cli.options import BYTES, Settings, common_options
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import RafterError
-from rafter_kv.command_line.output import escaped, json_value
-from rafter_kv.command_line.printing import complain
+from rafter_kv.terminal.output import escaped, json_value
+from rafter_kv.terminal.printing import complain
 
 TTL_SECONDS: Final = 30
 RENEWAL_SECONDS: Final = 3.0

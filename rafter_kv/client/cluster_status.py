@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import ServerError, Unavailable
-from rafter_kv.command_line.output import cell_text
+from rafter_kv.terminal.output import cell_text
 
 Record = dict[str, object]
 

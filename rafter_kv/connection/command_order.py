@@ -13,8 +13,8 @@ from typing import Final
 from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_kv.front_end.front_end import ClientConnection
-from rafter_kv.front_end.reply_slot import ReplySlot
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.results import Result
 from rafter_kv.transactions.contention import COMMIT_BYTES, size_of
 from rafter_kv.transactions.planner import LOGGED, plan

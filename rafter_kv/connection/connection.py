@@ -29,7 +29,7 @@ from rafter_kv.connection.shown_commands import show_commands, show_waiting
 from rafter_kv.dispatch.other_database import OtherDatabase
 from rafter_kv.front_end.connection_state import Activity, Client, Event, Login, Stage
 from rafter_kv.front_end.front_end import SLOW_SECONDS_MAX, ClientConnection
-from rafter_kv.front_end.reply_slot import Replies, ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import Replies, ReplySlot
 from rafter_kv.resp.request_parser import RequestParser
 from rafter_kv.resp.slow_parser import ParserLimits, ProtocolError
 from rafter_kv.server_commands.authentication import user_without_login
@@ -40,9 +40,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from rafter_core.slices import Work
+    from rafter_kv.front_end.acl.user import User
     from rafter_kv.front_end.front_end import FrontEnd
-    from rafter_kv.front_end.key_waiter import KeyWaiter
-    from rafter_kv.front_end.user import User
+    from rafter_kv.front_end.in_flight.key_waiter import KeyWaiter
     from rafter_kv.results import Result
 
 _CHUNK_BYTES: Final = 8 * 1024

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from rafter_core.sessions.completion import deliver
 from rafter_kv.connection.command_order import AFTER_FAILURE, has_outage
 from rafter_kv.connection.execution import run_handler
-from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import Result
 from rafter_kv.server_commands.table import COMMANDS
 

@@ -27,10 +27,10 @@ from rafter_kv.connection.slot_rules import is_barrier, needs_own_slot, refuse_w
 from rafter_kv.connection.tracked_commands import end_blocked_read, track
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, scatter, submit_run
-from rafter_kv.front_end.client_statistics import ClientStatistics
 from rafter_kv.front_end.connection_state import Activity, Event, Stage
 from rafter_kv.front_end.front_end import ClientConnection
-from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
+from rafter_kv.front_end.monitoring.client_statistics import ClientStatistics
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.results import wrong_arity
 from rafter_kv.slots import slot_of

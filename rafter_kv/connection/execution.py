@@ -24,9 +24,9 @@ from rafter_kv.data_commands.table import DATA_COMMANDS, names_with
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.front_end.connection_state import Stage
 from rafter_kv.front_end.front_end import ClientConnection
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.front_end.message_hub import CHANNEL_KINDS
-from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
-from rafter_kv.front_end.transaction import Step, Transaction
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.resp.reply_encoding import Encoder
 from rafter_kv.results import CROSS_SLOT, NO_ARRAY, CommandError, Result, is_error

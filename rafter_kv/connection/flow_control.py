@@ -9,7 +9,7 @@ from rafter_kv.connection.reply_queue import ReplyQueue
 from rafter_kv.connection.unread_replies import UnreadReplies
 from rafter_kv.front_end.connection_state import Client, ConnectionState, Event, Login, Stage
 from rafter_kv.front_end.front_end import ClientLimits
-from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 
 
 class FlowControl:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgpack
 
-from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, User
+from rafter_kv.front_end.acl.user import DEFAULT_USER, EVERYTHING, User
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.front_end.front_end import SLOW_PART, SLOW_SECONDS_MAX
 
 if TYPE_CHECKING:
-    from rafter_kv.front_end.reply_slot import ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 
 _BYTES_PER_WRITE: Final = 1024 * 1024
 

@@ -10,7 +10,7 @@ from rafter_kv.connection.push_queue import PushQueue
 from rafter_kv.connection.shown_commands import show_commands
 from rafter_kv.front_end.connection_state import Event
 from rafter_kv.front_end.front_end import ClientConnection, FrontEnd, silent_slot
-from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.resp.reply_encoding import CHUNK_BYTES, ERRORS, encode_into
 from rafter_kv.results import LongResult
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.connection.routes import ROUTES, find_route
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.front_end.key_sampler import KEYS_MAX, SLOTS_MAX, KeySampler, Sample
+from rafter_kv.front_end.monitoring.key_sampler import KEYS_MAX, SLOTS_MAX, KeySampler, Sample
 from rafter_kv.results import Arguments
 from rafter_kv.slots import slot_of
 

@@ -16,8 +16,8 @@ from rafter_kv.connection.routes import find_route
 from rafter_kv.connection.tracked_commands import marks_writes, valid_spec
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX
-from rafter_kv.front_end.reply_slot import ReplySlot
-from rafter_kv.front_end.transaction import Step
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.transaction import Step
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection

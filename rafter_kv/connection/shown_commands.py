@@ -10,14 +10,14 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.connection.redaction import without_secrets
-from rafter_kv.front_end.latency_history import COMMAND, FAST_COMMAND
+from rafter_kv.front_end.monitoring.latency_history import COMMAND, FAST_COMMAND
 from rafter_kv.server_commands.command import find
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.state.databases import DATABASE_NUMBERS
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection
-    from rafter_kv.front_end.reply_slot import ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 
 _HIDDEN: Final = frozenset(("admin", "skip_monitor"))
 """Flags of commands that monitors do not see."""

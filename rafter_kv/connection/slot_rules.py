@@ -11,7 +11,7 @@ from rafter_kv.connection.tracked_commands import marks_writes, needs_transactio
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, BY_KEYS, is_across
-from rafter_kv.front_end.queued_commands import QueuedCommands
+from rafter_kv.front_end.in_flight.queued_commands import QueuedCommands
 from rafter_kv.machine.effects import MESSAGES
 from rafter_kv.machine.steps import TRANSACTION_COMMANDS_MAX
 from rafter_kv.resp.marked_values import RefusedCommand

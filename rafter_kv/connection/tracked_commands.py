@@ -19,8 +19,8 @@ from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.data_commands.writer import WRITER
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX
-from rafter_kv.front_end.reply_slot import Answers, ReplySlot
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.reply_slot import Answers, ReplySlot
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.results import CommandError, PagedArray, Result
 from rafter_kv.script_requests import REPORTS_READS
 from rafter_kv.server_commands.local_command import find_subcommand

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.resp.reply_encoding import held_bytes
 
 if TYPE_CHECKING:
-    from rafter_kv.front_end.reply_slot import ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 
 _FACTOR: Final = 4
 """Waiting replies may hold this many times the bytes of the write buffer."""

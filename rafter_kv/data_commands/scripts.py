@@ -1,4 +1,4 @@
-"""EVAL, FCALL, SCRIPT and FUNCTION. `rafter_kv.scripting` executes them."""
+"""EVAL, FCALL, SCRIPT and FUNCTION. `rafter_kv.lua_runtime` executes them."""
 
 from __future__ import annotations
 

@@ -13,13 +13,13 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.data_commands.keys import scan_options
-from rafter_kv.front_end.scan_walks import Pass, Slots, slots_of_groups
+from rafter_kv.front_end.in_flight.scan_walks import Pass, Slots, slots_of_groups
 from rafter_kv.results import INVALID_CURSOR, Arguments, Result
 from rafter_kv.slots import GROUPS_MAX, CursorError, decode_cursor, encode_cursor, slot_of
 from rafter_kv.state.table.hashing import position_of
 
 if TYPE_CHECKING:
-    from rafter_kv.front_end.scan_walks import ScanWalks
+    from rafter_kv.front_end.in_flight.scan_walks import ScanWalks
     from rafter_kv.slot_table import SlotTable
 
 KEYS_PER_ROUND_MAX: Final = 2048

@@ -28,9 +28,9 @@ from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import Status, status_of
 from rafter_kv.command_spec import NO_WAIT, CommandSpec
 from rafter_kv.data_commands.stream_reading import ReadRequest
-from rafter_kv.front_end.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.key_waiter import ANY_KEY, AwaitedKeys, KeyWaiter
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.machine.steps import NOT_STARTED, TOO_LATE
 from rafter_kv.results import BY_KEY, NO_ARRAY, CommandError, Result, is_error
 from rafter_kv.slot_table import MOVED
@@ -38,7 +38,7 @@ from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.front_end.reply_slot import ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 
 # The state of a group. It has none until it is asked, and after a try.
 _ASKED: Final = 0

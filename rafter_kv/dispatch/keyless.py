@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Final
 from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.dispatch.scanning import KeysWalk, expected_slots, scan
-from rafter_kv.front_end.reply_slot import (
+from rafter_kv.front_end.discovery.topology import groups_in_doubt, own_groups
+from rafter_kv.front_end.in_flight.reply_slot import (
     Combine,
     RepeatedGather,
     Replies,
@@ -27,14 +28,13 @@ from rafter_kv.front_end.reply_slot import (
     combine_sum,
     joined_error,
 )
-from rafter_kv.front_end.scan_walks import ALL_SLOTS
-from rafter_kv.front_end.topology import groups_in_doubt, own_groups
+from rafter_kv.front_end.in_flight.scan_walks import ALL_SLOTS
 from rafter_kv.results import READ_ONLY, Result
 from rafter_kv.slot_table import MOVED
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.front_end.reply_slot import ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 
 _COMBINE: Final[dict[Routing, Combine]] = {
     Routing.ALL_SUM: combine_sum,

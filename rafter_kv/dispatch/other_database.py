@@ -9,7 +9,7 @@ from rafter_kv.state.databases import DATABASE_PREFIXES
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.front_end.reply_slot import Replies
+    from rafter_kv.front_end.in_flight.reply_slot import Replies
 
 
 class OtherDatabase(RelayedGroups):

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 
 from rafter_kv.data_commands.sort import has_valid_options
 from rafter_kv.data_commands.sorted_set_encoding import IS_COMPACT, converting
-from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.front_end.in_flight.reply_slot import Replies
 from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.front_end.reply_slot import ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 
 
 def sort_read_only(

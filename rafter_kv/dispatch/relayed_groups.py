@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from rafter_core.slices import Slices
+    from rafter_kv.front_end.discovery.topology import ClusterView
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.front_end.key_waiter import KeyWaits
-    from rafter_kv.front_end.scan_walks import ScanWalks
-    from rafter_kv.front_end.topology import ClusterView
-    from rafter_kv.front_end.transaction import TransactionRunner
-    from rafter_kv.front_end.transaction_lanes import TransactionLanes
+    from rafter_kv.front_end.in_flight.key_waiter import KeyWaits
+    from rafter_kv.front_end.in_flight.scan_walks import ScanWalks
+    from rafter_kv.front_end.in_flight.transaction import TransactionRunner
+    from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
     from rafter_kv.slot_table import SlotTable
 
 

@@ -1,4 +1,4 @@
-"""SCAN and KEYS for a client. See `rafter_kv.front_end.scan_walks` for what cursors mean."""
+"""SCAN and KEYS for a client. See `rafter_kv.front_end.in_flight.scan_walks` for the cursors."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data_commands.slot_scan import Round, ScanCall, parse_scan
-from rafter_kv.front_end.scan_walks import Slots, joined, slots_of_groups
+from rafter_kv.front_end.in_flight.scan_walks import Slots, joined, slots_of_groups
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.reply_encoding import Encoder, encode
 from rafter_kv.results import Result
@@ -16,7 +16,7 @@ from rafter_kv.server_commands.slot_walk import Rounds, SlotWalk
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.front_end.reply_slot import CommandSource, ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import CommandSource, ReplySlot
 
 GROUPS_A_CALL_MAX: Final = 64
 """Passes that one SCAN completes, one after the other; all of them may be empty."""

@@ -20,8 +20,8 @@ from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.blocking import block
 from rafter_kv.dispatch.keyless import ask_groups
 from rafter_kv.dispatch.read_only_sort import sort_read_only
-from rafter_kv.front_end.reply_slot import Gather, combine_sum
-from rafter_kv.front_end.user import User
+from rafter_kv.front_end.acl.user import User
+from rafter_kv.front_end.in_flight.reply_slot import Gather, combine_sum
 from rafter_kv.results import CommandError, PagedArray, Result, is_error, paginate, wrong_arity
 from rafter_kv.script_requests import RUN, is_logged
 from rafter_kv.slot_table import SlotTable
@@ -29,7 +29,7 @@ from rafter_kv.slots import slot_of
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.front_end.reply_slot import ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 
 
 ARGUMENTS_PER_PART_MAX: Final = 256

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable, Mapping
 
-    from rafter_kv.front_end.reply_slot import CommandSource
+    from rafter_kv.front_end.in_flight.reply_slot import CommandSource
 
 _RELEASED_AT_ONCE: Final = 64
 """Connections that go on in one turn of the event loop; each may have many commands."""

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.reply_slot import PENDING
-from rafter_kv.front_end.user_list import ClusterSettings, Finish
+from rafter_kv.front_end.acl.user_list import ClusterSettings, Finish
+from rafter_kv.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.results import Result
 
 if TYPE_CHECKING:

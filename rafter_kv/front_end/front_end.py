@@ -11,32 +11,32 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from mypy_extensions import mypyc_attr
 
+from rafter_kv.front_end.acl.user import DEFAULT_USER, EVERYTHING, INTERNAL, User
+from rafter_kv.front_end.acl.user_list import UserList
 from rafter_kv.front_end.client_pause import ClientPause
-from rafter_kv.front_end.client_statistics import ClientStatistics
-from rafter_kv.front_end.command_watch import CommandWatch, WatchSettings
 from rafter_kv.front_end.connection_state import ConnectionState, Event
-from rafter_kv.front_end.key_waiter import KeyWaiter
+from rafter_kv.front_end.discovery.sentinel_view import SentinelView
+from rafter_kv.front_end.discovery.topology import own_groups
+from rafter_kv.front_end.in_flight.key_waiter import KeyWaiter
+from rafter_kv.front_end.in_flight.reply_slot import SilentSlot
+from rafter_kv.front_end.in_flight.scan_walks import slots_of_groups
 from rafter_kv.front_end.message_hub import Subscriber
-from rafter_kv.front_end.reply_slot import SilentSlot
-from rafter_kv.front_end.scan_walks import slots_of_groups
-from rafter_kv.front_end.sentinel_view import SentinelView
-from rafter_kv.front_end.topology import own_groups
-from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, INTERNAL, User
-from rafter_kv.front_end.user_list import UserList
+from rafter_kv.front_end.monitoring.client_statistics import ClientStatistics
+from rafter_kv.front_end.monitoring.command_watch import CommandWatch, WatchSettings
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from rafter_core.slices import Slices
-    from rafter_kv.front_end.key_waiter import KeyWaits
+    from rafter_kv.front_end.caching.tracked_keys import TrackedKeys
+    from rafter_kv.front_end.discovery.topology import ClusterView
+    from rafter_kv.front_end.in_flight.key_waiter import KeyWaits
+    from rafter_kv.front_end.in_flight.queued_commands import QueuedCommands
+    from rafter_kv.front_end.in_flight.reply_slot import Replies, ReplySlot
+    from rafter_kv.front_end.in_flight.scan_walks import ScanWalks
+    from rafter_kv.front_end.in_flight.transaction import TransactionRunner
+    from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
     from rafter_kv.front_end.message_hub import MessageHub
-    from rafter_kv.front_end.queued_commands import QueuedCommands
-    from rafter_kv.front_end.reply_slot import Replies, ReplySlot
-    from rafter_kv.front_end.scan_walks import ScanWalks
-    from rafter_kv.front_end.topology import ClusterView
-    from rafter_kv.front_end.tracked_keys import TrackedKeys
-    from rafter_kv.front_end.transaction import TransactionRunner
-    from rafter_kv.front_end.transaction_lanes import TransactionLanes
     from rafter_kv.password import Password
     from rafter_kv.results import Result
     from rafter_kv.slot_table import SlotTable
@@ -519,7 +519,7 @@ class FrontEnd(Groups, Protocol):
     def command_rows(self) -> Mapping[str, list[int]]:
         """Return the statistics of the node's commands by name in lower case.
 
-        `rafter_kv.front_end.client_statistics` has the layout of a row.
+        `rafter_kv.front_end.monitoring.client_statistics` has the layout of a row.
         """
 
     def configuration(self) -> Mapping[str, str]:

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr
 
-from rafter_kv.front_end.reply_slot import CommandSource
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource
 
 if TYPE_CHECKING:
-    from rafter_kv.front_end.client_tracking import ClientTracking
-    from rafter_kv.front_end.reply_slot import ReplySlot
+    from rafter_kv.front_end.caching.client_tracking import ClientTracking
+    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
     from rafter_kv.results import Result
 
 CHANNEL: Final = 0

@@ -24,9 +24,9 @@ from rafter_kv.machine.steps import (
     is_step,
     step_of,
 )
-from rafter_kv.migration.commands import COPY, MIGRATION_COMMANDS, is_well_formed
 from rafter_kv.results import OUT_OF_MEMORY
 from rafter_kv.script_requests import CALL, DIRECT_REQUESTS, PEEK, PREPARED, RUN, is_direct_request
+from rafter_kv.slot_transfer.commands import COPY, MIGRATION_COMMANDS, is_well_formed
 from rafter_kv.state.databases import DATABASE_NUMBERS, DATABASE_PREFIXES, split_database
 
 REFUSED: Final = b"RAFTER.REFUSED"

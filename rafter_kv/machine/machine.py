@@ -49,7 +49,6 @@ from rafter_kv.machine.steps import (
     step_of,
 )
 from rafter_kv.machine.store_budget import StoreBudget
-from rafter_kv.migration.commands import COPY, EXPIRE, MIGRATION_COMMANDS, execute_migration
 from rafter_kv.results import (
     OK,
     Arguments,
@@ -62,6 +61,7 @@ from rafter_kv.results import (
     word_at,
 )
 from rafter_kv.script_requests import RUN
+from rafter_kv.slot_transfer.commands import COPY, EXPIRE, MIGRATION_COMMANDS, execute_migration
 from rafter_kv.state.databases import split_database
 from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.expired_fields import remove_expired_fields

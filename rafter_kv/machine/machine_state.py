@@ -16,6 +16,7 @@ from rafter_core.sessions.session import Sessions
 from rafter_core.slices import Slices
 from rafter_kv.data_commands.long_strings import whole_text
 from rafter_kv.data_commands.table import READ_OPERATIONS
+from rafter_kv.legacy.interface import ScriptEngine
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.keyed_machine import KeyedMachine
 from rafter_kv.machine.steps import TOGETHER, VERSION, WATCH
@@ -30,7 +31,6 @@ from rafter_kv.results import (
     word_at,
 )
 from rafter_kv.script_requests import RUN
-from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import Databases, split_database
 from rafter_kv.state.image_frames import body_of, checksum

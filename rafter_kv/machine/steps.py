@@ -21,7 +21,7 @@ RESOLVE number group (at the coordinator group)
 FORGET number… (at the coordinator group)
     forgets transactions that all participants have finished.
 MIGRATE number
-    executes commands of `rafter_kv.migration.commands`, whatever is locked.
+    executes commands of `rafter_kv.slot_transfer.commands`, whatever is locked.
 
 From feature level 2 on, `TIMING time wait` may directly follow the command of a step. `wait` limits
 the wait for locks, in milliseconds; 0 stands for none given, also in `time`.
@@ -39,11 +39,11 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands.scripts import LOW_MEMORY, WITHOUT_KEYS
 from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.legacy.interface import touches_only_keys
 from rafter_kv.machine.effects import EFFECTS, locked_keys
-from rafter_kv.migration.commands import HANDOVER
 from rafter_kv.results import CHANGED, OK, Result
 from rafter_kv.script_requests import PEEK, PREPARED, RUN
-from rafter_kv.scripting.level1.script_reach import touches_only_keys
+from rafter_kv.slot_transfer.commands import HANDOVER
 from rafter_kv.state.databases import DATABASE_NUMBERS, Databases, split_database
 from rafter_kv.state.transactions import Hold, Outcome, Transactions
 

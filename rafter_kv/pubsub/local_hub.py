@@ -9,16 +9,16 @@ from mypy_extensions import mypyc_attr
 from rafter_core.sessions.completion import deliver
 from rafter_core.slices import STEPS_PER_SLICE
 from rafter_kv.algorithms.patterns import compile_pattern
+from rafter_kv.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.front_end.message_hub import CHANNEL, ClientSubscriptions, MessageHub
-from rafter_kv.front_end.reply_slot import PENDING
 from rafter_kv.pubsub.subscriptions import Subscriptions
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from rafter_core.slices import Slices, Work
+    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
     from rafter_kv.front_end.message_hub import Subscriber
-    from rafter_kv.front_end.reply_slot import ReplySlot
     from rafter_kv.results import Result
 
 NAMES_PER_PAGE: Final = STEPS_PER_SLICE

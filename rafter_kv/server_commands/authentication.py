@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import Trait
+from rafter_kv.front_end.acl.user import DEFAULT_USER, EVERYTHING, User
 from rafter_kv.front_end.connection_state import Event
-from rafter_kv.front_end.reply_slot import PENDING
-from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, User
+from rafter_kv.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.client_line import log_refusal
 from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands

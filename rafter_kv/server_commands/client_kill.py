@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.front_end.user import DEFAULT_USER
+from rafter_kv.front_end.acl.user import DEFAULT_USER
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.client_queries import CLIENT_TYPES, KILL_CLIENTS
 from rafter_kv.server_commands.every_shard import ask_shards

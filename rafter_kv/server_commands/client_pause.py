@@ -6,7 +6,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.front_end.command_watch import PAUSE, UNPAUSE
+from rafter_kv.front_end.monitoring.command_watch import PAUSE, UNPAUSE
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.every_shard import ask_shards
 from rafter_kv.server_commands.local_command import ADMIN, server_commands

@@ -8,7 +8,7 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from rafter_kv.front_end.command_watch import Later
+from rafter_kv.front_end.monitoring.command_watch import Later
 from rafter_kv.results import NO_ARRAY
 from rafter_kv.server_commands.client_line import client_line
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.front_end.front_end import ALL_COMMANDS
-from rafter_kv.front_end.reply_slot import SilentSlot
+from rafter_kv.front_end.in_flight.reply_slot import SilentSlot
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands

@@ -1,7 +1,7 @@
 """CLUSTER: the nodes, slots and leaders as Redis Cluster clients want to see them.
 
 A group's slots are listed under the shard that leads it, so a client goes straight to the process
-that can answer: see `rafter_kv.front_end.topology`. A shard has failed, as far as the answering one
+that can answer: see `discovery.topology`. A shard has failed, as far as the answering one
 can tell, when no link leads to its node.
 """
 
@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.declare import VARIES
-from rafter_kv.front_end.scan_walks import Slots, joined
-from rafter_kv.front_end.topology import Topology, shard_identity
+from rafter_kv.front_end.discovery.topology import Topology, shard_identity
+from rafter_kv.front_end.in_flight.scan_walks import Slots, joined
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.server_commands.local_command import quoted, server_commands
 from rafter_kv.slots import SLOT_COUNT, slot_of
 
 if TYPE_CHECKING:
+    from rafter_kv.front_end.discovery.topology import GroupView, ShardAddress
     from rafter_kv.front_end.front_end import ClientConnection
-    from rafter_kv.front_end.topology import GroupView, ShardAddress
 from rafter_kv.results import Result
 
 _TERM_BITS: Final = 20

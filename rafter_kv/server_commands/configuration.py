@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Final
 from rafter_kv.algorithms.patterns import compile_pattern
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_NODE
+from rafter_kv.front_end.acl.user import DEFAULT_USER, digest_of
 from rafter_kv.front_end.cluster_settings import (
     replicated_settings,
     reply_later,
 )
 from rafter_kv.front_end.front_end import SLOW_PART, SLOW_SECONDS_MAX
-from rafter_kv.front_end.user import DEFAULT_USER, digest_of
 from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.ignored_parameters import IGNORED_DEFAULTS, OLD_NAMES, parse_ignored

@@ -9,7 +9,7 @@ from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_SHARD, VARIES
 from rafter_kv.data_commands.rename import parse_database
-from rafter_kv.front_end.user import EVERYTHING
+from rafter_kv.front_end.acl.user import EVERYTHING
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR, CommandError
 from rafter_kv.server_commands import client_kill, client_pause, client_reply, tracking

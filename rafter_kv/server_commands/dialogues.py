@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final, cast
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.reply_slot import PENDING
-from rafter_kv.front_end.user import INTERNAL
+from rafter_kv.front_end.acl.user import INTERNAL
+from rafter_kv.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.resp.reply_encoding import error_text
 from rafter_kv.results import CommandError, is_error
 

@@ -16,7 +16,7 @@ def ask_shards(
 ) -> Result:
     """Answer what `join` makes of the shards' answers. A shard's own port is about that shard.
 
-    The queries are those of `rafter_kv.front_end.command_watch`.
+    The queries are those of `rafter_kv.front_end.monitoring.command_watch`.
     """
     watch, slot = connection.front_end.clients.watch, connection.own_slot()
     ask = watch.ask_own if connection.answers_for_shard else watch.ask

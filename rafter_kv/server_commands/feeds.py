@@ -10,11 +10,11 @@ from rafter_kv.algorithms.patterns import literal_prefix
 from rafter_kv.command_spec import Access, Trait
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.feeds import CREATE, DROP, LIST, RENEW
+from rafter_kv.front_end.acl.user import READ, User
 from rafter_kv.front_end.cluster_settings import reply_later
-from rafter_kv.front_end.reply_slot import PENDING, Answers, CommandSource, RepeatedGather
-from rafter_kv.front_end.transaction import Step, Transaction
-from rafter_kv.front_end.transaction_lanes import StepResults
-from rafter_kv.front_end.user import READ, User
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, Answers, CommandSource, RepeatedGather
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.transaction_lanes import StepResults
 from rafter_kv.results import SYNTAX_ERROR, WRONG_TYPE, CommandError, Result, is_error
 from rafter_kv.server_commands.local_command import server_commands
 from rafter_kv.slots import slot_of
@@ -22,8 +22,8 @@ from rafter_kv.state.event_classes import CLASS_LETTERS, canonical_classes
 from rafter_kv.state.feed_definition import MAXLEN_DEFAULT, FeedDefinition, unpack_definition
 
 if TYPE_CHECKING:
+    from rafter_kv.front_end.acl.user_list import Finish
     from rafter_kv.front_end.front_end import ClientConnection, FrontEnd
-    from rafter_kv.front_end.user_list import Finish
 
 PATTERN_BYTES_MAX: Final = 1024
 _NUMBER_MAX: Final = 1 << 60

@@ -22,7 +22,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.front_end.reply_slot import PENDING
+from rafter_kv.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.results import NOT_AN_INTEGER
 from rafter_kv.server_commands.local_command import server_commands
 

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.compilation import is_compiled
 from rafter_kv.data_commands.declare import EVERY_SHARD, VARIES, VARIES_IN_ORDER
-from rafter_kv.front_end.reply_slot import PENDING
-from rafter_kv.front_end.topology import own_groups
+from rafter_kv.front_end.discovery.topology import own_groups
+from rafter_kv.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.results import wrong_arity
 from rafter_kv.server_commands.local_command import ADMIN, ANYTIME, FAST, server_commands

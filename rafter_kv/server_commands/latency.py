@@ -6,9 +6,9 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_NODE, VARIES
-from rafter_kv.front_end.client_statistics import BUCKETS_AT, CALLS, bucket_end
-from rafter_kv.front_end.command_watch import FORGET_LATENCIES, LATENCIES
-from rafter_kv.front_end.latency_history import SAMPLES_MAX
+from rafter_kv.front_end.monitoring.client_statistics import BUCKETS_AT, CALLS, bucket_end
+from rafter_kv.front_end.monitoring.command_watch import FORGET_LATENCIES, LATENCIES
+from rafter_kv.front_end.monitoring.latency_history import SAMPLES_MAX
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.server_commands.every_shard import ask_shards
 from rafter_kv.server_commands.local_command import ADMIN, quoted, server_commands

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 
-from rafter_kv.front_end.user import User
+from rafter_kv.front_end.acl.user import User
 
 
 class ListedUsers(Mapping[bytes, User]):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import CommandSpec, Handler, Trait
 from rafter_kv.data_commands.declare import Declarations
-from rafter_kv.front_end.reply_slot import PENDING
+from rafter_kv.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.resp.reply_encoding import error_text
 from rafter_kv.results import Arguments, wrong_arity
 from rafter_kv.slots import slot_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from rafter_kv.front_end.reply_slot import PENDING
+from rafter_kv.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.results import SYNTAX_ERROR
 from rafter_kv.server_commands.local_command import ADMIN, MANY, server_commands
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from rafter_kv.command_spec import Access, Trait
+from rafter_kv.front_end.acl.user import READ, READ_WRITE, WRITE
 from rafter_kv.front_end.message_hub import CHANNEL_KINDS
-from rafter_kv.front_end.user import READ, READ_WRITE, WRITE
 from rafter_kv.resp.reply_encoding import error_text
 from rafter_kv.server_commands.local_command import find_subcommand
 
 if TYPE_CHECKING:
     from rafter_kv.command_spec import CommandSpec
-    from rafter_kv.front_end.user import User
+    from rafter_kv.front_end.acl.user import User
 
 _PERMISSIONS: Final = {"": 0, "R": READ, "W": WRITE, "RW": READ_WRITE}
 

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.data_commands.declare import VARIES
-from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import OK, SYNTAX_ERROR
 from rafter_kv.server_commands.dialogues import POLL_SECONDS, asyncio, is_connected, run_as_task
 from rafter_kv.server_commands.local_command import FAST, server_commands

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.declare import EACH, ONE
+from rafter_kv.front_end.in_flight.reply_slot import SilentSlot
 from rafter_kv.front_end.message_hub import CHANNEL, CHANNEL_KINDS, PATTERN, SHARD_CHANNEL
-from rafter_kv.front_end.reply_slot import SilentSlot
 from rafter_kv.resp.marked_values import Encoded
 from rafter_kv.resp.push_encoding import encode_push
 from rafter_kv.results import unfit_subcommand

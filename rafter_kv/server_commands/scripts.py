@@ -11,7 +11,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import CommandSpec, Routing, Trait
 from rafter_kv.data_commands.declare import EVERY_SHARD
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.front_end.reply_slot import (
+from rafter_kv.front_end.in_flight.reply_slot import (
     PENDING,
     Combine,
     RepeatedGather,
@@ -19,7 +19,7 @@ from rafter_kv.front_end.reply_slot import (
     combine_sum,
     joined_error,
 )
-from rafter_kv.front_end.transaction_lanes import StepResults
+from rafter_kv.front_end.in_flight.transaction_lanes import StepResults
 from rafter_kv.results import OK, LongResult, Result
 from rafter_kv.script_requests import FUNCTION_KIND, KILL, RUN, SCRIPT_KIND
 from rafter_kv.server_commands.local_command import MANY, bind_handler, server_commands

@@ -11,8 +11,8 @@ from rafter_kv.server_commands.local_command import NO_SCRIPT, server_commands
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from rafter_kv.front_end.discovery.sentinel_view import SentinelNode, SentinelView
     from rafter_kv.front_end.front_end import ClientConnection
-    from rafter_kv.front_end.sentinel_view import SentinelNode, SentinelView
     from rafter_kv.results import Result
 
 local: Final = server_commands(group="server", categories=("connection",))

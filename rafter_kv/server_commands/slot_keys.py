@@ -8,7 +8,7 @@ from rafter_core.sessions.completion import deliver
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import VARIES
-from rafter_kv.front_end.reply_slot import PENDING
+from rafter_kv.front_end.in_flight.reply_slot import PENDING
 from rafter_kv.results import NOT_AN_INTEGER
 from rafter_kv.server_commands.local_command import server_commands
 from rafter_kv.server_commands.slot_walk import SlotWalk

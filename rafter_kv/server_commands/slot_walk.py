@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 
 from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.data_commands.slot_scan import Round
-from rafter_kv.front_end.reply_slot import Answers, CommandSource, joined_error
+from rafter_kv.front_end.in_flight.reply_slot import Answers, CommandSource, joined_error
 from rafter_kv.results import Result
 from rafter_kv.slot_table import MOVED
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import Groups
-    from rafter_kv.front_end.scan_walks import Slots
+    from rafter_kv.front_end.in_flight.scan_walks import Slots
 
 
 class Rounds:

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.data_commands.arguments import parse_integer
 from rafter_kv.data_commands.declare import ALL_SUCCEEDED, EVERY_NODE, SUMMED, VARIES
-from rafter_kv.front_end.command_watch import (
+from rafter_kv.front_end.monitoring.command_watch import (
     FORGET_SLOW_COMMANDS,
     SLOW_COMMANDS,
     SLOW_COMMANDS_COUNT,
 )
-from rafter_kv.front_end.slow_log import SlowCommand
+from rafter_kv.front_end.monitoring.slow_log import SlowCommand
 from rafter_kv.results import OK, unfit_subcommand
 from rafter_kv.server_commands.every_shard import ask_shards
 from rafter_kv.server_commands.local_command import server_commands

@@ -7,16 +7,16 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.front_end.client_tracking import OPT_IN, OPT_OUT, ClientTracking
+from rafter_kv.front_end.caching.client_tracking import OPT_IN, OPT_OUT, ClientTracking
+from rafter_kv.front_end.caching.redirect import LocalRedirect, Redirect
 from rafter_kv.front_end.cluster_settings import reply_later
-from rafter_kv.front_end.redirect import LocalRedirect, Redirect
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import NOT_AN_INTEGER, OK, SYNTAX_ERROR
 from rafter_kv.server_commands.local_command import NO_SCRIPT, quoted, server_commands
 
 if TYPE_CHECKING:
+    from rafter_kv.front_end.acl.user_list import Finish
     from rafter_kv.front_end.front_end import ClientConnection
-    from rafter_kv.front_end.user_list import Finish
     from rafter_kv.results import Result
 
 _OTHER_MODE: Final = (

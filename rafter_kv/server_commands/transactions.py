@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_core.features import TRANSACTIONS_LEVEL
 from rafter_kv.command_spec import Access, Trait
 from rafter_kv.data_commands.declare import EACH
-from rafter_kv.front_end.queued_commands import QueuedCommands
+from rafter_kv.front_end.in_flight.queued_commands import QueuedCommands
 from rafter_kv.results import OK
 from rafter_kv.server_commands.local_command import MANY, NO_SCRIPT, server_commands
 

@@ -10,10 +10,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from rafter_core.features import SETTINGS_LEVEL
+from rafter_kv.front_end.acl.user import DEFAULT_USER
+from rafter_kv.front_end.acl.user_list import EditUsers
 from rafter_kv.front_end.cluster_settings import replicated_settings, reply_later
-from rafter_kv.front_end.command_watch import LOAD_USERS, SAVE_USERS, USE_USERS
-from rafter_kv.front_end.user import DEFAULT_USER
-from rafter_kv.front_end.user_list import EditUsers
+from rafter_kv.front_end.monitoring.command_watch import LOAD_USERS, SAVE_USERS, USE_USERS
 from rafter_kv.results import OK, CommandError
 from rafter_kv.server_commands.local_command import ADMIN, REGISTRY, quoted, server_commands
 from rafter_kv.server_commands.user_rules import RulesError, edited_line, lines_of, parse_users

@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from rafter_kv.algorithms.patterns import compile_pattern
-from rafter_kv.front_end.user import READ, READ_WRITE, WRITE, User, digest_of
+from rafter_kv.front_end.acl.user import READ, READ_WRITE, WRITE, User, digest_of
 from rafter_kv.server_commands.command import CATEGORIES, categories_of, find
 
 if TYPE_CHECKING:

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from rafter_kv.command_spec import Trait
 from rafter_kv.data_commands.arguments import parse_integer
-from rafter_kv.front_end.command_watch import FORGET_REFUSALS, REFUSALS
-from rafter_kv.front_end.refusal_log import Refusal
-from rafter_kv.front_end.user import DEFAULT_USER, EVERYTHING, User
+from rafter_kv.front_end.acl.refusal_log import Refusal
+from rafter_kv.front_end.acl.user import DEFAULT_USER, EVERYTHING, User
+from rafter_kv.front_end.monitoring.command_watch import FORGET_REFUSALS, REFUSALS
 from rafter_kv.resp.marked_values import SetReply
 from rafter_kv.results import NOT_AN_INTEGER, OK, unfit_subcommand, wrong_arity
 from rafter_kv.server_commands.command import CATEGORIES, categories_of, find

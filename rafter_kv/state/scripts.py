@@ -1,4 +1,4 @@
-"""The scripts and function libraries of a group. What runs them is `rafter_kv.scripting`."""
+"""The scripts and function libraries of a group. What runs them is `rafter_kv.lua_runtime`."""
 
 from __future__ import annotations
 

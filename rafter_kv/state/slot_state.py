@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 class KeyObserver:
     """Hears of the writes to moving keys, at the leader of their source.
 
-    An interface, implemented by `rafter_kv.migration.export.Export`.
+    An interface, implemented by `rafter_kv.slot_transfer.export.Export`.
     """
 
     def command_begins(self, command: Arguments, now_ms: int, seed: int) -> None:

@@ -8,12 +8,12 @@ from enum import Enum, auto
 
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.scripts import SOURCE
-from rafter_kv.evaluation.overlay import size_of
-from rafter_kv.evaluation.script_run import WRITTEN_BYTES_MAX, ScriptData, stopped
+from rafter_kv.lua_runtime.functions import Functions
+from rafter_kv.lua_runtime.runtime import Program, known_script, load_script
 from rafter_kv.results import CommandError, Result
+from rafter_kv.script_effects.overlay import size_of
+from rafter_kv.script_effects.script_run import WRITTEN_BYTES_MAX, ScriptData, stopped
 from rafter_kv.script_requests import RUN
-from rafter_kv.scripting.functions import Functions
-from rafter_kv.scripting.runtime import Program, known_script, load_script
 from rafter_kv.server_commands.scripts import COMBINES
 from rafter_kv.state.scripts import ScriptStore
 from rafter_kv.state.seeded_random import SeededRandom

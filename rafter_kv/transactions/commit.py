@@ -10,8 +10,8 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from rafter_core.sessions.outcome import Outcome, Status
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
-from rafter_kv.front_end.transaction_lanes import TransactionLanes
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, TOGETHER, timing
 from rafter_kv.transactions.outcomes import DONE, NO_ANSWER, outcome_of
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from rafter_core.sessions.outcome import Outcome
 from rafter_core.slices import Work
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.front_end.transaction import Transaction
+from rafter_kv.front_end.in_flight.transaction import Transaction
 from rafter_kv.machine.steps import TRANSACTION, keys_of
 from rafter_kv.results import Result
 from rafter_kv.transactions.division import Division

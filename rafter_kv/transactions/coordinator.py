@@ -9,12 +9,12 @@ from rafter_core.sessions.batch import COMMANDS_MAX
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_core.slices import Work
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.evaluation.script_run import ScriptEnvironment
-from rafter_kv.front_end.transaction import Transaction
-from rafter_kv.front_end.transaction_lanes import StepResults
+from rafter_kv.front_end.in_flight.transaction import Transaction
+from rafter_kv.front_end.in_flight.transaction_lanes import StepResults
 from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import OUT_OF_MEMORY, Arguments, Result
+from rafter_kv.script_effects.script_run import ScriptEnvironment
 from rafter_kv.script_requests import CROSS_GROUP
 from rafter_kv.server_commands.scripts import changes_functions
 from rafter_kv.transactions.contention import (
@@ -43,7 +43,7 @@ _TOO_MANY_COMMANDS: Final = Outcome(
 
 
 class Coordinator:
-    """Implements `rafter_kv.front_end.transaction.TransactionRunner`."""
+    """Implements `rafter_kv.front_end.in_flight.transaction.TransactionRunner`."""
 
     def __init__(
         self,

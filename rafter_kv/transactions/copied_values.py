@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from rafter_kv.data_commands.dump import EXACT_DUMP
-from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.evaluation.overlay import Base, Overlay
-from rafter_kv.front_end.transaction_lanes import TransactionLanes
+from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.lua_runtime.runtime import ScriptStopped
 from rafter_kv.machine.effects import begin_command
 from rafter_kv.results import LongResult, Result, is_error
-from rafter_kv.scripting.runtime import ScriptStopped
+from rafter_kv.script_effects.fiber import Fiber
+from rafter_kv.script_effects.overlay import Base, Overlay
 from rafter_kv.state.key_changes import FLUSHED
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.scripts import ScriptStore

@@ -21,9 +21,8 @@ from rafter_kv.dispatch.splitter import (
     is_malformed,
     splitting,
 )
-from rafter_kv.evaluation.evaluator import slots_of
-from rafter_kv.evaluation.overlay import Overlay, size_of
-from rafter_kv.front_end.reply_slot import Combine, combine_arrays, combine_sum
+from rafter_kv.front_end.in_flight.reply_slot import Combine, combine_arrays, combine_sum
+from rafter_kv.lua_runtime.runtime import ScriptStopped
 from rafter_kv.machine.steps import ONLY_KEY
 from rafter_kv.results import (
     BY_KEY,
@@ -35,7 +34,8 @@ from rafter_kv.results import (
     is_error,
     wrong_arity,
 )
-from rafter_kv.scripting.runtime import ScriptStopped
+from rafter_kv.script_effects.evaluator import slots_of
+from rafter_kv.script_effects.overlay import Overlay, size_of
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import with_database
 from rafter_kv.state.event_sink import EventSink

@@ -12,8 +12,8 @@ from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.keyless import ask_groups
 from rafter_kv.dispatch.relayed_groups import RelayedGroups
 from rafter_kv.dispatch.splitter import LargeGather, is_malformed, owners_of, split_small, splitting
-from rafter_kv.front_end.reply_slot import CommandSource, Gather, Replies, ReplySlot
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Gather, Replies, ReplySlot
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.machine.steps import TRANSACTION
 from rafter_kv.results import OK, Result, wrong_arity
 from rafter_kv.state.databases import split_database, with_database

@@ -11,21 +11,21 @@ from rafter_core.sessions.outcome import Outcome, Status
 from rafter_core.sessions.session import kept_bytes
 from rafter_kv.data_commands.scripts import SOURCE
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.evaluation.script_run import ScriptEnvironment
-from rafter_kv.front_end.reply_slot import Answers, CommandSource
-from rafter_kv.front_end.transaction import End, Step
+from rafter_kv.front_end.in_flight.reply_slot import Answers, CommandSource
+from rafter_kv.front_end.in_flight.transaction import End, Step
+from rafter_kv.legacy.level1_participants import Level1Participants
+from rafter_kv.lua_runtime.runtime import ScriptStopped
 from rafter_kv.machine.steps import ABORTED, HELD, TOO_LATE
 from rafter_kv.results import Arguments, PagedArray, Result, in_parts
+from rafter_kv.script_effects.fiber import Fiber
+from rafter_kv.script_effects.script_run import ScriptEnvironment
 from rafter_kv.script_requests import CROSS_GROUP, EXECUTE
-from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.slot_table import MOVED
 from rafter_kv.slots import slot_of
 from rafter_kv.state.transactions import HOLD_SECONDS_MAX
 from rafter_kv.transactions import relocation
 from rafter_kv.transactions.cluster_data import ClusterData, Prediction, UnknownScript
 from rafter_kv.transactions.contention import INTERACTIVE_ROUNDS_MAX, Member, Round
-from rafter_kv.transactions.level1 import Level1Participants
 from rafter_kv.transactions.outcomes import DONE, EXPIRED, SLOTS_MOVED
 from rafter_kv.transactions.participants import RELOCATE, Failure, LockSet, Participants, Restart
 from rafter_kv.transactions.small_values import MISPREDICTED

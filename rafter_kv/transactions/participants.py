@@ -8,14 +8,15 @@ from typing import TYPE_CHECKING, Any, Final
 from mypy_extensions import mypyc_attr
 
 from rafter_core.sessions.outcome import Outcome, Status
-from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.evaluation.script_run import LocalWorkspaces
+from rafter_kv.lua_runtime.runtime import ScriptStopped
 from rafter_kv.machine.steps import (
     HELD,
     TOGETHER,
     keys_of,
 )
 from rafter_kv.results import CHANGED, Result
+from rafter_kv.script_effects.fiber import Fiber
+from rafter_kv.script_effects.script_run import LocalWorkspaces
 from rafter_kv.script_requests import (
     CALL,
     CLOSE,
@@ -25,7 +26,6 @@ from rafter_kv.script_requests import (
     PREPARED,
     RENEW,
 )
-from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.slot_table import MOVED
 from rafter_kv.state.transactions import with_hold_seconds
 from rafter_kv.transactions.commit import Answer, Commands, Commit, Lane

@@ -11,7 +11,8 @@ from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS, SOURCE
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX, SPLIT_BY_KEYS
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.legacy.interface import runs_in_log
 from rafter_kv.machine.steps import ONLY_KEY, TRANSACTION
 from rafter_kv.results import Arguments
 from rafter_kv.script_requests import RUN, is_logged
@@ -19,7 +20,6 @@ from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of
 from rafter_kv.state.databases import with_database
 from rafter_kv.transactions.cross_group import groups_of
-from rafter_kv.transactions.level1 import runs_in_log
 
 LOGGED: Final = frozenset(name for name, spec in DATA_COMMANDS.items() if is_logged(spec))
 WRITING: Final = LOGGED | {b"SORT_RO"}

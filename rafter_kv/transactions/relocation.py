@@ -13,8 +13,8 @@ import msgspec
 
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.state.databases import DATABASES
 from rafter_kv.transactions.contention import Member, Round, size_of
 from rafter_kv.transactions.timeouts import Deadlines

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeAlias
 
 from rafter_core.sessions.outcome import Outcome
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.machine.steps import TRANSACTION
 from rafter_kv.results import Result
 from rafter_kv.transactions.outcomes import DONE, outcome_of

@@ -12,10 +12,10 @@ from typing import Any, Final
 
 from rafter_kv.command_spec import CommandSpec, Routing
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.evaluation.overlay import COMMAND_COST, size_of
 from rafter_kv.machine.effects import begin_command
 from rafter_kv.machine.steps import keys_of
 from rafter_kv.results import Arguments, LongResult, Result
+from rafter_kv.script_effects.overlay import COMMAND_COST, size_of
 from rafter_kv.script_requests import PEEK, PEEKED_BYTES_MAX
 from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.transactions.cross_group import Dispatcher

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.sessions.outcome import Outcome, Status
-from rafter_kv.front_end.reply_slot import REPLY_LOST
-from rafter_kv.front_end.transaction import End
-from rafter_kv.front_end.transaction_lanes import TransactionLanes
+from rafter_kv.front_end.in_flight.reply_slot import REPLY_LOST
+from rafter_kv.front_end.in_flight.transaction import End
+from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.machine.steps import HELD, RESULT
 from rafter_kv.machine.wall_times import unit_of_result
 from rafter_kv.results import OK

@@ -9,13 +9,13 @@ from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.evaluation.script_run import ScriptEnvironment, ScriptRun, killed
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.lua_runtime.runtime import ScriptStopped
 from rafter_kv.machine.batch_rules import TRANSACTION_WITHOUT_MEMORY
 from rafter_kv.machine.steps import TRANSACTION
 from rafter_kv.results import OK, OUT_OF_MEMORY, Result
+from rafter_kv.script_effects.script_run import ScriptEnvironment, ScriptRun, killed
 from rafter_kv.script_requests import LOCKED_KEYS_MAX, RUN
-from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.transactions.cluster_data import ClusterData
 from rafter_kv.transactions.contention import Member
 from rafter_kv.transactions.cross_group import groups_of

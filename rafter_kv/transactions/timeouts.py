@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from rafter_kv.front_end.transaction import Transaction
+from rafter_kv.front_end.in_flight.transaction import Transaction
 from rafter_kv.script_requests import reserve_seconds
 
 

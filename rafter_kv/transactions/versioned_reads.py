@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.outcome import Outcome, Status
 from rafter_core.slices import Work
-from rafter_kv.front_end.reply_slot import Answers, CommandSource
-from rafter_kv.front_end.transaction import End
+from rafter_kv.front_end.in_flight.reply_slot import Answers, CommandSource
+from rafter_kv.front_end.in_flight.transaction import End
 from rafter_kv.machine.steps import VERSION, keys_of
 from rafter_kv.results import OK, Result, is_error
 from rafter_kv.slot_table import MOVED

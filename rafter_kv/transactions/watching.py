@@ -6,8 +6,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.reply_slot import PENDING, Answers, Replies, joined_error
-from rafter_kv.front_end.transaction import End, Transaction
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, Answers, Replies, joined_error
+from rafter_kv.front_end.in_flight.transaction import End, Transaction
 from rafter_kv.machine.steps import WATCH
 from rafter_kv.results import OK, Result
 from rafter_kv.slot_table import MOVED
@@ -17,7 +17,7 @@ from rafter_kv.transactions.outcomes import DONE, WATCH_FAILED, outcome_of
 
 if TYPE_CHECKING:
     from rafter_kv.front_end.front_end import ClientConnection, Groups
-    from rafter_kv.front_end.reply_slot import ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 
 KEYS_MAX: Final = 16384
 """Keys that one connection may watch."""

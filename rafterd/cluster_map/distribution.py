@@ -27,7 +27,7 @@ from rafter_transport.payload import Channel, PayloadError
 from rafter_transport.registry import NodeInfo
 from rafterd.cluster_map.messages import Publication, publication_of
 from rafterd.cluster_map.records import MapState, Phase
-from rafterd.cluster_map.settings import Settings
+from rafterd.cluster_map.settings_changes import Settings
 from rafterd.cluster_map.sharding import Sharding
 
 

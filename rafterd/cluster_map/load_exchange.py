@@ -18,7 +18,7 @@ import math
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
-from rafter_kv.balancing.spread import Load
+from rafter_kv.replica_placement.spread import Load
 from rafterd.library.counters import GroupCounter
 from rafterd.library.engine.group_news import GroupNews
 from rafterd.library.engine.raft_sender import PeerLinks

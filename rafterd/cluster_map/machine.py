@@ -30,7 +30,7 @@ from rafterd.cluster_map.records import (
     unpack_command,
     unpack_image,
 )
-from rafterd.cluster_map.settings import ChangeSettings
+from rafterd.cluster_map.settings_changes import ChangeSettings
 from rafterd.cluster_map.sharding_changes import change_sharding
 from rafterd.library.placement import SYSTEM_GROUP, node_of
 

@@ -25,7 +25,7 @@ from rafterd.cluster_map.records import (
     Replacement,
     ReplacementProgress,
 )
-from rafterd.cluster_map.settings import NO_SETTINGS, ChangeSettings, Settings
+from rafterd.cluster_map.settings_changes import NO_SETTINGS, ChangeSettings, Settings
 from rafterd.cluster_map.sharding import (
     NEVER_RESHARDED,
     MigrationProgress,

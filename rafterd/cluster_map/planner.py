@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 
 from rafter_core.features import LAYOUT_LEVEL
 from rafter_core.slices import STEPS_PER_SLICE
-from rafter_kv.balancing.plan import planned_moves
-from rafter_kv.balancing.spread import Load, Move, Steps
+from rafter_kv.replica_placement.plan import planned_moves
+from rafter_kv.replica_placement.spread import Load, Move, Steps
 from rafterd.cluster_map.layout import PlaceGroup, Placement
 from rafterd.cluster_map.layout_changes import (
     is_as_founded,

@@ -27,7 +27,7 @@ from rafterd.cluster_map.layout import (
     NodeId,
     Uint64,
 )
-from rafterd.cluster_map.settings import NO_SETTINGS, ChangeSettings, Settings
+from rafterd.cluster_map.settings_changes import NO_SETTINGS, ChangeSettings, Settings
 from rafterd.cluster_map.sharding import NEVER_RESHARDED, Sharding, ShardingCommand, Slot
 from rafterd.config.schema import Config
 from rafterd.library.settings import GROUPS_MAX, NODES_MAX

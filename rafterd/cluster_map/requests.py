@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, Protocol
 from rafter_core.features import MIGRATIONS_LEVEL
 from rafter_core.log_event import LogEvent
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.results import Result
 from rafter_kv.slot_table import MigrationReport
 from rafter_transport.payload import Channel

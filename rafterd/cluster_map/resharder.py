@@ -32,8 +32,8 @@ from rafterd.cluster_map.sharding import (
 )
 from rafterd.cluster_map.sharding_changes import goal_refusal, possible_members, table_of
 from rafterd.library.placement import members_across_zones, node_of
-from rafterd.sharding.free_space import NoSpaceError
-from rafterd.sharding.moves import Move, is_even
+from rafterd.split_policy.free_space import NoSpaceError
+from rafterd.split_policy.moves import Move, is_even
 
 logger = logging.getLogger(f"rafter.{__name__}")
 

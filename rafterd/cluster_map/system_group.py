@@ -28,7 +28,7 @@ from rafterd.cluster_map.records import (
     pack_command,
     record_from_hello,
 )
-from rafterd.cluster_map.settings import ChangeSettings
+from rafterd.cluster_map.settings_changes import ChangeSettings
 from rafterd.cluster_map.sharding import OperatorCommand
 from rafterd.config.schema import Config
 from rafterd.library.engine.replica import Proposal, Replica, ReplicaListener

@@ -11,7 +11,7 @@ from itertools import pairwise
 
 from msgspec import inspect
 
-from rafter_kv.command_line.printing import printable
+from rafter_kv.terminal.printing import printable
 from rafterd.config.schema import NOT_SHOWN, SECTIONS, SETTINGS, Config, is_secret
 from rafterd.library.declarations import Declaration, Section
 

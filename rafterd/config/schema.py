@@ -14,7 +14,7 @@ import msgspec
 import xxhash
 from msgspec import Meta
 
-from rafter_kv.front_end.slow_log import ENTRIES_MAX, TIME_MAX
+from rafter_kv.front_end.monitoring.slow_log import ENTRIES_MAX, TIME_MAX
 from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_kv.state.event_classes import canonical_classes
 from rafterd.config.joining import JoinToken, read_token

@@ -6,7 +6,7 @@ import os
 import secrets
 import stat
 
-from rafter_kv.command_line.whole_file import written_whole
+from rafter_kv.terminal.whole_file import written_whole
 from rafter_transport.tls import is_exposed
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from rafter_kv.front_end.user import DEFAULT_USER, User
+from rafter_kv.front_end.acl.user import DEFAULT_USER, User
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import RulesError, parse_users
 from rafter_transport.text_files import split_database, wide_encoding

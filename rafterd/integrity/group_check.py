@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from rafter_kv.front_end.transaction_lanes import StepResults, TransactionLanes
+from rafter_kv.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import Result, is_error

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.slices import STEPS_PER_TURN, Work
-from rafter_kv.evaluation.fiber import Gate
 from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.script_effects.fiber import Gate
 from rafterd.library.engine.replica import Replica
 
 _HELD_TURNS_MAX: Final = 16

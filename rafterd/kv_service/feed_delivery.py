@@ -9,9 +9,9 @@ from typing import Final
 import msgspec
 
 from rafter_kv.data_commands.feeds import CONFIRM, DELIVER, DROP
-from rafter_kv.front_end.reply_slot import Answers
-from rafter_kv.front_end.transaction import Step, Transaction
-from rafter_kv.front_end.transaction_lanes import StepResults, TransactionLanes
+from rafter_kv.front_end.in_flight.reply_slot import Answers
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.transaction_lanes import StepResults, TransactionLanes
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import Result
 from rafter_kv.slots import slot_of

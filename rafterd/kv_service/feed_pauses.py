@@ -8,8 +8,8 @@ from typing import Final
 from rafter_kv.machine.effects import EFFECTS
 from rafter_kv.machine.feed_writer import can_append
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.migration.commands import prepared_handover
-from rafterd.kv_service.locked_keys import LockedKeys
+from rafter_kv.slot_transfer.commands import prepared_handover
+from rafterd.kv_service.lock_admission import LockedKeys
 
 EVALUATION: Final = 0
 """Stands for the scripts of this group alone, which have no transaction number."""

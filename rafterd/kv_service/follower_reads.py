@@ -14,7 +14,7 @@ from rafter_kv.results import Arguments
 from rafter_kv.state.transactions import Hold
 from rafter_transport.payload import PayloadError
 from rafterd.kv_service.kv_group import KvService
-from rafterd.kv_service.locked_keys import keys_of_hold
+from rafterd.kv_service.lock_admission import keys_of_hold
 from rafterd.kv_service.read_index import IndexRequests
 from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.interfaces import Buggify

@@ -11,7 +11,11 @@ once.
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, cast
 
-from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults, TransactionLanes
+from rafter_kv.front_end.in_flight.transaction_lanes import (
+    StepResults,
+    TakeResults,
+    TransactionLanes,
+)
 from rafter_kv.machine.steps import FINISH, RESOLVE, TOGETHER, UNKNOWN, timing
 from rafter_kv.results import OK, Arguments, Result
 from rafter_kv.state.transactions import Outcome

@@ -11,7 +11,7 @@ from typing import Final
 from rafter_core.sessions.batch import Batch, blob_of
 from rafter_core.sessions.completion import Completion
 from rafter_core.sessions.session import IDLE_MILLISECONDS_MAX
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafterd.library.routing.outbound import OutboundBatch, Route
 
 INQUIRY_SECONDS: Final = IDLE_MILLISECONDS_MAX / 2000

@@ -15,7 +15,6 @@ from rafter_kv.machine.batch_rules import without_growth
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import DECIDE, HOLD, NOT_STARTED, TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times, with_wall_times
-from rafter_kv.migration.commands import prepared_handover
 from rafter_kv.results import CHANGED
 from rafter_kv.script_requests import (
     DIRECT_REQUESTS,
@@ -26,17 +25,18 @@ from rafter_kv.script_requests import (
     has_scripts,
 )
 from rafter_kv.slot_table import MOVED
+from rafter_kv.slot_transfer.commands import prepared_handover
 from rafter_kv.state.transactions import Outcome
 from rafterd.kv_service import long_answers
+from rafterd.kv_service.blocked_at_leader import CallWaiter, WaiterId, WaitingList
 from rafterd.kv_service.entry_keys import EntryKeys
 from rafterd.kv_service.feed_pauses import FeedPauses
+from rafterd.kv_service.lock_admission import LockedKeys, refuse
 from rafterd.kv_service.lock_reports import LockReports
-from rafterd.kv_service.locked_keys import LockedKeys, refuse
 from rafterd.kv_service.memory_claims import MemoryClaims
 from rafterd.kv_service.read_barrier import WAITING_MAX, ReadBarrier
 from rafterd.kv_service.read_index import touch_reported
 from rafterd.kv_service.script_hooks import ScriptHooks
-from rafterd.kv_service.waiting_list import CallWaiter, WaiterId, WaitingList
 from rafterd.library.counters import Counter, GroupCounter
 from rafterd.library.engine.interfaces import Buggify, RoundScheduler, never
 from rafterd.library.engine.replica import Replica

@@ -5,7 +5,7 @@ from typing import Any, Final
 from rafter_core.features import DEADLINES_LEVEL, EFFECTS_LEVEL, FOLLOWER_READS_LEVEL
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion, deliver
-from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.front_end.in_flight.reply_slot import Replies
 from rafter_kv.machine.steps import FINISH, NOT_STARTED, TOO_LATE, TRANSACTION, step_of
 from rafter_kv.script_requests import RECALL, has_scripts
 from rafter_kv.slot_table import MOVED, SlotTable, unpack_table

@@ -10,8 +10,12 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_core.features import EFFECTS_LEVEL
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
-from rafter_kv.front_end.transaction_lanes import StepResults, TakeResults, TransactionLanes
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.in_flight.transaction_lanes import (
+    StepResults,
+    TakeResults,
+    TransactionLanes,
+)
 from rafter_kv.machine.steps import DECIDE, FINISH, FORGET, HOLD, TOGETHER, step_of
 from rafter_kv.script_requests import LEASE
 from rafter_kv.state.transactions import HOLD_SECONDS_MAX

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from rafter_kv.results import OK
-from rafterd.kv_service.locked_keys import REPORT_MILLISECONDS, LockedKeys
+from rafterd.kv_service.lock_admission import REPORT_MILLISECONDS, LockedKeys
 from rafterd.library.engine.interfaces import RoundScheduler
 from rafterd.library.routing.group_service import GroupService
 from rafterd.library.routing.requests import ReplyStatus, Request

@@ -3,7 +3,7 @@
 from typing import Any
 
 from rafter_core.slices import STEPS_PER_SLICE, Work, slice_end
-from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.front_end.in_flight.reply_slot import Replies
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import PAGE, LongCommand, LongResult, PagedArray
 from rafterd.library.routing.group_service import GroupService

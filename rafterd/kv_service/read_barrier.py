@@ -13,7 +13,7 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.plain_reads import count_plain_words, try_reads
 from rafter_kv.script_requests import has_scripts
 from rafter_kv.state.databases import Databases
-from rafterd.kv_service.locked_keys import keys_of_request, may_touch
+from rafterd.kv_service.lock_admission import keys_of_request, may_touch
 from rafterd.library.routing.group_service import Origin
 from rafterd.library.routing.requests import Request
 

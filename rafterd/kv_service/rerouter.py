@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Final, cast
 
 from rafter_core.sessions.completion import deliver
 from rafter_kv.data_commands.scripts import RUNNING_SCRIPTS
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.machine.steps import ONLY_KEY, TOGETHER, TRANSACTION, keys_of
 from rafter_kv.script_requests import RUN, is_run
 from rafter_kv.slot_table import MOVED
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from rafter_core.sessions.outcome import Outcome
-    from rafter_kv.front_end.transaction import TransactionRunner
+    from rafter_kv.front_end.in_flight.transaction import TransactionRunner
     from rafter_kv.slot_table import SlotTable
     from rafterd.kv_service.kv_router import KvRouter
     from rafterd.library.routing.outbound import OutboundBatch

@@ -12,19 +12,19 @@ from typing import Final
 
 from rafter_core.sessions.batch import Batch
 from rafter_core.slices import Slices
-from rafter_kv.evaluation.evaluator import Claim, Evaluator
-from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.evaluation.overlay import AppliedState, Overlay
-from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import NOT_STARTED, TOGETHER, step_of
 from rafter_kv.machine.wall_times import with_group_times
 from rafter_kv.results import Arguments, LongCommand, Result, in_parts
+from rafter_kv.script_effects.evaluator import Claim, Evaluator
+from rafter_kv.script_effects.fiber import Fiber
+from rafter_kv.script_effects.overlay import AppliedState, Overlay
+from rafter_kv.script_effects.script_run import ScriptEnvironment
 from rafter_kv.script_requests import EXECUTE, KILL, LOST
 from rafterd.kv_service.feed_pauses import EVALUATION
 from rafterd.kv_service.kv_group import KvService
-from rafterd.kv_service.locked_keys import refuse
+from rafterd.kv_service.lock_admission import refuse
 from rafterd.kv_service.script_hooks import ScriptHooks
 from rafterd.kv_service.workspaces import Workspaces
 from rafterd.library.engine.interfaces import RoundScheduler

@@ -16,14 +16,15 @@ from functools import partial
 from typing import Any, Final
 
 from rafter_core.slices import Slices
-from rafter_kv.evaluation.evaluator import Claim, Evaluator
-from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.evaluation.script_run import LocalWorkspaces
+from rafter_kv.lua_runtime.runtime import ScriptStopped
 from rafter_kv.machine.effects import EFFECTS, pack_effects, time_of
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import HELD, TOGETHER, keys_of, step_of
 from rafter_kv.machine.wall_times import in_group_time
 from rafter_kv.results import CHANGED, OK, Arguments, CommandError, PagedArray, Result, in_parts
+from rafter_kv.script_effects.evaluator import Claim, Evaluator
+from rafter_kv.script_effects.fiber import Fiber
+from rafter_kv.script_effects.script_run import LocalWorkspaces
 from rafter_kv.script_requests import (
     CALL,
     CLOSE,
@@ -34,11 +35,10 @@ from rafter_kv.script_requests import (
     OPEN,
     RUN,
 )
-from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.state.databases import split_database
 from rafterd.kv_service.entry_gate import EntryGate
 from rafterd.kv_service.kv_group import KvService
-from rafterd.kv_service.locked_keys import may_touch, refuse
+from rafterd.kv_service.lock_admission import may_touch, refuse
 from rafterd.kv_service.long_answers import answer_in_pages
 from rafterd.kv_service.read_barrier import may_expire
 from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN

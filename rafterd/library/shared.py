@@ -41,7 +41,7 @@ PEER_WORDS: Final = 8
 LOAD_WORDS: Final = 3
 NODES_MAX: Final = MEMBERS_MAX
 STATISTICS_WORDS: Final = 49_152
-"""For the statistics of commands and errors. `rafterd.clients.counts` has their layout."""
+"""For the statistics of commands and errors. `rafterd.serving.counts` has their layout."""
 SETTINGS_WORDS: Final = 8
 _MAXMEMORY_WORD: Final = 6
 _FILE_CHANGES_WORD: Final = 7
@@ -96,7 +96,7 @@ class SharedState:
         self.capacity = capacity = max(groups, GROWN_GROUPS_MAX)
         self.status = SharedStatus()
         self.file_text = SharedText()
-        """See `rafterd.settings.files`."""
+        """See `rafterd.cluster_settings.files`."""
         self.user_text = SharedText()
         """The list of users, since the first shard has read it."""
         self._groups_base = shards * COUNTER_WORDS
@@ -277,7 +277,7 @@ class SharedState:
         return leader, term
 
     def load(self, group: int) -> list[int]:
-        """Return what a group asks of its nodes, as `rafter_kv.balancing.spread.Load` has it."""
+        """Return the load of a group: the fields of `rafter_kv.replica_placement.spread.Load`."""
         base = self._load_at(group)
         return self._words[base : base + LOAD_WORDS].tolist()
 

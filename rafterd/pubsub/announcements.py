@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import Result
 from rafterd.pubsub.interest import OwnInterest, Peer
 from rafterd.pubsub.peers import WAIT_SECONDS, Item, Peers

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from rafter_core.features import TRACKING_LEVEL
-from rafter_kv.front_end.tracked_keys import TrackedKeys
+from rafter_kv.front_end.caching.tracked_keys import TrackedKeys
 from rafter_kv.machine.key_watch import CacheOwners
 from rafter_kv.slot_table import SlotTable
 from rafter_transport.payload import PayloadError

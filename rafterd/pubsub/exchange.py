@@ -11,8 +11,8 @@ from collections.abc import Callable
 from typing import Any
 
 from rafter_core.slices import Slices
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.front_end.message_hub import CHANNEL, KINDS
-from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.pubsub.local_hub import LocalHub, counted_names
 from rafter_kv.results import Result
 from rafter_kv.slot_table import SlotTable

@@ -11,7 +11,7 @@ from typing import Final
 
 from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices
-from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.pubsub.local_hub import LocalHub
 from rafter_kv.results import Result
 from rafter_transport.payload import PayloadError

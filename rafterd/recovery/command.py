@@ -14,15 +14,15 @@ import click
 
 from rafter_core.entries import Entry
 from rafter_core.errors import ConfChangeError, DecodeError
-from rafter_kv.command_line.printing import announce, complain, printable
 from rafter_kv.slots import slot_ranges
+from rafter_kv.terminal.printing import announce, complain, printable
 from rafter_storage.errors import StorageError
 from rafter_storage.identity import OtherIdentityError
 from rafter_transport.addresses import format_address
 from rafterd.cluster_map.records import NodeRecord
-from rafterd.commands.data_owner import path_as_owner
 from rafterd.config.schema import Config
 from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.offline_tools.data_owner import path_as_owner
 from rafterd.recovery.recovery import Recovery, open_recovery
 from rafterd.recovery.skipped_entry import CannotSkip
 from rafterd.recovery.skipping import skip_entry

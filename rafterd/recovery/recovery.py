@@ -28,9 +28,9 @@ from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem, replace_fil
 from rafter_storage.identity import Identity, check_identity
 from rafter_storage.layout_writer import GroupCopy, LayoutWriter
 from rafter_storage.replica_marks import ReplicaMark, ReplicaMarks
-from rafter_storage.resharding import remove_other_layouts
 from rafter_storage.salvage import Salvaged, absent, salvage
 from rafter_storage.segment import draw_seed
+from rafter_storage.shard_count import remove_other_layouts
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.cluster_map.records import MapState, create_map_command
 from rafterd.config.schema import Config

@@ -22,8 +22,8 @@ from rafter_core.sessions.batch import (
 from rafter_kv.machine.batch_rules import REFUSED
 from rafter_kv.machine.effects import EFFECTS
 from rafter_kv.machine.steps import FINISH, FORGET, HOLD, RESOLVE, step_of
-from rafter_kv.migration.commands import ADOPT, HANDOVER
 from rafter_kv.results import Arguments
+from rafter_kv.slot_transfer.commands import ADOPT, HANDOVER
 from rafter_kv.state.databases import split_database
 from rafter_storage.layout_writer import CopiedLog
 

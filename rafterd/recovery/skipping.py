@@ -16,9 +16,9 @@ from rafter_storage.errors import CorruptionError, StorageError
 from rafter_storage.file_system import REAL_FILE_SYSTEM, FileSystem
 from rafter_storage.identity import check_identity
 from rafter_storage.layout_writer import CopiedLog, GroupCopy, LayoutWriter, group_copy
-from rafter_storage.resharding import remove_other_layouts
 from rafter_storage.segment import draw_seed
 from rafter_storage.segment_manager import SegmentManager
+from rafter_storage.shard_count import remove_other_layouts
 from rafterd.config.schema import Config
 from rafterd.library.placement import shard_of_group
 from rafterd.recovery.skipped_entry import CannotSkip, replacement_for

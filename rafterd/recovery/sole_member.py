@@ -42,7 +42,7 @@ from rafterd.cluster_map.records import (
     create_map_command,
     pack_command,
 )
-from rafterd.cluster_map.settings import ChangeSettings, Settings
+from rafterd.cluster_map.settings_changes import ChangeSettings, Settings
 from rafterd.cluster_map.sharding import CreateGroups, ForceTable
 from rafterd.cluster_map.sharding_changes import possible_members
 from rafterd.config.schema import Config

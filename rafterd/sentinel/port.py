@@ -11,9 +11,9 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from rafter_kv.algorithms.patterns import compile_pattern
+from rafter_kv.front_end.acl.user import DEFAULT_USER
+from rafter_kv.front_end.discovery.sentinel_view import EVENT_CHANNELS
 from rafter_kv.front_end.front_end import ClientRegistry
-from rafter_kv.front_end.sentinel_view import EVENT_CHANNELS
-from rafter_kv.front_end.user import DEFAULT_USER
 from rafter_kv.password import Password
 from rafter_kv.resp.marked_values import Verbatim
 from rafter_kv.resp.push_encoding import encode_push

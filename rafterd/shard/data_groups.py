@@ -7,15 +7,14 @@ from collections.abc import Callable
 from functools import partial
 
 from rafter_core.features import COLLECTIONS_LEVEL
-from rafter_kv.evaluation.script_run import ScriptEnvironment
 from rafter_kv.front_end.message_hub import CHANNEL_KINDS
 from rafter_kv.machine.key_events import KeyEvents
 from rafter_kv.machine.key_watch import KeyWatch
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.rdb.checksum import crc64
 from rafter_kv.results import Arguments
+from rafter_kv.script_effects.script_run import ScriptEnvironment
 from rafter_kv.slots import owned_slots
-from rafterd.clients.backup_images import BackupImages
 from rafterd.cluster_map.places import Places
 from rafterd.config.schema import Config
 from rafterd.kv_service.kv_group import KvService
@@ -26,6 +25,7 @@ from rafterd.library.engine.replica import Replica
 from rafterd.library.host.replica_making import Unservable
 from rafterd.library.shared import SharedState
 from rafterd.pubsub.exchange import MessageExchange
+from rafterd.serving.backup_images import BackupImages
 from rafterd.shard.scripts import connect_scripts
 from rafterd.shard.startup import initial_membership
 

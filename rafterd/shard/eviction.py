@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from rafter_core.features import EVICTION_LEVEL
 from rafter_kv.costs import pages_of
 from rafter_kv.data_commands.evict import ANY, EVICT, VOLATILE
-from rafter_kv.front_end.transaction_lanes import StepResults
+from rafter_kv.front_end.in_flight.transaction_lanes import StepResults
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.state.databases import with_database

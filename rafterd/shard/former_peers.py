@@ -17,7 +17,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from rafter_kv.front_end.user import DEFAULT_USER
+from rafter_kv.front_end.acl.user import DEFAULT_USER
 from rafter_transport.dial import FAILURES, dial
 from rafter_transport.handshake import Hello, Lane
 from rafter_transport.limits import Limits

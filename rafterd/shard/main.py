@@ -129,7 +129,7 @@ class ShardMain:
             self._next_heartbeat_seconds = now_seconds + HEARTBEAT_SECONDS * 0.9
             self._counters[Counter.HEARTBEAT] += 1
             self._metrics.trim_heap()
-            self._services.expire_due_keys()
+            self._services.expiration.expire_due_keys()
             self._services.advance_members()
             self._services.publish()
         if now_seconds >= self._next_slow_publish_seconds:
@@ -159,7 +159,7 @@ class ShardMain:
     async def _open_listeners(self) -> None:
         await self._services.open_client_listeners()
         if self._is_draining:
-            self._services.begin_drain()
+            self._services.drain.begin()
             return
         self._counters[Counter.STATE] = ShardState.SERVING
         send_control(self._boot.control, "serving")
@@ -209,13 +209,13 @@ class ShardMain:
         self._counters[Counter.STATE] = ShardState.DRAINING
         drain_seconds = self._config.node.drain_seconds * DRAIN_SHARE
         self._drain_deadline_seconds = self._loop.time() + drain_seconds
-        self._services.begin_drain()
+        self._services.drain.begin()
 
     def _continue_drain(self, now_seconds: float) -> None:
-        if self._services.is_drained() or now_seconds >= self._drain_deadline_seconds:
+        if self._services.drain.is_drained() or now_seconds >= self._drain_deadline_seconds:
             self._end(EXIT_OK)
         else:
-            self._services.hand_over_leadership()
+            self._services.drain.hand_over_leadership()
 
     def _end(self, code: int) -> None:
         if not self._ended.done():

@@ -10,7 +10,7 @@ from typing import Any
 
 from rafter_core.features import LAYOUT_LEVEL
 from rafter_core.log_event import LogEvent
-from rafter_kv.balancing.spread import Load
+from rafter_kv.replica_placement.spread import Load
 from rafter_transport.exchanger import Exchanger
 from rafter_transport.registry import Registry
 from rafterd.boot import ShardBoot

@@ -32,7 +32,7 @@ from rafterd.library.engine.replica import Replica
 from rafterd.library.placement import shard_of_group
 from rafterd.library.shared import SharedState
 from rafterd.shard.eviction import Evictor
-from rafterd.sharding.free_space import BUFFER_BYTES
+from rafterd.split_policy.free_space import BUFFER_BYTES
 
 SLACK_BYTES: Final = BUFFER_BYTES
 """The memory that a shard needs for buffers and snapshots, besides its data and log tails.

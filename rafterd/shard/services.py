@@ -16,17 +16,11 @@ from rafter_storage.quarantine import Quarantine
 from rafter_storage.replica_marks import ReplicaMarks
 from rafter_transport.payload import Channel
 from rafterd.boot import ShardBoot
-from rafterd.clients.archive_parts import ArchiveParts
-from rafterd.clients.backup_images import BackupImages
-from rafterd.clients.front import ClientFront
-from rafterd.clients.listeners import ClientListeners
-from rafterd.clients.node_status import StatusGatherer
-from rafterd.clients.part_requests import PartRequests
-from rafterd.clients.saves import Saves
 from rafterd.cluster_map.load_exchange import LoadExchange
 from rafterd.cluster_map.machine import ClusterMapMachine
 from rafterd.cluster_map.places import Places
 from rafterd.cluster_map.resharder import Resharder
+from rafterd.cluster_settings.service import ShardSettings
 from rafterd.integrity.checker import Checker
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.counters import Counter
@@ -38,13 +32,16 @@ from rafterd.library.host.replica_making import Unservable
 from rafterd.library.leaders.leader_exchange import LeaderExchange
 from rafterd.library.leaders.moves import LeaderMoves
 from rafterd.library.placement import SYSTEM_GROUP, groups_of_shard
-from rafterd.migration.service import MigrationService
 from rafterd.pubsub.exchange import MessageExchange
 from rafterd.sentinel.service import SentinelService
-from rafterd.settings.service import ShardSettings
+from rafterd.serving.front import ClientFront
+from rafterd.serving.listeners import ClientListeners
+from rafterd.serving.node_status import StatusGatherer
+from rafterd.shard.backups import ShardBackups
 from rafterd.shard.data_groups import DataGroups
+from rafterd.shard.draining import ShardDrain
 from rafterd.shard.eviction import Evictor
-from rafterd.shard.expiry_deadlines import GroupDeadlines
+from rafterd.shard.expiration import ShardExpiration
 from rafterd.shard.former_peers import FormerPeers
 from rafterd.shard.group_keeping import GroupKeeper
 from rafterd.shard.group_metrics import GroupMetrics
@@ -58,6 +55,7 @@ from rafterd.shard.scripts import log_script
 from rafterd.shard.sharding import ShardSharding
 from rafterd.shard.spare_map import SpareMap
 from rafterd.shard.startup import initial_membership, make_hello, open_log, own_directory
+from rafterd.slot_migration.service import MigrationService
 
 logger = logging.getLogger(f"rafter.{__name__}")
 
@@ -84,7 +82,6 @@ class ShardServices:
         self._loop = loop
         self._shared = shared = boot.shared
         self._counters = counters = shared.counter_words(boot.shard)
-        self._deadlines = GroupDeadlines()
         self._map: ShardMap
         self.places = places = Places(config)
         owned = groups_of_shard(boot.shard, config.node.shards, shared.capacity)
@@ -118,17 +115,16 @@ class ShardServices:
         self._memory = memory = self._make_memory()
         self._group_metrics = GroupMetrics(engine=self.engine, counters=counters, memory=memory)
         self._messages = self._make_messages(slices)
-        self._images = self._make_images()
-        self._archive_parts = self._make_archive_parts()
+        self.expiration = ShardExpiration(self.host, self._group_metrics)
         self.repairs = self._make_repairs(environment)
         self.checker = Checker(boot, self.host, self.repairs.rebuild, environment.files, loop)
-        self._part_requests = self._make_part_requests()
+        self.backups = ShardBackups(boot, self.host, self.checker, loop)
         self.front = self._make_front(slices)
-        self._saves = self._make_saves()
-        self.front.watch.answers[BEGIN_SAVE] = self._saves.begin
+        self.front.watch.answers[BEGIN_SAVE] = self.backups.saves.begin
         self._sharding = ShardSharding(boot, self.host, self.front, environment, loop.time)
         self._sentinel = SentinelService(boot, self.host, self.front, loop.time)
         self._listeners = ClientListeners(boot, self.front, loop, self._sentinel.port.connect)
+        self.drain = ShardDrain(boot, self.host, self.front, self._listeners)
         self._data_groups = self._make_data_groups()
         self._settings = self._make_settings(environment)
         self._map.node_requests.record_backup = self._settings.record_backup
@@ -265,52 +261,6 @@ class ShardServices:
         self.exchanger.serve_channel(Channel.MESSAGES, messages.receive)
         return messages
 
-    def _make_images(self) -> BackupImages:
-        return BackupImages(
-            Path(self._config.node.data_dir),
-            self.host.snapshots,
-            self._loop.time,
-            self._loop.call_soon_threadsafe,
-        )
-
-    def _make_archive_parts(self) -> ArchiveParts:
-        return ArchiveParts(
-            replicas=self.engine.replicas,
-            store=self.host.snapshot_store,
-            take_snapshot=self.host.snapshots.request,
-            ahead_ms=self._ahead_ms,
-            call_soon=self._loop.call_soon_threadsafe,
-        )
-
-    def _make_saves(self) -> Saves:
-        def indexes() -> dict[int, tuple[int, int]]:
-            return {
-                group: (replica.applied.index, replica.snapshot_index)
-                for group, replica in self.engine.replicas.items()
-                if not replica.is_condemned
-            }
-
-        return Saves(indexes, self.host.snapshots.request, self._counters, self._loop.call_later)
-
-    def _ahead_ms(self, group: int) -> int:
-        service = self.host.services.get(group)
-        return 0 if service is None else service.time.ahead_ms
-
-    def _make_part_requests(self) -> PartRequests:
-        return PartRequests(
-            place=(self._config.node.id, self._boot.shard),
-            readers={
-                "check": self.checker.answer,
-                "image": self._images.answer,
-                "log": self._archive_parts.answer_log,
-                "snapshot": self._archive_parts.answer_snapshot,
-            },
-            links=self.exchanger,
-            shard_counts=self.host.registry,
-            call_later=self._loop.call_later,
-            schedule=self.engine.schedule,
-        )
-
     def _make_front(self, slices: Slices) -> ClientFront:
         host = self.host
         host.rerouter.listeners.append(self._table_changed)
@@ -335,7 +285,7 @@ class ShardServices:
                 call_later=self._loop.call_later,
                 schedule=self.engine.schedule,
             ),
-            part_requests=self._part_requests,
+            part_requests=self.backups.requests,
             log_script=log_script,
             links=self.exchanger,
             is_up=self.exchanger.is_up,
@@ -353,7 +303,7 @@ class ShardServices:
             host=self.host,
             places=self.places,
             messages=self._messages,
-            images=self._images,
+            images=self.backups.images,
             on_mark=self.checker.mark,
             scripts=self.front.coordinator.environment,
         )
@@ -451,7 +401,7 @@ class ShardServices:
         self.checker.receive(node, items)
         self._sharding.survey.receive(node, shard, items)
         self.front.watch.receive(node, shard, items)
-        self._part_requests.receive(node, shard, items)
+        self.backups.requests.receive(node, shard, items)
 
     def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
         """Handle messages about the cluster's map. Raises DecodeError or PayloadError."""
@@ -486,7 +436,7 @@ class ShardServices:
         logger.error(
             LogEvent("group out of service", group=group, error=event.reason, advice=advice)
         )
-        self._deadlines.discard(group)
+        self.expiration.deadlines.discard(group)
         self._group_metrics.remove(group)
         if is_system:
             self._map.stop_system_group()
@@ -519,7 +469,7 @@ class ShardServices:
 
     def _forget_group(self, replica: Replica) -> None:
         """Count a group no more that has left this shard."""
-        self._deadlines.discard(replica.group)
+        self.expiration.deadlines.discard(replica.group)
         self._group_metrics.remove(replica.group)
         if replica.group == SYSTEM_GROUP:
             self._map.stop_system_group()
@@ -557,21 +507,6 @@ class ShardServices:
             migration = sharding.migration
             self._migrations.poll(None if migration is None else migration.unpack())
 
-    def expire_due_keys(self) -> None:
-        """Remove expired keys in the groups that this shard leads."""
-        self.host.look_at_clock()
-        for group in self._deadlines.take_due(self.host.clock.elapsed_ms()):
-            replica = self.engine.replicas.get(group)
-            if replica is not None:
-                self.engine.mark(replica)
-        self.engine.for_each_active(self._expire_due_keys_of)
-
-    def _expire_due_keys_of(self, replica: Replica) -> None:
-        service = self.host.services.get(replica.group)
-        if service is not None:
-            service.keep_time()
-            service.expire_due_keys()
-
     def advance_members(self) -> None:
         """Replace nodes and move replicas: take the next steps."""
         self._map.advance_members()
@@ -593,21 +528,12 @@ class ShardServices:
             self.engine.schedule()
         self.host.publish()
         if self.host.groups.is_replayed():
-            self._release_sleeping()
+            self.expiration.release_sleeping()
         self._counters[Counter.GROUPS_ASLEEP] = len(self.engine.replicas) - len(self.engine.active)
         if self._leader_exchange is not None:
             self._leader_exchange.tick()
         if self._load_exchange is not None:
             self._load_exchange.tick()
-
-    def _release_sleeping(self) -> None:
-        """Stop processing groups that sleep. Their next expiry time wakes them again."""
-        for replica in self.engine.release_sleeping(self._group_metrics.unfinished):
-            service = self.host.services.get(replica.group)
-            if service is not None and replica.is_leader:
-                due_ms = service.due_ms()
-                if due_ms is not None:
-                    self._deadlines.set(replica.group, due_ms)
 
     def housekeep(self) -> None:
         """Publish the state of links, and do the regular work of the host. Called once a second."""
@@ -622,42 +548,11 @@ class ShardServices:
         if not self._evictor.is_on:  # the configuration of a leader may have a policy
             self._memory.ask_for_space(self.engine.replicas.values())
         self._messages.housekeep()
-        self._images.poll()
-        self._saves.publish()
+        self.backups.housekeep()
         self.repairs.housekeep()
         self.checker.housekeep()
         self._sharding.survey.housekeep()
         self.host.housekeep()
-
-    # The end ----------------------------------------------------------------------------------
-
-    def begin_drain(self) -> None:
-        """Stop accepting clients, and close each connection after its pending replies."""
-        self._listeners.close()
-        for connection in list(self.front.clients.connections.values()):
-            connection.close_after_replies()
-        self.host.leadership.begin_stop()
-        self.engine.schedule()
-
-    def hand_over_leadership(self) -> None:
-        """Transfer each group that this node leads to its best follower."""
-        self.host.leadership.hand_over()
-
-    def is_drained(self) -> bool:
-        """Whether no client of this node waits for a reply, and no leadership can be transferred.
-
-        Clients of the node's other shards count too: their commands may need a group of this shard.
-        """
-        busy = sum(
-            connection.unanswered_commands > 0 or connection.write_buffer_bytes > 0
-            for connection in self.front.clients.connections.values()
-        )
-        self._counters[Counter.CLIENTS] = busy  # Idle connections are being closed.
-        return (
-            not self._shared.total(Counter.CLIENTS)
-            and self.host.router.is_idle
-            and not self.host.leadership.has_successors()
-        )
 
     async def close(self) -> None:
         """Close connections, links and the log. All acknowledged writes are already durable."""
@@ -669,6 +564,5 @@ class ShardServices:
         await self._former.close()
         await self.checker.close()
         await self._keeper.close()
-        self._images.close()
-        self._archive_parts.close()
+        self.backups.close()
         await self.host.close()

@@ -6,10 +6,10 @@ from rafter_kv.front_end.front_end import FrontEnd
 from rafterd.boot import ShardBoot
 from rafterd.kv_service.kv_host import KvHost
 from rafterd.library.engine.environment import Environment
-from rafterd.sharding.advisor import Advisor
-from rafterd.sharding.meter import Meter
-from rafterd.sharding.survey import Survey
-from rafterd.sharding.trends import SPLIT_ROUNDS
+from rafterd.split_policy.advisor import Advisor
+from rafterd.split_policy.meter import Meter
+from rafterd.split_policy.survey import Survey
+from rafterd.split_policy.trends import SPLIT_ROUNDS
 
 
 class ShardSharding:

@@ -5,7 +5,7 @@ from itertools import accumulate
 
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, Metric
 
-from rafter_kv.front_end.client_statistics import (
+from rafter_kv.front_end.monitoring.client_statistics import (
     BUCKETS_AT,
     CALLS,
     FAILED,
@@ -13,7 +13,7 @@ from rafter_kv.front_end.client_statistics import (
     REJECTED,
     bucket_of,
 )
-from rafterd.clients.counts import CountReader
+from rafterd.serving.counts import CountReader
 
 _BOUNDS_MICROSECONDS = tuple(1 << power for power in range(6, 25, 2))
 """From 64 µs to 17 s. Each is also a bound of the finer buckets in which the shards count."""

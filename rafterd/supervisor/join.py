@@ -14,12 +14,12 @@ from pathlib import Path
 
 import msgspec
 
-from rafter_kv.cli.settings import Settings
+from rafter_kv.cli.options import Settings
 from rafter_kv.client.client import Client
 from rafter_kv.client.cluster_status import Record, fetch_status, number_of
 from rafter_kv.client.connection import RafterError, ServerError
 from rafter_kv.client.url import parse_servers
-from rafter_kv.command_line.output import cell_text
+from rafter_kv.terminal.output import cell_text
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import StorageError
 from rafterd.config.check import listening_ports

@@ -21,12 +21,12 @@ from prometheus_client.registry import Collector
 
 from rafter_kv.compilation import is_compiled
 from rafterd import __version__
-from rafterd.clients.counts import CountReader
 from rafterd.config.schema import Config
 from rafterd.library.condition import condition_of
 from rafterd.library.counters import Counter
 from rafterd.library.placement import SYSTEM_GROUP
 from rafterd.library.shared import SharedState
+from rafterd.serving.counts import CountReader
 from rafterd.supervisor.client_metrics import collect_client_metrics
 from rafterd.supervisor.health import ShardHealth
 from rafterd.supervisor.metric_tables import (

@@ -19,14 +19,15 @@ from msgspec.structs import replace
 
 from rafter_core.features import SETTINGS_LEVEL
 from rafter_core.log_event import LogEvent
-from rafter_kv.command_line.printing import announce
 from rafter_kv.compilation import describe
+from rafter_kv.terminal.printing import announce
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import LockedError, StorageError
 from rafter_storage.identity import Identity, OtherIdentityError
 from rafter_transport.tls import TlsError
 from rafterd import __version__, logs
 from rafterd.boot import EXIT_FAILURE, ShardBoot
+from rafterd.cluster_settings.files import change_files, read_files
 from rafterd.config.check import listening_ports
 from rafterd.config.loading import LoadedConfig
 from rafterd.config.maxmemory import MaxmemoryError, with_maxmemory
@@ -38,7 +39,6 @@ from rafterd.config.users import UsersError
 from rafterd.config.warnings import config_warnings
 from rafterd.library.declarations import Change
 from rafterd.library.shared import SharedState
-from rafterd.settings.files import change_files, read_files
 from rafterd.supervisor.bootstrap import (
     BootstrapWatch,
     correct_identity,
@@ -55,7 +55,7 @@ from rafterd.supervisor.ports import (
     open_listener,
 )
 from rafterd.supervisor.probation import Probation
-from rafterd.supervisor.resharding import reshard
+from rafterd.supervisor.shard_count import reshard
 from rafterd.supervisor.shard_process import RunShard
 from rafterd.supervisor.status import banner
 from rafterd.supervisor.supervisor import Supervisor

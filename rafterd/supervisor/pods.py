@@ -25,7 +25,7 @@ from typing import Final
 from rafter_core.log_event import LogEvent
 from rafter_kv.client.cluster_status import fetch_status, number_of
 from rafter_kv.client.connection import RafterError
-from rafter_kv.command_line.output import cell_text
+from rafter_kv.terminal.output import cell_text
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafterd import logs

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from rafter_kv.command_line.printing import printable
 from rafter_kv.compilation import describe
+from rafter_kv.terminal.printing import printable
 from rafterd import __version__
 from rafterd.config.schema import Config
 from rafterd.library.counters import Counter, GroupCounter, GroupState

@@ -8,11 +8,11 @@ from typing import Any
 
 import msgspec
 
-from rafter_kv.front_end.client_statistics import CALLS, MICROSECONDS
-from rafterd.clients.counts import CountReader
+from rafter_kv.front_end.monitoring.client_statistics import CALLS, MICROSECONDS
 from rafterd.config.schema import Config
 from rafterd.library.counters import Counter, ShardingCounter
 from rafterd.library.shared import SharedState
+from rafterd.serving.counts import CountReader
 from rafterd.supervisor.http_server import HttpResponse
 
 STALE_SECONDS = 5.0

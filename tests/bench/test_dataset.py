@@ -3,7 +3,7 @@ from pathlib import Path
 import pytest
 
 from bench.dataset import SHAPES, compare
-from tests.tools import need_tool
+from tests.support.tools import need_tool
 
 
 @pytest.mark.long

@@ -9,8 +9,9 @@ from itertools import count
 
 import redis
 
-from tests.cluster.kit import Node, wait_for
+from tests.cluster.kit import Node
 from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
 
 CLIENTS = 4
 ANSWER_SECONDS = 20.0

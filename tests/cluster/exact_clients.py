@@ -16,8 +16,9 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from rafterd.library.routing.router import READ_LOST
-from tests.cluster.kit import HOST, wait_for
+from tests.cluster.kit import HOST
 from tests.cluster.test_client_caches import CachingClient
+from tests.support.waiting import wait_for
 
 Steps = Iterator[None]
 STILL_DATABASES = (3, 15)

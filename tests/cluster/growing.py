@@ -6,10 +6,10 @@ import json
 from pathlib import Path
 from typing import Any
 
-from tests import warm
 from tests.cluster import kit
 from tests.cluster.kit import HOST, PORTS_PER_NODE, Cluster, Node
-from tests.ports import free_ports
+from tests.support import warm
+from tests.support.ports import free_ports
 
 SECONDS = 60.0
 

@@ -10,16 +10,13 @@ import signal
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from rafter_core.features import FEATURE_LEVEL
-from tests import warm
-from tests.ports import free_ports
-
-Value = TypeVar("Value")
+from tests.support import warm
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
 
 HOST = "127.0.0.1"
 IS_WARM = False
@@ -30,29 +27,8 @@ zeros when it first starts: 128 MiB by default, which no test of a few keys need
 START_SECONDS = 30.0
 STOP_SECONDS = 20.0
 POLL_SECONDS = 0.02
-POLL_SECONDS_MAX = 0.1
 PORTS_PER_NODE = 32
 """A node takes its client base port, one client port per shard, its peer ports and one for HTTP."""
-
-
-def wait_for(
-    condition: Callable[[], Value | None], what: str, seconds: float = START_SECONDS
-) -> Value:
-    """Poll until `condition` returns something true, and return that; fail after the deadline.
-
-    It rests for twenty times as long as asking took, within POLL_SECONDS and POLL_SECONDS_MAX: the
-    nodes that are asked need the processors, too.
-    """
-    deadline = time.monotonic() + seconds
-    while True:
-        asked = time.monotonic()
-        value = condition()
-        if value:
-            return value
-        now = time.monotonic()
-        if now > deadline:
-            raise AssertionError(f"not within {seconds} s: {what}")
-        time.sleep(min(max(POLL_SECONDS, 20 * (now - asked)), POLL_SECONDS_MAX))
 
 
 class Node:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from tests.cluster.kit import Cluster, Node, wait_for
+from tests.cluster.kit import Cluster, Node
 from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
 
 
 def status(node: Node) -> dict[int, dict[bytes, object]]:

@@ -4,8 +4,9 @@ from pathlib import Path
 
 import redis
 
-from tests.cluster.kit import HOST, Cluster, wait_for
-from tests.ports import free_ports
+from tests.cluster.kit import HOST, Cluster
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
 
 
 def test_clients_and_peers_are_told_the_advertised_ports(tmp_path: Path) -> None:

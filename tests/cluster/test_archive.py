@@ -13,12 +13,13 @@ from typing import Any
 
 import pytest
 
-from tests import warm
-from tests.cluster.kit import Cluster, running_cluster, wait_for
+from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.manual import example
 from tests.cluster.test_backup import ACCOUNTS, START, cli, content, fill, money_moves
 from tests.cluster.workload import connect
 from tests.kv.cli.logged_cluster import opened
+from tests.support import warm
+from tests.support.waiting import wait_for
 
 RECIPE = example("backup", "mkdir").splitlines()
 TIME = "2026-12-20T14:30:00"

@@ -20,11 +20,12 @@ from rafter_kv.backup.backup_source import BackupSource
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint, Unavailable
 from rafter_kv.rdb.file_reader import Entry
-from tests import warm
-from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.states import stop_and_compare
 from tests.cluster.workload import connect
-from tests.scale import scaled
+from tests.support import warm
+from tests.support.scale import scaled
+from tests.support.waiting import wait_for
 
 ACCOUNTS = 12
 START = 100

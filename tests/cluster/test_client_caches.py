@@ -9,10 +9,11 @@ from functools import partial
 import redis
 from redis.cache import CacheConfig
 
-from tests.cluster.kit import HOST, Cluster, wait_for
+from tests.cluster.kit import HOST, Cluster
 from tests.cluster.workload import connect
-from tests.kv.raw_client import RawClient, request
-from tests.scale import scaled
+from tests.support.raw_client import RawClient, request
+from tests.support.scale import scaled
+from tests.support.waiting import wait_for
 
 KEYS = [b"cached %d" % number for number in range(20)]
 WRITES = scaled(100, 300)

@@ -8,11 +8,12 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests import warm
-from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.cluster.status import is_in_its_place, status
 from tests.cluster.test_snapshots import OPTIONS, fill
 from tests.cluster.workload import connect, missing_writes
+from tests.support import warm
+from tests.support.waiting import wait_for
 
 
 def knows(node: Node, other: Node) -> bool:

@@ -5,8 +5,9 @@ import signal
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.cluster.kit import running_cluster, wait_for
-from tests.kv.raw_client import RawClient, request
+from tests.cluster.kit import running_cluster
+from tests.support.raw_client import RawClient, request
+from tests.support.waiting import wait_for
 
 CLIENTS = 32
 DEPTH = 5

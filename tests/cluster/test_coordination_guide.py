@@ -6,8 +6,9 @@ from types import SimpleNamespace
 import pytest
 import redis
 
-from tests.cluster.kit import HOST, running_cluster, wait_for
+from tests.cluster.kit import HOST, running_cluster
 from tests.cluster.manual import blocks
+from tests.support.waiting import wait_for
 
 
 @pytest.fixture(scope="module")

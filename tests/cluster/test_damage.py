@@ -9,9 +9,10 @@ import redis
 
 from rafter_kv.slots import group_by_slot, slot_of
 from rafter_storage.record import PREFIX_BYTES
-from tests.cluster.kit import START_SECONDS, Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import START_SECONDS, Cluster, Node, running_cluster
 from tests.cluster.workload import connect
 from tests.storage.verification_support import records_of
+from tests.support.waiting import wait_for
 
 
 def _segments(node: Node, shard: int = 0) -> list[Path]:

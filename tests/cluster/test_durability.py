@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.kit import Cluster, running_cluster, wait_for
+from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.workload import PATIENT, Workload, connect, missing_writes
-from tests.scale import scaled
+from tests.support.scale import scaled
+from tests.support.waiting import wait_for
 
 CHURN_KILLS = 24
 

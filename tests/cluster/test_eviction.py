@@ -9,11 +9,12 @@ from typing import Any
 import pytest
 import redis
 
-from tests.cluster.kit import Cluster, running_cluster, wait_for
+from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.test_integrity import cli_passes
 from tests.cluster.test_maxmemory import resident_bytes
 from tests.cluster.workload import connect
-from tests.kv.redis_oracle import need
+from tests.support.tools import need
+from tests.support.waiting import wait_for
 
 MAX_BYTES = 8 << 20
 VALUE = bytes(10_000)

@@ -14,7 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.kit import wait_for
+from tests.cluster.manual import blocks
+from tests.support.waiting import wait_for
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 DEADLINE_SECONDS = 60.0
@@ -111,3 +112,13 @@ def test_a_bad_statement_gets_an_error_and_affects_no_other(tmp_path, bad):
     database.restore([*database.snapshot()])
     assert (database.applied_index(), database.query(["SELECT x FROM t"])) == (9, [[1], [2]])
     database.close()
+
+
+def test_raw_nodes_replicate_a_list(tmp_path):
+    assert run("raw_node", tmp_path) == [str({node: ["hello", "raft"] for node in (1, 2, 3)})]
+
+
+def test_the_example_of_the_python_client_runs(one_node, capsys):
+    (code,) = blocks("docs/reference/client.md", "Example")
+    exec(code.replace("127.0.0.1:7379", one_node.endpoints), {})
+    assert capsys.readouterr().out == "b'hello'\n"

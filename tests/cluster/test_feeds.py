@@ -10,10 +10,11 @@ import pytest
 import redis
 
 from tests.cluster.growing import cli
-from tests.cluster.kit import HOST, running_cluster, wait_for
+from tests.cluster.kit import HOST, running_cluster
 from tests.cluster.test_resharding_under_load import reshard
 from tests.cluster.workload import connect
 from tests.nemesis.feed_mirror import FeedMirror
+from tests.support.waiting import wait_for
 
 
 @pytest.fixture(scope="module", params=[1, 3])

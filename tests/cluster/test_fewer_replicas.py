@@ -11,10 +11,11 @@ from pathlib import Path
 import pytest
 from redis.cluster import RedisCluster
 
-from tests.cluster.kit import HOST, Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, Node, running_cluster
 from tests.cluster.workload import connect
 from tests.programs.environment import PROGRAMS
-from tests.scale import scaled
+from tests.support.scale import scaled
+from tests.support.waiting import wait_for
 
 NODE_MODULES = PROGRAMS / "node_modules"
 GROUPS = 10

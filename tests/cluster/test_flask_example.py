@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.kit import wait_for
-from tests.ports import free_ports
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
 
 ROOT = Path(__file__).parents[2]
 GUIDE = (ROOT / "docs/guides/library-operations.md").read_text("utf-8")

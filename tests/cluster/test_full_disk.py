@@ -11,8 +11,9 @@ import pytest
 import redis
 
 from rafter_kv.client.cluster_status import parse_status
-from tests.cluster.kit import Cluster, wait_for
+from tests.cluster.kit import Cluster
 from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
 
 IMAGE_BYTES = 320 << 20
 TOLD = 'event="disk is full"'

@@ -20,11 +20,12 @@ from tests.cluster.growing import (
     status,
     status_and_complaint,
 )
-from tests.cluster.kit import PORTS_PER_NODE, Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import PORTS_PER_NODE, Cluster, Node, running_cluster
 from tests.cluster.states import stop_and_compare
 from tests.cluster.test_snapshots import OPTIONS, fill
 from tests.cluster.workload import missing_writes
-from tests.ports import free_ports
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
 
 
 def restart(*nodes: Node) -> None:

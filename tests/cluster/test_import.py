@@ -6,13 +6,14 @@ from pathlib import Path
 
 from rafter_kv.rdb.value_writer import write_value
 from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, Value
-from tests import warm
-from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.workload import connect
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.old_forms import string
 from tests.kv.rdb.test_file_reader import rdb_file
-from tests.kv.redis_comparison import running_redis
+from tests.support import warm
+from tests.support.redis_server import running_redis
+from tests.support.waiting import wait_for
 
 
 def _record(key: bytes, value: Value) -> bytes:

@@ -8,7 +8,7 @@ from tests.cluster.kit import HOST, running_cluster
 from tests.cluster.workload import connect
 from tests.kv.backup.test_replica_link import AT_ONCE
 from tests.kv.cli.test_commands import run
-from tests.kv.redis_comparison import running_redis
+from tests.support.redis_server import running_redis
 
 
 @pytest.mark.long

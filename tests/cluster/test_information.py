@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.workload import connect
-from tests.kv.redis_oracle import redis_server
+from tests.support.redis_server import running_redis_cluster
+from tests.support.waiting import wait_for
 
 COMMANDS = """
 SET a 1
@@ -106,7 +107,7 @@ def test_commands_errors_hits_and_misses_are_counted_as_redis_does(
     node: Cluster, tmp_path: Path
 ) -> None:
     ours = ask_everything(node[1].client_port)
-    with redis_server(tmp_path) as port:
+    with running_redis_cluster(tmp_path) as port:
         theirs = ask_everything(port)
     assert ours == theirs
 

@@ -4,9 +4,10 @@ from pathlib import Path
 
 from rafterd.config.loading import load_config
 from rafterd.recovery.skipping import skip_entry
-from tests import warm
-from tests.cluster.kit import Cluster, running_cluster, wait_for
+from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.workload import connect
+from tests.support import warm
+from tests.support.waiting import wait_for
 
 
 def cli_passes(cluster: Cluster, *words: str) -> bool:

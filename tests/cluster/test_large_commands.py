@@ -10,7 +10,7 @@ from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.states import stop_and_compare
 from tests.cluster.test_archive import Archive
 from tests.cluster.workload import connect
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 COUNT = 20_000
 KEYS = [f"key:{number}" for number in range(COUNT)]

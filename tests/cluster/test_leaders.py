@@ -10,9 +10,10 @@ import pytest
 from redis import RedisError
 
 from rafterd.library.placement import group_members
-from tests.cluster.kit import STOP_SECONDS, Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import STOP_SECONDS, Cluster, Node, running_cluster
 from tests.cluster.manual import ROOT
 from tests.cluster.workload import Workload, connect, missing_writes
+from tests.support.waiting import wait_for
 
 GROUPS = 6
 HOMES = {group: group_members(group, (1, 2, 3), 3)[0] for group in range(1, GROUPS + 1)}

@@ -5,8 +5,9 @@ import signal
 import socket
 from pathlib import Path
 
-from tests.cluster.kit import HOST, running_cluster, wait_for
+from tests.cluster.kit import HOST, running_cluster
 from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
 
 GET = b"*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n"
 ROUNDS = 3

@@ -16,7 +16,7 @@ from tests.cluster.library_node import NODES, PROXY_HOST
 from tests.cluster.test_upgrade import ROOT, packages_of
 from tests.cluster.test_upgrade_keyspace import LEVEL_2_COMMIT
 from tests.faults.proxy import CUT, Proxy
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 DEADLINE_SECONDS = 60.0
 

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from tests.cluster.kit import running_cluster
-from tests.kv.raw_client import RawClient, request
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient, request
+from tests.support.redis_server import running_redis_cluster
 
 COUNT = 5000
 NUMBERS = [b"%d" % number for number in range(1, COUNT + 1)]
@@ -41,7 +41,7 @@ EXISTS {t}list {t}zset {t}stream
 
 def test_long_replies_are_those_of_redis_byte_for_byte(tmp_path: Path) -> None:
     (tmp_path / "redis").mkdir()
-    with redis_server(tmp_path / "redis") as port, running_cluster(tmp_path, 1) as cluster:
+    with running_redis_cluster(tmp_path / "redis") as port, running_cluster(tmp_path, 1) as cluster:
         for protocol in (b"2", b"3"):
             answers = []
             for each in (port, cluster[1].client_port):

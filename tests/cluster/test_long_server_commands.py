@@ -6,7 +6,7 @@ import pytest
 
 from rafter_kv.server_commands.table import COMMANDS
 from tests.cluster.kit import running_cluster
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 SHAPES = {
     "ACL|DRYRUN": ["default MGET / #"],

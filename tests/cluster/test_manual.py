@@ -15,12 +15,13 @@ import pytest
 import redis
 
 from rafter_transport.tls import is_exposed
-from tests import warm
 from tests.cluster.growing import peer_of, plain_node, settled, start
-from tests.cluster.kit import PORTS_PER_NODE, STOP_SECONDS, Node, running_cluster, wait_for
+from tests.cluster.kit import PORTS_PER_NODE, STOP_SECONDS, Node, running_cluster
 from tests.cluster.manual import ROOT, blocks, example, examples, network, run_shell
 from tests.cluster.status import is_in_its_place
-from tests.ports import free_ports
+from tests.support import warm
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
 
 GETTING_STARTED = "docs/getting-started.md"
 OPERATIONS_GUIDES = (

@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 import redis
 
-from tests.cluster.kit import Cluster, running_cluster, wait_for
+from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
 
 REFUSAL = "command not allowed when used memory > 'maxmemory'."
 MAX_BYTES = 200 << 20

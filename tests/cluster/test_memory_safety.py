@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 import redis
 
-from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
 
 MIB = 1 << 20
 COPIES = "for n = 1, 200 do redis.call('COPY', 'template', n) end"

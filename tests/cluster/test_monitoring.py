@@ -17,7 +17,8 @@ from urllib.parse import quote
 import pytest
 import redis
 
-from tests.cluster.kit import HOST, Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, Node, running_cluster
+from tests.support.waiting import wait_for
 
 ROOT = Path(__file__).parents[2]
 RULES = (ROOT / "deploy/alerts.yaml").read_text()

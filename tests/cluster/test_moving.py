@@ -12,17 +12,18 @@ from pathlib import Path
 import pytest
 
 from rafter_kv.rdb.payload import load
-from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.kv.backup.test_replica_link import AT_ONCE
 from tests.kv.cli.test_commands import run
 from tests.kv.cli.test_import_follow import following
-from tests.kv.raw_client import RawClient
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.contents import LATER, LIBRARY, call, contents, play
 from tests.kv.rdb.redis_values import ask
-from tests.kv.redis_comparison import RealRedis, running_redis
 from tests.kv.resp_server import RespServer
-from tests.tools import need_tool
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import RealRedis, running_redis
+from tests.support.tools import need_tool
+from tests.support.waiting import wait_for
 
 
 @pytest.fixture(scope="module")

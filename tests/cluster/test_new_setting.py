@@ -10,7 +10,8 @@ import pytest
 import redis
 
 from rafterd.config import schema
-from tests.cluster.kit import Cluster, wait_for
+from tests.cluster.kit import Cluster
+from tests.support.waiting import wait_for
 
 SECTION = '    """Logging to standard error."""\n'
 FIELD = '''

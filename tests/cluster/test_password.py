@@ -13,8 +13,8 @@ from redis.backoff import NoBackoff
 from redis.cluster import RedisCluster
 from redis.retry import Retry
 
-from tests import warm
 from tests.cluster.kit import HOST, Cluster, running_cluster
+from tests.support import warm
 
 SECRET = "open-s3same"
 NO_RETRY = Retry(NoBackoff(), 0)

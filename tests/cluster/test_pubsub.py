@@ -14,9 +14,10 @@ import redis.asyncio
 from redis.client import PubSub
 from redis.cluster import ClusterPubSub, RedisCluster
 
-from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.cluster.status import wait_until_connected
 from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
 
 SECONDS_MAX = 10.0
 

@@ -4,9 +4,9 @@ import json
 import os
 import subprocess
 
-from tests import warm
 from tests.cluster.kit import HOST, Cluster
-from tests.ports import free_ports
+from tests.support import warm
+from tests.support.ports import free_ports
 
 RUN_SECONDS_MAX = 30
 

@@ -14,14 +14,15 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests import warm
 from tests.cluster import growing
 from tests.cluster.counting import Counting
-from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.cluster.states import stop_and_compare
 from tests.cluster.status import is_in_its_place
 from tests.cluster.test_snapshots import OPTIONS, fill
 from tests.cluster.workload import Workload, connect, missing_writes
+from tests.support import warm
+from tests.support.waiting import wait_for
 
 KEYS = [f"key{number}" for number in range(40)]
 

@@ -12,9 +12,10 @@ import redis
 import redis.asyncio
 from redis.cluster import RedisCluster
 
-from tests.cluster.kit import HOST, Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, Node, running_cluster
 from tests.cluster.workload import connect
-from tests.scale import scaled
+from tests.support.scale import scaled
+from tests.support.waiting import wait_for
 
 RUN_SECONDS_MAX = 60
 

@@ -10,10 +10,11 @@ from tempfile import TemporaryDirectory
 import pytest
 import redis
 
-from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.cluster.workload import connect
-from tests.kv.raw_client import RawClient
-from tests.ports import free_ports
+from tests.support.ports import free_ports
+from tests.support.raw_client import RawClient
+from tests.support.waiting import wait_for
 
 FIND_MASTER = (b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", b"jobs")
 

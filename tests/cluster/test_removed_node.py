@@ -10,7 +10,8 @@ import pytest
 import redis
 
 from tests.cluster.growing import cli, join
-from tests.cluster.kit import running_cluster, wait_for
+from tests.cluster.kit import running_cluster
+from tests.support.waiting import wait_for
 
 
 def test_a_removed_node_says_so_wherever_it_is_asked(tmp_path: Path) -> None:

@@ -24,8 +24,9 @@ from tests.cluster.exact_clients import (
     names,
     read_still,
 )
-from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
-from tests.scale import scaled
+from tests.cluster.kit import Cluster, Node, running_cluster
+from tests.support.scale import scaled
+from tests.support.waiting import wait_for
 
 RESHARD_SECONDS = 180.0
 THINK_SECONDS = 0.03

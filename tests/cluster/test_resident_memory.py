@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.kit import Node, running_cluster, wait_for
+from tests.cluster.kit import Node, running_cluster
 from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
 
 MIB = 1 << 20
 LIMIT_BYTES = 100 * MIB

@@ -9,8 +9,9 @@ import redis
 from redis.cluster import RedisCluster
 
 from rafter_kv.slots import group_by_slot, slot_of
-from tests.cluster.kit import HOST, Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, Node, running_cluster
 from tests.cluster.workload import connect
+from tests.support.waiting import wait_for
 
 GROUPS = 5
 KEYS = [f"several:{number}" for number in range(300)]

@@ -4,11 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from tests import warm
-from tests.cluster.kit import running_cluster, wait_for
+from tests.cluster.kit import running_cluster
 from tests.cluster.test_integrity import cli_passes
 from tests.cluster.workload import connect
 from tests.nemesis.cluster import failing_syncs, why_no_failing_syncs
+from tests.support import warm
+from tests.support.waiting import wait_for
 
 
 @pytest.mark.parametrize("mode", ["inline", pytest.param("thread", marks=pytest.mark.long)])

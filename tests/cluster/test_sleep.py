@@ -4,8 +4,9 @@ import os
 import signal
 from pathlib import Path
 
-from tests.cluster.kit import Cluster, running_cluster, wait_for
+from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.workload import PATIENT, connect
+from tests.support.waiting import wait_for
 
 GROUPS = 6
 

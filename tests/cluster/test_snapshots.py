@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.kit import Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import Cluster, Node, running_cluster
 from tests.cluster.workload import Workload, connect, missing_writes
+from tests.support.waiting import wait_for
 
 LOG_BYTES = 64 << 10
 AWAY = 3

@@ -23,15 +23,16 @@ from redis.cluster import RedisCluster
 
 from rafter_transport.framing import HEADER_BYTES, frame_header
 from rafter_transport.handshake import VERSION_MAX, VERSION_MIN, Hello, decode_answer, encode_hello
-from rafterd.commands.certificates import (
+from rafterd.config.loading import load_config
+from rafterd.offline_tools.certificates import (
     Authority,
     CertificateFiles,
     make_authority,
     open_authority,
 )
-from rafterd.config.loading import load_config
-from tests import warm
-from tests.cluster.kit import HOST, Cluster, Node, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, Node, running_cluster
+from tests.support import warm
+from tests.support.waiting import wait_for
 
 SECONDS = 10.0
 NODES = (1, 2, 3)

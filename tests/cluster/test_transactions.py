@@ -8,8 +8,9 @@ import pytest
 import redis
 
 from tests.cluster import workload
-from tests.cluster.kit import Cluster, running_cluster, wait_for
-from tests.scale import scaled
+from tests.cluster.kit import Cluster, running_cluster
+from tests.support.scale import scaled
+from tests.support.waiting import wait_for
 
 CLIENTS = 8
 ROUNDS = scaled(8, 25)

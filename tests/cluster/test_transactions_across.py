@@ -10,9 +10,10 @@ import pytest
 import redis
 from redis.exceptions import ClusterDownError
 
-from tests.cluster.kit import Cluster, running_cluster, wait_for
+from tests.cluster.kit import Cluster, running_cluster
 from tests.cluster.workload import connect
-from tests.scale import scaled
+from tests.support.scale import scaled
+from tests.support.waiting import wait_for
 
 ACCOUNTS = 12
 START = 100

@@ -17,9 +17,10 @@ import redis
 from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.data_commands.declare import LEVEL_0_COMMANDS
 from tests.cluster.growing import join, settled
-from tests.cluster.kit import Cluster, Node, wait_for
+from tests.cluster.kit import Cluster, Node
 from tests.cluster.test_snapshots import OPTIONS, fill
 from tests.cluster.workload import Workload, connect, missing_writes
+from tests.support.waiting import wait_for
 
 ROOT = Path(__file__).parents[2]
 OLD_COMMIT = "84dbba363fe15a994b15d067695dd5eb7dfb5cbf"

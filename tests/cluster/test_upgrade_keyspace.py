@@ -13,15 +13,16 @@ import pytest
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from rafter_kv.machine.steps import TOGETHER
-from tests import warm
 from tests.cluster import log_replay
-from tests.cluster.kit import Cluster, Node, wait_for
+from tests.cluster.kit import Cluster, Node
 from tests.cluster.test_integrity import cli_passes
 from tests.cluster.test_upgrade import INSTALLED, packages_of
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.kv.command_templates import GENERIC, RELOCATING, TEMPLATES, Command, expand, filling
 from tests.kv.state.kit import keys_in_first_buckets
-from tests.scale import scaled
+from tests.support import warm
+from tests.support.scale import scaled
+from tests.support.waiting import wait_for
 
 LEVEL_2_COMMIT = "412615cdb4a45ab5442959fb543d0c548552ea88"
 NOW_MS = 1_000_000

@@ -11,8 +11,9 @@ import pytest
 import redis
 
 from tests.cluster.growing import cli, launch, peer_of
-from tests.cluster.kit import HOST, PORTS_PER_NODE, Cluster, Node, running_cluster, wait_for
-from tests.ports import free_ports
+from tests.cluster.kit import HOST, PORTS_PER_NODE, Cluster, Node, running_cluster
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
 
 ROOT = "root of-root"
 AS_ROOT = ("--user", "root", "--password", "of-root")

@@ -9,9 +9,10 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from tests.cluster.kit import Node, running_cluster, wait_for
-from tests.kv.raw_client import RawClient, request
-from tests.scale import scaled
+from tests.cluster.kit import Node, running_cluster
+from tests.support.raw_client import RawClient, request
+from tests.support.scale import scaled
+from tests.support.waiting import wait_for
 
 ELEMENTS = scaled(150, 600)
 QUEUES = [b"high", b"low"]

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.kit import Cluster, running_cluster, wait_for
-from tests.kv.raw_client import RawClient
+from tests.cluster.kit import Cluster, running_cluster
+from tests.support.raw_client import RawClient
+from tests.support.waiting import wait_for
 
 
 @pytest.fixture(scope="module")

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.kit import wait_for
 from tests.containers.release import DEPLOY, DOMAIN, REQUIRED, WAIT_SECONDS, Release, render
 from tests.containers.runtime import Container, Image, Network, Spec, mounted_image, run
+from tests.support.waiting import wait_for
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -24,7 +24,7 @@ BACKUP = "backup.enabled=true", "backup.existingClaim=backups"
 CREATED = "creating a cluster"
 COUNT = """
 import os
-from rafter_kv.cli.settings import Settings
+from rafter_kv.cli.options import Settings
 from rafter_kv.client.url import parse_servers
 settings = Settings()
 settings.endpoints = parse_servers(os.environ["RAFTERCLI_ENDPOINTS"])[0]

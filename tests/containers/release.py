@@ -9,8 +9,8 @@ from typing import Any
 
 import yaml
 
-from tests.cluster.kit import wait_for
 from tests.containers.runtime import Container, Network, Spec, run
+from tests.support.waiting import wait_for
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 DOMAIN = "shop.svc.cluster.local"

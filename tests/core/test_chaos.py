@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from rafter_core import Config
 from tests.core.chaos_faults import Faults, Options, draw_options, draw_traits
 from tests.core.harness import Cluster, chaos
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 WILD_SEEDS = int(os.environ.get("CHAOS_SEEDS", scaled(20, 100)))
 BATCH = 20

@@ -24,8 +24,8 @@ from rafter_storage.file_system import FileSystem
 from rafter_storage.group_metadata import GroupMetadata
 from rafter_storage.group_state import GroupChange, GroupWrite
 from rafter_storage.identity import Identity
-from rafter_storage.resharding import apply_shard_count
 from rafter_storage.segment_manager import SegmentManager
+from rafter_storage.shard_count import apply_shard_count
 from rafterd.testing.fake_disk import CrashMode
 from rafterd.testing.fake_file_system import FakeFileSystem
 from tests.crash.failure import Failure

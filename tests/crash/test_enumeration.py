@@ -29,8 +29,8 @@ from tests.crash.model import FOUNDING, Groups, observe
 from tests.crash.node import ManagerType, Node, open_manager, open_store
 from tests.crash.watched import WatchedFileSystem
 from tests.crash.workload import Workload
-from tests.scale import scaled
 from tests.storage.fake_support import once_per_disk
+from tests.support.scale import scaled
 
 _MODES = (
     *[(mode, 0) for mode in (CrashMode.LOST, CrashMode.KEPT, CrashMode.SIZE_ONLY)],

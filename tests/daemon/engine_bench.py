@@ -42,9 +42,9 @@ from rafterd.library.engine.raft_sender import GroupMessage, JoinMessages, decod
 from rafterd.library.engine.replica import LOG_START, Proposal, Replica, ReplicaListener
 from rafterd.library.shared import SharedState
 from rafterd.library.snapshot.service import Recovered
-from tests.daemon.waiting import DEADLINE_SECONDS
-from tests.garbage import collected
 from tests.storage.support import has_log
+from tests.support.garbage import collected
+from tests.support.waiting import DEADLINE_SECONDS, until
 
 Value = TypeVar("Value")
 MEMBERS = (1, 2, 3)
@@ -67,14 +67,6 @@ def run(main: Coroutine[Any, Any, Value]) -> Value:
 
     with collected(), asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(bounded())
-
-
-async def until(condition: Callable[[], Value]) -> Value:
-    """Turn the loop until a condition holds; `run` has the deadline."""
-    while True:
-        if value := condition():
-            return value
-        await asyncio.sleep(0.001)
 
 
 class Disk(RealFileSystem):

@@ -1,9 +1,9 @@
 """A simulated cluster in which tests lock keys by hand."""
 
-from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.machine.steps import TOGETHER
 from tests.daemon.fakes import FakeConnection
-from tests.daemon.routing_simulation import STEP_SECONDS, Cluster
+from tests.daemon.stepped_cluster import STEP_SECONDS, Cluster
 
 COORDINATOR, CLIENTS = 4, 5
 """Nodes without replicas."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.machine.batch_rules import KV_RULES
 from rafter_transport.payload import Channel, pack_item, unpack
 from rafterd.kv_service.kv_group import KvService

@@ -9,7 +9,7 @@ from typing import Any
 from rafter_core.sessions.batch import Batch
 from rafter_core.slices import Slices
 from rafter_core.state_machine import Update
-from rafter_kv.front_end.transaction_lanes import TransactionLanes
+from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
 from rafter_kv.results import finish

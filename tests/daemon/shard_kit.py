@@ -33,9 +33,9 @@ from rafterd.shard.control import ControlMessage, receive_control
 from rafterd.shard.main import run_shard
 from rafterd.shard.services import ShardServices
 from rafterd.supervisor.shard_process import RunShard, fork_shard
-from tests.daemon.engine_bench import entry, to_item, until
-from tests.daemon.waiting import DEADLINE_SECONDS, wait_readable, wait_until
-from tests.ports import free_ports
+from tests.daemon.engine_bench import entry, to_item
+from tests.support.ports import free_ports
+from tests.support.waiting import DEADLINE_SECONDS, until, wait_for, wait_readable
 from tests.transport.support import HOST, Peer
 
 PORTS_PER_NODE = 8
@@ -284,7 +284,7 @@ class ForkedShard:
                 self.code = os.waitstatus_to_exitcode(status)
             return pid != 0
 
-        wait_until(reaped, what="the end of the shard")
+        wait_for(reaped, what="the end of the shard")
         assert self.code is not None
         return self.code
 

@@ -25,7 +25,8 @@ from rafterd.library.snapshot.express_files import ExpressFiles
 from rafterd.library.snapshot.sender import SnapshotSender
 from rafterd.library.snapshot.service import Recovered, recover
 from rafterd.library.snapshot.taker import IMAGE_NAME, SnapshotTaker
-from tests.daemon.engine_bench import MEMBERS, EngineBench, Journal, turns, until
+from tests.daemon.engine_bench import MEMBERS, EngineBench, Journal, turns
+from tests.support.waiting import until
 
 Result = TypeVar("Result")
 CHUNK_BYTES = 64

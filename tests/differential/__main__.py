@@ -17,7 +17,7 @@ from pathlib import Path
 
 from tests.differential.run import Piece, pieces, run, run_writes
 from tests.differential.servers import Difference, running_servers
-from tests.kv.redis_comparison import MISSING, MISSING_REASON
+from tests.support.redis_server import MISSING, MISSING_REASON
 
 
 def main(arguments: list[str] | None = None) -> int:

@@ -4,7 +4,7 @@ from itertools import count
 
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_of, slot_ranges
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
 
 
 class Subscriber:

@@ -7,11 +7,12 @@ from itertools import pairwise, zip_longest
 from pathlib import Path
 
 from rafter_core.features import FEATURE_LEVEL
-from tests.cluster.kit import Cluster, running_cluster, wait_for
+from tests.cluster.kit import Cluster, running_cluster
 from tests.differential.events import Subscriber
 from tests.differential.replies import are_alike, are_alike_together
-from tests.kv.raw_client import RawClient, request
-from tests.kv.redis_comparison import running_redis_port
+from tests.support.raw_client import RawClient, request
+from tests.support.redis_server import running_redis_port
+from tests.support.waiting import wait_for
 
 PROTOCOLS = (2, 3)
 BEGIN: Sequence[Sequence[bytes]] = ((b"SELECT", b"0"), (b"FLUSHALL",))

@@ -10,10 +10,10 @@ from tests.cluster.kit import running_cluster
 from tests.differential.everything import Commands
 from tests.differential.servers import PATIENT
 from tests.differential.writes import WRITES
-from tests.kv.raw_client import RawClient, request
-from tests.kv.redis_comparison import running_redis_port
-from tests.scale import scaled
-from tests.tools import need_tool
+from tests.support.raw_client import RawClient, request
+from tests.support.redis_server import running_redis_port
+from tests.support.scale import scaled
+from tests.support.tools import need_tool
 
 ALL = b"all keys"
 STALE_IN_REDIS = b"""BITFIELD SWAPDB XACK XACKDEL XAUTOCLAIM XCLAIM XGROUP XREADGROUP

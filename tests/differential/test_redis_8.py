@@ -8,8 +8,8 @@ from random import Random
 import pytest
 
 from tests.differential.servers import Servers, running_servers
-from tests.scale import scaled
-from tests.tools import need_tool
+from tests.support.scale import scaled
+from tests.support.tools import need_tool
 
 SCRIPT = [b"EVAL", b"return redis.pcall(unpack(ARGV))", b"0"]
 WORDS = {

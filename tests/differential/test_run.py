@@ -9,8 +9,8 @@ import pytest
 
 from tests.differential.replies import are_alike, are_alike_together
 from tests.differential.servers import running_servers
-from tests.kv.redis_comparison import MISSING, MISSING_REASON
-from tests.scale import scaled
+from tests.support.redis_server import MISSING, MISSING_REASON
+from tests.support.scale import scaled
 
 
 @pytest.mark.timeout(300)

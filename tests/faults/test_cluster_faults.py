@@ -6,10 +6,10 @@ from pathlib import Path
 
 import redis
 
-from tests.cluster.kit import wait_for
 from tests.cluster.workload import Workload, connect, missing_writes
 from tests.faults.cluster import cluster_behind_proxies
 from tests.faults.proxy import CUT, Faults
+from tests.support.waiting import wait_for
 
 
 def reads_all(port: int, acknowledged: dict[str, str]) -> bool:

@@ -10,9 +10,9 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 
 from rafter_transport import Channel, Limits
-from tests.cluster.kit import wait_for
 from tests.faults.proxy import CUT, NO_FAULTS, STALLED, Faults, Proxy
-from tests.ports import free_ports
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
 from tests.transport.support import HOST, QUICK, Peer, every_loop, make_hello, run
 
 FAULTY = QUICK._replace(pending_bytes_max=1 << 20, frame_bytes_max=1 << 18, handshake_seconds=0.2)

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 
 from tests.faults.proxy import CUT, STALLED, Faults, Proxy
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 from tests.transport.express_support import (
     CHUNK_BYTES,
     QUICK_EXPRESS,

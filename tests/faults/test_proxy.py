@@ -9,8 +9,8 @@ import pytest
 
 from rafter_transport.framing import frame_header
 from rafter_transport.handshake import encode_hello
-from tests.cluster.kit import wait_for
 from tests.faults.proxy import CUT, STALLED, Faults, Proxy
+from tests.support.waiting import wait_for
 from tests.transport.support import make_hello
 
 SECONDS = 20.0

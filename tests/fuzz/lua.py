@@ -15,16 +15,16 @@ import sys
 
 import msgpack
 
+from rafter_kv.lua_runtime.runtime import ScriptStopped, load_script
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.results import (
     CommandError,
     LongResult,
     Result,
 )
-from rafter_kv.scripting.runtime import ScriptStopped, load_script
 from tests.fuzz.lua_scripts import COSTLY_STATEMENTS, UNCOUNTED_STATEMENTS, generate
-from tests.kv.scripting.kit import NOW_MS, Group
-from tests.kv.scripting.runtime_kit import run, run_with_data
+from tests.kv.lua_runtime.kit import NOW_MS, Group
+from tests.kv.lua_runtime.runtime_kit import run, run_with_data
 
 ADDRESS_SPACE_BYTES = 2 << 30
 HANG_SECONDS = 60

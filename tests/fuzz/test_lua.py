@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 
 @pytest.mark.parametrize("target", ["runtime", "level1"])

@@ -16,8 +16,8 @@ from rafter_kv.results import LongResult, Result
 from rafter_kv.state.databases import DATABASE_PREFIXES
 from tests.differential.replies import are_alike
 from tests.differential.trees import parse
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_comparison import running_redis_port
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_port
 
 
 class Pair:

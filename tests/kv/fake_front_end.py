@@ -25,18 +25,15 @@ from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import deliver
 from rafter_core.slices import Slices
 from rafter_kv.connection.connection import RespConnection
-from rafter_kv.evaluation.evaluator import Evaluator
-from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.evaluation.overlay import AppliedState, Overlay
-from rafter_kv.evaluation.script_run import ScriptEnvironment
-from rafter_kv.front_end.command_watch import USE_USERS
+from rafter_kv.front_end.caching.tracked_keys import TrackedKeys
+from rafter_kv.front_end.discovery.topology import ClusterView, GroupView, NodeView
 from rafter_kv.front_end.front_end import ClientConnection, ClientLimits, ClientRegistry
-from rafter_kv.front_end.key_waiter import KeyWaiter, KeyWaits
+from rafter_kv.front_end.in_flight.key_waiter import KeyWaiter, KeyWaits
+from rafter_kv.front_end.in_flight.reply_slot import Replies
+from rafter_kv.front_end.in_flight.scan_walks import ScanWalks
 from rafter_kv.front_end.message_hub import CHANNEL, SHARD_CHANNEL
-from rafter_kv.front_end.reply_slot import Replies
-from rafter_kv.front_end.scan_walks import ScanWalks
-from rafter_kv.front_end.topology import ClusterView, GroupView, NodeView
-from rafter_kv.front_end.tracked_keys import TrackedKeys
+from rafter_kv.front_end.monitoring.command_watch import USE_USERS
+from rafter_kv.legacy.engine import ScriptEngine
 from rafter_kv.machine.batch_rules import REFUSED, check_commands, without_growth
 from rafter_kv.machine.effects import EFFECTS, MESSAGES, begin_command, replay
 from rafter_kv.machine.steps import TOGETHER, TRANSACTION, VERSION, WATCH
@@ -49,8 +46,11 @@ from rafter_kv.results import (
     LongResult,
     finish,
 )
+from rafter_kv.script_effects.evaluator import Evaluator
+from rafter_kv.script_effects.fiber import Fiber
+from rafter_kv.script_effects.overlay import AppliedState, Overlay
+from rafter_kv.script_effects.script_run import ScriptEnvironment
 from rafter_kv.script_requests import has_scripts
-from rafter_kv.scripting.level1.engine import ScriptEngine
 from rafter_kv.server_commands.client_queries import client_answers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_changes import use_list
@@ -71,7 +71,7 @@ from tests.kv.fake_lanes import FakeLanes, as_of_router
 from tests.kv.fibers import run_in
 
 if TYPE_CHECKING:
-    from rafter_kv.front_end.reply_slot import Replies, ReplySlot
+    from rafter_kv.front_end.in_flight.reply_slot import Replies, ReplySlot
     from rafter_kv.results import Result
 
 T = TypeVar("T")

@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING
 from rafter_core.features import EFFECTS_LEVEL
 from rafter_core.sessions.completion import deliver
 from rafter_core.sessions.outcome import Outcome, Status
-from rafter_kv.evaluation.evaluator import Evaluator
-from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.front_end.reply_slot import Replies
-from rafter_kv.front_end.transaction_lanes import TransactionLanes
+from rafter_kv.front_end.in_flight.reply_slot import Replies
+from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.lua_runtime.runtime import ScriptStopped
 from rafter_kv.machine.batch_rules import check_commands
 from rafter_kv.machine.effects import pack_effects
 from rafter_kv.machine.steps import TOGETHER, begin_batch, fit_results, step_of
 from rafter_kv.results import CHANGED, OK, Result
+from rafter_kv.script_effects.evaluator import Evaluator
+from rafter_kv.script_effects.fiber import Fiber
 from rafter_kv.script_requests import CALL, CLOSE, CROSS_GROUP, EXECUTE, KILL, LOST, OPEN, PREPARED
-from rafter_kv.scripting.runtime import ScriptStopped
 from rafter_kv.state.databases import split_database
 from rafter_kv.state.transactions import Transactions
 from tests.kv.fibers import run_in

@@ -14,7 +14,7 @@ from typing import Self
 import hiredis
 
 from rafter_kv.client.connection import Endpoint
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 
 class Fault(Exception):

@@ -12,8 +12,8 @@ import redis
 
 from rafter_kv.server_commands.table import COMMANDS
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient, request
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient, request
+from tests.support.redis_server import running_redis_cluster
 
 Clients = tuple[RawClient, RawClient]
 
@@ -21,7 +21,7 @@ Clients = tuple[RawClient, RawClient]
 @pytest.fixture(scope="module")
 def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[int, int]]:
     with (
-        redis_server(tmp_path_factory.mktemp("redis")) as redis_port,
+        running_redis_cluster(tmp_path_factory.mktemp("redis")) as redis_port,
         serving(FakeFrontEnd(1)) as server,
     ):
         yield server.port, redis_port

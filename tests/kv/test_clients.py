@@ -9,7 +9,7 @@ import redis
 import redis.asyncio
 
 from tests.kv.fake_front_end import FakeServer, serving
-from tests.kv.redis_oracle import need
+from tests.support.tools import need
 
 
 @pytest.fixture

@@ -23,7 +23,7 @@ HOMES = dict(DECLARED)
 TABLE_NAMES_MIN = 3
 """Code may treat one command, or a pair such as PUBLISH and SPUBLISH, as a special case."""
 EXEMPT = {
-    "rafter_kv/scripting/level1/": "frozen with feature level 1",
+    "rafter_kv/legacy/": "frozen with feature level 1",
     "rafter_kv/data_commands/declare.py": "LEVEL_0_COMMANDS is frozen",
     "rafter_kv/data_commands/bitfields.py": "GET, SET and INCRBY are options of BITFIELD",
     "rafter_kv/backup/follower.py": "describes the replication stream of Redis",

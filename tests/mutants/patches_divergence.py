@@ -29,7 +29,7 @@ MUTANTS = (
     Mutant(
         "resumes-within-entry",
         "a paused transaction reads within an entry, and advances the replicated random counter",
-        (Change("rafter_kv.evaluation.fiber:Fiber.pause", "self._pass_gate()", "pass"),),
+        (Change("rafter_kv.script_effects.fiber:Fiber.pause", "self._pass_gate()", "pass"),),
         AGREEMENT,
     ),
     Mutant(

@@ -6,7 +6,7 @@ from tests.mutants.mutant import Mutant, Sim
 from tests.mutants.patching import Change
 from tests.sim.plans import Plan, small_with_migrations
 
-DRIVER = "rafterd.migration.driver:Driver."
+DRIVER = "rafterd.slot_migration.driver:Driver."
 NO_FAULTS = Sim((), change=small_with_migrations)
 
 

@@ -8,7 +8,7 @@ from tests.sim.plans import quick_with_transactions
 
 STEPS = "tests/kv/machine/test_steps.py::"
 ACROSS = "tests/kv/transactions/test_static_commit.py::"
-HELD_KEYS = "tests/daemon/kv_service/test_locked_keys.py::"
+HELD_KEYS = "tests/daemon/kv_service/test_lock_admission.py::"
 DETOURS = "tests/daemon/kv_service/test_detours.py::"
 REPORTS = "tests/daemon/kv_service/test_lock_reports.py::"
 TIMES = "tests/daemon/kv_service/test_transaction_times.py::"
@@ -70,7 +70,7 @@ MUTANTS = (
         "keys are free as soon as the HOLD is applied, before home has decided",
         (
             Change(
-                "rafterd.kv_service.locked_keys:LockedKeys.applied",
+                "rafterd.kv_service.lock_admission:LockedKeys.applied",
                 "number not in self._machine.holds and ",
                 "",
             ),
@@ -82,7 +82,7 @@ MUTANTS = (
         "commands that are not about transactions pass by held keys",
         (
             Change(
-                "rafterd.kv_service.locked_keys:LockedKeys.concerns",
+                "rafterd.kv_service.lock_admission:LockedKeys.concerns",
                 "not self._locks.is_idle or ",
                 "",
             ),
@@ -94,7 +94,7 @@ MUTANTS = (
         "a repeated HOLD is taken for another transaction, which wants the same keys",
         (
             Change(
-                "rafterd.kv_service.locked_keys:LockedKeys.admit",
+                "rafterd.kv_service.lock_admission:LockedKeys.admit",
                 "is_known = locks.is_held(number)",
                 "is_known = False",
             ),
@@ -106,7 +106,7 @@ MUTANTS = (
         "a new leader does not know which keys are held",
         (
             Change(
-                "rafterd.kv_service.locked_keys:LockedKeys.begin",
+                "rafterd.kv_service.lock_admission:LockedKeys.begin",
                 "self._locks.hold(None, number, keys, hold.timestamp_ms)",
                 "pass",
             ),
@@ -218,7 +218,7 @@ MUTANTS = (
         "a read passes the waiting write before it when that is sent again",
         (
             Change(
-                "rafterd.kv_service.locked_keys:LockedKeys.withdraw",
+                "rafterd.kv_service.lock_admission:LockedKeys.withdraw",
                 "each.ticket >= request.ticket",
                 "each is request",
             ),
@@ -230,7 +230,7 @@ MUTANTS = (
         "a locked key is removed although it outlives the timestamp of its transaction",
         (
             Change(
-                "rafterd.kv_service.locked_keys:LockedKeys.expiry_ms",
+                "rafterd.kv_service.lock_admission:LockedKeys.expiry_ms",
                 "return expiry_ms",
                 "return now_ms",
             ),

@@ -21,7 +21,7 @@ from typing import Any, Self
 
 from tests.nemesis.clients import ANSWER_SECONDS, Address, LostError
 from tests.nemesis.workload import Words
-from tests.ports import HOST, free_ports
+from tests.support.ports import HOST, free_ports
 
 END_SECONDS = 10.0
 

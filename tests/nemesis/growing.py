@@ -18,7 +18,7 @@ from tests.cluster.workload import connect
 from tests.faults.cluster import PROXY_HOST
 from tests.nemesis.cluster import CONFIG, Ground, others_of, restart_if_ended
 from tests.nemesis.losing import until
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 Stop = Callable[[Node], None]
 """Ends the processes of a node in order."""

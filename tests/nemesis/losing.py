@@ -14,10 +14,11 @@ from typing import TypeVar
 
 import redis
 
-from tests.cluster.kit import Node, wait_for
+from tests.cluster.kit import Node
 from tests.cluster.status import is_in_its_place, status
 from tests.cluster.workload import connect
 from tests.nemesis.cluster import Ground, others_of, restart_if_ended
+from tests.support.waiting import wait_for
 
 Answer = TypeVar("Answer")
 

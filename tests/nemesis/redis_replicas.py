@@ -14,11 +14,12 @@ from typing import Self
 
 import redis
 
-from tests.cluster.kit import wait_for
 from tests.cluster.workload import connect
 from tests.faults.proxy import CUT, Proxy
 from tests.nemesis.clients import Address
-from tests.ports import HOST, free_ports
+from tests.support.ports import HOST, free_ports
+from tests.support.redis_server import redis_command
+from tests.support.waiting import wait_for
 
 SERVERS = 3
 END_SECONDS = 10.0
@@ -82,11 +83,10 @@ class RedisReplicas:
         self._command(3 - server, "REPLICAOF", *map(str, self.address(server)))
 
     def _start(self, server: int) -> None:
+        settings = "--repl-diskless-sync-delay", "0"
         with (self._directory / f"redis-{server}.log").open("ab") as log:
             process = subprocess.Popen(
-                ["redis-server", "--port", str(self._base + server), "--bind", HOST,
-                 "--save", "", "--appendonly", "no", "--repl-diskless-sync-delay", "0",
-                 "--dir", str(self._directory)],
+                redis_command(self._base + server, self._directory, *settings),
                 stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT,
             )  # fmt: skip
         self._processes.append(process)

@@ -17,7 +17,7 @@ import pytest
 from rafter_core import Message, ProposalDropped, RequestRefused, StepError
 from tests.core.network import Host
 from tests.paper.support import PLAIN, group
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 STEPS = 3000
 SEEDS = range(scaled(6, 24))

@@ -15,9 +15,10 @@ from pathlib import Path
 
 import redis
 
-from tests.cluster.kit import HOST, Cluster, Node, running_cluster, wait_for
-from tests.ports import free_ports
+from tests.cluster.kit import HOST, Cluster, Node, running_cluster
 from tests.programs.environment import PROGRAMS, running
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
 
 CLIENT_LOGIN, SENTINEL_LOGIN = "for-data", "for-sentinels"
 TIMEOUT_SECONDS = 1.0

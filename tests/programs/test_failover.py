@@ -11,7 +11,6 @@ import pytest
 
 from bench.compare.load import GOPATH
 from tests.cluster.kit import Cluster, running_cluster
-from tests.ports import free_ports
 from tests.programs.environment import SCRIPTS
 from tests.programs.failover import (
     CLIENT_LOGIN,
@@ -20,6 +19,7 @@ from tests.programs.failover import (
     running_drill,
     running_programs,
 )
+from tests.support.ports import free_ports
 
 
 def test_sentinel_clients_survive_a_killed_and_a_frozen_master(tmp_path: Path) -> None:

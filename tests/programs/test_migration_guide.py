@@ -11,12 +11,13 @@ from pathlib import Path
 import pytest
 
 from tests.cluster import manual
-from tests.cluster.kit import HOST, Cluster, running_cluster, wait_for
+from tests.cluster.kit import HOST, Cluster, running_cluster
 from tests.kv.rdb.contents import call, contents
-from tests.kv.redis_comparison import running_redis_port
-from tests.ports import free_ports
 from tests.programs.environment import next_line, running
-from tests.tools import need_tool
+from tests.support.ports import free_ports
+from tests.support.redis_server import running_redis_port
+from tests.support.tools import need_tool
+from tests.support.waiting import wait_for
 
 WORKER = ("-A", "celery_migration", "-q", "worker", "--pool", "solo")
 ALONE = ("--without-mingle", "--without-gossip", "--without-heartbeat")

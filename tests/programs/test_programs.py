@@ -14,9 +14,10 @@ import pytest
 import redis
 
 from rafter_kv.slots import slot_of, slot_ranges
-from tests.cluster.kit import HOST, Cluster, Node, wait_for
-from tests.ports import free_ports
+from tests.cluster.kit import HOST, Cluster, Node
 from tests.programs.environment import PROGRAMS, SCRIPTS, ask, next_line, running, url_of
+from tests.support.ports import free_ports
+from tests.support.waiting import wait_for
 
 ANSWER_SECONDS_MAX = 30
 BROWSERS = 8

@@ -14,7 +14,7 @@ from rafter_kv.backup.backup_entries import snapshot_content
 from rafter_kv.backup.import_commands import whole_key
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.rdb.file_reader import Entry
-from rafterd.clients.backup_images import SnapshotLender
+from rafterd.serving.backup_images import SnapshotLender
 from rafterd.testing.loops import EXECUTOR_SECONDS, SimLoop
 from rafterd.testing.world import NANOSECONDS, World
 from tests.sim.intents import Intent

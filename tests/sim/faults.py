@@ -450,7 +450,7 @@ class Faults:
         shard = self._shard()
         if shard is None or not shard.is_serving:
             return None
-        shard.loop.enter(shard.services.hand_over_leadership)
+        shard.loop.enter(shard.services.drain.hand_over_leadership)
         return _nothing
 
     def snapshot_storm(self) -> End | None:

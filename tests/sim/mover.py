@@ -7,7 +7,7 @@ does not know.
 
 from __future__ import annotations
 
-from rafter_kv.balancing import next_move
+from rafter_kv.replica_placement import next_move
 from rafterd.cluster_map.layout import Stage
 from rafterd.cluster_map.layout_changes import (
     is_as_founded,

@@ -12,7 +12,7 @@ from rafter_core.errors import InvariantError
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import StorageError
 from rafter_storage.identity import Identity
-from rafter_storage.resharding import apply_shard_count
+from rafter_storage.shard_count import apply_shard_count
 from rafterd.boot import ShardBoot
 from rafterd.cluster_map.records import MapState
 from rafterd.config.joining import JoinToken

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from rafter_kv.machine.machine import KeyValueMachine
-from rafter_kv.migration.commands import prepared_handover
 from rafter_kv.slot_table import SlotTable, initial_table
+from rafter_kv.slot_transfer.commands import prepared_handover
 from rafter_kv.slots import SLOT_COUNT, slot_of
 from rafter_kv.state.snapshots import collection_digest
 from rafterd.testing.world import World

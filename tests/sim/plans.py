@@ -69,6 +69,8 @@ class Plan:
     """Whether all clients rest now and then, for long enough that groups fall asleep."""
     starts_old: bool = False
     """Whether the nodes first run a version of feature level 0; each restart is an upgrade."""
+    is_calm: bool = False
+    """Whether the timeouts are so long that any error is a violation, unless there are faults."""
     databases: int = 1
     """How many databases the clients use, from 0 on."""
     has_moves: bool = False
@@ -86,7 +88,7 @@ class Plan:
     @property
     def expects_no_errors(self) -> bool:
         """Whether only migrations disturb the clients, which must notice nothing but latency."""
-        return self.has_migrations and not (self.fault_kinds or self.has_moves)
+        return (self.has_migrations or self.is_calm) and not (self.fault_kinds or self.has_moves)
 
     @property
     def ends_alone(self) -> bool:

@@ -12,12 +12,12 @@ import hiredis
 import pytest
 
 from rafter_kv.slots import slot_of
-from rafterd.kv_service.key_waits import CALL_SECONDS
+from rafterd.kv_service.blocked_at_client import CALL_SECONDS
 from rafterd.library.counters import Counter
-from tests.kv.raw_client import request
 from tests.sim.idle import leaders, running
 from tests.sim.plans import CLIENT_PORT
 from tests.sim.simulation import Cluster
+from tests.support.raw_client import request
 
 
 class Client(asyncio.Protocol):
@@ -238,7 +238,7 @@ def test_a_stopping_node_delivers_what_its_clients_have_taken(cluster: Cluster) 
         worker.send(f"LPOP {key}", *[f"BLMOVE {key} {{{key}}}taken LEFT LEFT 0"] * 5)
         let_pass(cluster, 0.002)
     for shard in cluster.nodes[2].shards.values():
-        shard.loop.call_soon(shard.services.begin_drain)
+        shard.loop.call_soon(shard.services.drain.begin)
     let_pass(cluster, 1)
     taken = [reply for each in workers for reply in each.replies]
     assert sorted(map(int, taken + other.ask(f"LRANGE {key} 0 -1"))) == [*range(100)]

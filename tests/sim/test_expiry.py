@@ -11,10 +11,10 @@ from rafterd.testing.clocks import Clock
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import NANOSECONDS, World
 from tests.linear.history import Operation, Outcome
-from tests.scale import scaled
 from tests.sim.intents import Intent
 from tests.sim.plans import make_plan
 from tests.sim.simulation import Cluster
+from tests.support.scale import scaled
 
 SEEDS = range(1, 1 + scaled(1, 3))
 RUN_SECONDS = 60.0

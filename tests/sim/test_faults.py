@@ -6,10 +6,10 @@ import dataclasses
 
 import pytest
 
-from tests.scale import scaled
 from tests.sim.faults import KINDS
 from tests.sim.plans import Plan
 from tests.sim.simulation import Simulation
+from tests.support.scale import scaled
 
 
 @pytest.mark.parametrize("kind", sorted(KINDS)[:: scaled(4, 1)])

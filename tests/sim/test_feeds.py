@@ -4,11 +4,11 @@ import pytest
 
 from rafterd.cluster_map.sharding_changes import table_of
 from tests.nemesis.feed_mirror import FeedMirror
-from tests.scale import scaled
 from tests.sim.nodes import newest_map
 from tests.sim.plans import CLIENT_PORT
 from tests.sim.scripted import ask, scripted
 from tests.sim.test_leaders import let_pass
+from tests.support.scale import scaled
 
 
 def has_groups(cluster, count):

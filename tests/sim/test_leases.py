@@ -11,12 +11,12 @@ import pytest
 
 from rafterd.testing.determinism import determined_by
 from rafterd.testing.world import World
-from tests.scale import scaled
 from tests.sim.clients import SimClient
 from tests.sim.intents import Intent
 from tests.sim.nodes import SimNode
 from tests.sim.plans import make_plan, with_leases
 from tests.sim.simulation import Cluster
+from tests.support.scale import scaled
 
 TICK_SECONDS = 0.05
 TIMEOUT_TICKS = 12

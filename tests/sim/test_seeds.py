@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.scale import scaled
 from tests.sim.campaign import run_seed
 from tests.sim.plans import quick
+from tests.support.scale import scaled
 
 
 @pytest.mark.parametrize("seed", range(1, 1 + scaled(12, 100)))

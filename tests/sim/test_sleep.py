@@ -8,7 +8,6 @@ from itertools import cycle
 import pytest
 
 from rafterd.library.counters import GroupCounter
-from tests.scale import scaled
 from tests.sim.idle import (
     GROUPS,
     TICK_SECONDS,
@@ -21,6 +20,7 @@ from tests.sim.idle import (
 )
 from tests.sim.nodes import SimNode
 from tests.sim.simulation import Cluster
+from tests.support.scale import scaled
 
 ELECTION_SECONDS = 0.15
 """For the votes, their syncs, and the ticks by which two nodes differ."""

@@ -14,7 +14,6 @@ from pathlib import Path
 
 import click
 
-from tests.cluster.kit import wait_for
 from tests.cluster.workload import connect
 from tests.faults.cluster import cluster_behind_proxies
 from tests.faults.proxy import Faults
@@ -22,6 +21,7 @@ from tests.nemesis.cluster import failing_syncs
 from tests.programs.environment import PROGRAMS
 from tests.soak import load
 from tests.soak.report import growth, plot
+from tests.support.waiting import wait_for
 
 INTERVALS = 180
 DEFAULTS = {"peer": "", "storage": 'segment_bytes = "64MiB"'}

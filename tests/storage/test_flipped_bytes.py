@@ -16,7 +16,6 @@ from rafter_storage.group_metadata import GroupMetadata
 from rafter_storage.record import RecordKind, align
 from rafter_storage.segment import HEADER_BYTES, decode_header, segment_path
 from rafter_storage.segment_manager import SegmentManager
-from tests.scale import scaled
 from tests.storage.histories import (
     History,
     Record,
@@ -26,6 +25,7 @@ from tests.storage.histories import (
     write_segment,
 )
 from tests.storage.support import UnsyncedFiles, all_entries, entry, log_of
+from tests.support.scale import scaled
 
 HEADER_USED_BYTES = 72
 NO_SYNC = UnsyncedFiles()

@@ -1,4 +1,4 @@
-"""A new layout has what it is told to have. `test_resharding.py` breaks it off everywhere."""
+"""A new layout has what it is told to have. `test_shard_count.py` breaks it off everywhere."""
 
 import contextlib
 from pathlib import Path

@@ -17,9 +17,9 @@ from rafter_storage.group_state import GroupChange, GroupWrite
 from rafter_storage.identity import Identity
 from rafter_storage.index_dump import dump_path
 from rafter_storage.log_loss import find_loss
-from rafter_storage.resharding import apply_shard_count
 from rafter_storage.segment import segment_path
 from rafter_storage.segment_manager import SegmentManager
+from rafter_storage.shard_count import apply_shard_count
 from rafterd.testing.fake_disk import CrashMode
 from rafterd.testing.fake_faults import Crashed
 from rafterd.testing.fake_file_system import FakeFileSystem

@@ -17,7 +17,6 @@ from rafter_storage.index_dump import dump_path, encode_dump, load_dump
 from rafter_storage.log_verification import LogReport, verify_log
 from rafter_storage.record import PREFIX_BYTES, RecordKind, RecordPrefix, align
 from rafter_storage.segment import HEADER_BYTES, encode_header
-from tests.scale import scaled
 from tests.storage.histories import STEPS, History, Step
 from tests.storage.support import (
     abandon,
@@ -43,6 +42,7 @@ from tests.storage.verification_support import (
     views_of,
     with_full_size,
 )
+from tests.support.scale import scaled
 
 HEADER_FIELDS_BYTES = 72
 

@@ -14,9 +14,9 @@ from rafter_storage.group_metadata import GroupMetadata
 from rafter_storage.group_state import GroupChange, GroupWrite
 from rafter_storage.identity import Identity
 from rafter_storage.record import RecordPrefix, align, encode_prefix
-from rafter_storage.resharding import apply_shard_count
 from rafter_storage.segment import HEADER_BYTES, SegmentHeader, decode_header
 from rafter_storage.segment_manager import SegmentManager
+from rafter_storage.shard_count import apply_shard_count
 from rafter_storage.snapshot_store import SnapshotStore
 from tests.storage.support import (
     MEMBERSHIP,

@@ -17,8 +17,8 @@ from rafter_transport.framing import HEADER_BYTES, frame_header
 from rafter_transport.handshake import VERSION_MAX, VERSION_MIN
 from rafter_transport.ring_pair import ShardEnd, is_supported
 from rafter_transport.tls import PeerTls
-from tests.garbage import collected
-from tests.ports import free_ports
+from tests.support.garbage import collected
+from tests.support.ports import free_ports
 
 DEADLINE_SECONDS = 20.0
 HOST = "127.0.0.1"
@@ -76,15 +76,6 @@ def run(loop_kind: str, main: Coroutine[Any, Any, Result]) -> Result:
     debug = loop_kind == "asyncio-debug"
     with collected(), asyncio.Runner(loop_factory=factory, debug=debug) as runner:
         return runner.run(bounded())
-
-
-async def eventually(predicate: Callable[[], bool]) -> None:
-    """Wait for what nobody tells of: looked at in each turn of the loop."""
-    async with asyncio.timeout(DEADLINE_SECONDS):
-        while True:
-            if predicate():
-                return
-            await asyncio.sleep(0)
 
 
 class Recorder:

@@ -19,6 +19,7 @@ from rafter_transport.handshake import (
     encode_hello,
 )
 from rafter_transport.link import SocketLink
+from tests.support.waiting import eventually
 from tests.transport.support import (
     QUICK,
     Peer,
@@ -26,7 +27,6 @@ from tests.transport.support import (
     RawServer,
     Recorder,
     addresses,
-    eventually,
     every_loop,
     make_hello,
     run,

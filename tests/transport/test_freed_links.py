@@ -12,16 +12,9 @@ from rafter_transport.dial import FAILURES
 from rafter_transport.link import SocketLink
 from rafter_transport.ring_link import RingLink
 from rafter_transport.ring_pair import make_ring_pair
-from tests.garbage import uncollected
-from tests.transport.support import (
-    Peer,
-    RawServer,
-    addresses,
-    eventually,
-    every_kind_of_link,
-    make_hello,
-    run,
-)
+from tests.support.garbage import uncollected
+from tests.support.waiting import eventually
+from tests.transport.support import Peer, RawServer, addresses, every_kind_of_link, make_hello, run
 from tests.transport.test_dial import User, dial
 
 

@@ -12,16 +12,8 @@ from rafter_transport.framing import HEADER_BYTES, frame_header
 from rafter_transport.handshake import decode_answer, encode_hello
 from rafter_transport.limits import HANDSHAKE_BYTES_MAX
 from rafter_transport.payload import ITEM_OVERHEAD_BYTES, pack_item
-from tests.transport.support import (
-    QUICK,
-    Peer,
-    RawPeer,
-    addresses,
-    eventually,
-    every_loop,
-    make_hello,
-    run,
-)
+from tests.support.waiting import eventually
+from tests.transport.support import QUICK, Peer, RawPeer, addresses, every_loop, make_hello, run
 
 EDGES = (-1, 0, 1)
 SMALL = QUICK._replace(

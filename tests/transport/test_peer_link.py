@@ -13,6 +13,7 @@ from rafter_transport.handshake import (
     encode_hello,
     encode_refused,
 )
+from tests.support.waiting import eventually
 from tests.transport.support import (
     QUICK,
     LogRecorder,
@@ -20,7 +21,6 @@ from tests.transport.support import (
     RawPeer,
     RawServer,
     addresses,
-    eventually,
     every_loop,
     make_hello,
     run,

@@ -12,7 +12,7 @@ from rafter_transport.handshake import (
     Hello,
     encode_accepted,
 )
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 from tests.transport.support import (
     HOST,
     LogRecorder,

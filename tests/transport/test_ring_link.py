@@ -11,7 +11,7 @@ from rafter_transport.framing import FrameError
 from rafter_transport.ring import RingError
 from rafter_transport.ring_link import RingLink
 from rafter_transport.ring_pair import RingEnd, is_supported, make_ring_pair
-from tests.daemon.engine_bench import until
+from tests.support.waiting import until
 from tests.transport.support import DEADLINE_SECONDS, every_loop, run
 
 pytestmark = pytest.mark.skipif(not is_supported(), reason="no rings on this machine")

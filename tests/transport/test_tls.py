@@ -13,6 +13,7 @@ import pytest
 from rafter_transport import Channel
 from rafter_transport.handshake import encode_hello
 from rafter_transport.tls import PeerTls, TlsError, TlsFiles, check_name_pattern, is_exposed
+from tests.support.waiting import until
 from tests.transport.support import (
     CLUSTER_ID,
     HOST,
@@ -25,7 +26,7 @@ from tests.transport.support import (
     make_hello,
     run,
 )
-from tests.transport.tls_support import Authority, careless, until
+from tests.transport.tls_support import Authority, careless
 
 # -- who is refused --------------------------------------------------------------------------
 

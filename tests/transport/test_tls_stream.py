@@ -11,8 +11,9 @@ import pytest
 
 from rafter_transport.tls_session import TlsSession
 from rafter_transport.tls_stream import TlsStream
+from tests.support.waiting import until
 from tests.transport.support import DEADLINE_SECONDS, HOST, RawPeer, every_loop, run
-from tests.transport.tls_support import Authority, until
+from tests.transport.tls_support import Authority
 
 CLEARTEXT_ANSWER = b"-ERR not without TLS\r\n"
 

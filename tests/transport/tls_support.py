@@ -1,9 +1,7 @@
 """Certificates for the tests of TLS: an authority, and what nodes and strangers have of it."""
 
-import asyncio
 import datetime as dt
 import ssl
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -12,17 +10,6 @@ import trustme
 from rafter_transport.tls import PeerTls, TlsContexts, TlsFiles
 
 DAY = dt.timedelta(days=1)
-
-
-async def until(predicate: Callable[[], bool]) -> None:
-    """Wait for what only counters tell, looked at now and then; the test has a deadline."""
-    event = asyncio.Event()
-    while not predicate():
-        try:
-            async with asyncio.timeout(0.005):
-                await event.wait()
-        except TimeoutError:
-            continue
 
 
 def now() -> dt.datetime:

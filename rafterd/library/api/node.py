@@ -29,7 +29,7 @@ from rafterd.library.api.storage import open_storage
 from rafterd.library.catalog.records import GroupRecord
 from rafterd.library.engine.environment import Environment
 from rafterd.library.engine.replica import Replica
-from rafterd.library.host.settings import peer_tls
+from rafterd.library.host.component_configs import peer_tls
 
 
 class Node:

@@ -22,10 +22,10 @@ from rafter_storage.errors import DataDirectoryError
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafter_storage.identity import read_identity
 from rafter_storage.layout_writer import GroupCopy, LayoutWriter, group_copy
-from rafter_storage.resharding import remove_other_layouts
 from rafter_storage.salvage import salvage
 from rafter_storage.segment import draw_seed
 from rafter_storage.segment_manager import SEGMENT_BYTES
+from rafter_storage.shard_count import remove_other_layouts
 from rafter_storage.snapshot_files import read_manifest
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.library.api.config import NodeConfig, check_group, initial_members

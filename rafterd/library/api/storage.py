@@ -12,8 +12,8 @@ from xxhash import xxh3_64_intdigest
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.file_system import FileSystem
 from rafter_storage.identity import Identity
-from rafter_storage.resharding import apply_shard_count
 from rafter_storage.segment_manager import SegmentManager
+from rafter_storage.shard_count import apply_shard_count
 from rafterd.library.catalog.records import Catalog, GroupIdentity, GroupRecord
 from rafterd.library.placement import shard_of_group
 from rafterd.library.settings import HostConfig

@@ -24,9 +24,9 @@ from rafterd.library.engine.engine import Engine
 from rafterd.library.engine.interfaces import EngineOwner
 from rafterd.library.engine.leases import LeaseGuard
 from rafterd.library.engine.replica import Replica
+from rafterd.library.host.component_configs import link_limits
 from rafterd.library.host.groups import Groups
 from rafterd.library.host.interfaces import HostOwner, Surroundings
-from rafterd.library.host.settings import link_limits
 from rafterd.library.leaders.first_election import FirstElection
 from rafterd.library.leaders.leadership import Leadership
 from rafterd.library.leaders.peer_watch import PeerWatch

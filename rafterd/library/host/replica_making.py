@@ -9,7 +9,7 @@ from rafter_storage.group_log import GroupLog
 from rafter_storage.segment_manager import SegmentManager
 from rafter_storage.snapshot_store import SnapshotStore
 from rafterd.library.engine.replica import LeaderListener, Replica
-from rafterd.library.host.settings import core_config
+from rafterd.library.host.component_configs import core_config
 from rafterd.library.settings import HostConfig
 from rafterd.library.snapshot.service import recover
 

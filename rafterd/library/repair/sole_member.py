@@ -18,8 +18,8 @@ from rafter_storage.data_directory import DataDirectory
 from rafter_storage.errors import StorageError
 from rafter_storage.identity import Identity
 from rafter_storage.layout_writer import GroupCopy
-from rafter_storage.resharding import remove_other_layouts
 from rafter_storage.salvage import PAGE_BYTES, Salvaged
+from rafter_storage.shard_count import remove_other_layouts
 
 TERMS_AHEAD = 1000
 """How far the term rises: above those that the lost nodes may have reached without this one."""

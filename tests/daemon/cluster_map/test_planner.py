@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from rafter_kv.balancing.spread import Load
+from rafter_kv.replica_placement.spread import Load
 from rafterd.cluster_map.layout import (
     AddNode,
     GroupSettled,

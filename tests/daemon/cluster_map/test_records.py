@@ -32,7 +32,7 @@ from rafterd.cluster_map.records import (
     unpack_command,
     unpack_image,
 )
-from rafterd.cluster_map.settings import NO_SETTINGS
+from rafterd.cluster_map.settings_changes import NO_SETTINGS
 from rafterd.cluster_map.sharding import Sharding
 from rafterd.config.loading import load_config
 from tests.transport.support import make_hello

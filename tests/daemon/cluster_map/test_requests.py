@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from rafter_kv.connection.connection import RespConnection
-from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_transport import Channel
 from rafter_transport.payload import pack_item, unpack
 from rafterd.cluster_map.messages import (

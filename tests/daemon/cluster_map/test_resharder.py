@@ -15,8 +15,8 @@ from rafterd.cluster_map.sharding import (
     SpreadSlots,
 )
 from rafterd.cluster_map.sharding_changes import table_of
-from rafterd.sharding.free_space import NoSpaceError
-from rafterd.sharding.moves import Move, even_moves, is_even
+from rafterd.split_policy.free_space import NoSpaceError
+from rafterd.split_policy.moves import Move, even_moves, is_even
 from tests.daemon.cluster_map.test_sharding_changes import CREATE, after, founded, migrating
 
 

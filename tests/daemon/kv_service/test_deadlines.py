@@ -1,7 +1,7 @@
 """Routers and leaders keep the deadlines of requests, and waiters keep their positions."""
 
-from rafter_kv.front_end.reply_slot import ReplySlot
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.machine.steps import NOT_STARTED, TOO_LATE
 from rafterd.library.routing.requests import Reply, ReplyStatus
 from tests.daemon.fakes import FakeConnection

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from rafter_kv.front_end.key_waiter import AwaitedKeys
+from rafter_kv.front_end.in_flight.key_waiter import AwaitedKeys
 from rafter_kv.machine.steps import FINISH, HOLD, TOGETHER, WATCH
 from rafter_kv.results import CHANGED, OUT_OF_MEMORY
 from rafterd.library.routing.requests import ReplyStatus

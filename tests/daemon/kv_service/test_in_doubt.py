@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.front_end.in_flight.reply_slot import Replies
 from rafter_kv.machine.steps import FINISH, NO_SPACE, RESOLVE, UNKNOWN
 from rafter_kv.results import OK, Result
 from rafter_kv.state.transactions import Outcome

@@ -1,6 +1,6 @@
 """Results that are awaited beyond the router's timeout."""
 
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
 from rafterd.kv_service.inquiry import INQUIRY_SECONDS, NO_OP, take_over
 from rafterd.library.routing.requests import ReplyStatus
 from rafterd.library.routing.router import NO_LEADER, UNKNOWN_OUTCOME

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.front_end.in_flight.reply_slot import Replies
 from rafter_kv.machine.steps import FORGET, TOGETHER
 from rafterd.kv_service import lanes
 from rafterd.kv_service.lanes import RouterLanes

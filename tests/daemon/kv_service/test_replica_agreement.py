@@ -35,7 +35,7 @@ from tests.kv.command_templates import (
     expand,
     filling,
 )
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 SEEDS = int(os.environ.get("AGREEMENT_SEEDS", scaled(1, 5)))
 SLOW = {("hyperloglog", 140), ("hyperloglog", 2600), ("geo", 2600), ("stream", 2600)}

@@ -6,8 +6,8 @@ import pytest
 from rafter_kv.slot_table import MOVED, initial_table
 from rafterd.kv_service.rerouter import Rerouter
 from rafterd.library.routing.requests import Reply, ReplyStatus
-from tests.daemon.migration.kit import LOWER, UPPER, Shard, on_shard
 from tests.daemon.router_bench import Sent, leading, only
+from tests.daemon.slot_migration.kit import LOWER, UPPER, Shard, on_shard
 
 BOTH = "return{redis.call('incr','a'),redis.call('incr','b')}"
 LIBRARY = "#!lua name=l\nredis.register_function('f',function(k)return redis.call('incr',k[1])end)"

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.machine.steps import TOO_LATE
 from rafter_kv.results import CHANGED
 from rafter_kv.transactions.division import GroupPart

@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Callable
 
 from rafter_core.slices import Slices
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
 from rafter_kv.front_end.message_hub import CHANNEL, Subscriber
-from rafter_kv.front_end.reply_slot import PENDING, ReplySlot
 from rafter_kv.results import Result
 from rafter_kv.slot_table import SlotTable
 from rafter_kv.slots import slot_ranges

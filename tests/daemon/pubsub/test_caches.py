@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafter_kv.front_end.client_tracking import ClientTracking
+from rafter_kv.front_end.caching.client_tracking import ClientTracking
 from rafter_kv.slot_table import SlotTable
 from rafterd.library.counters import Condition, Counter, GroupCounter, GroupState
 from tests.daemon.pubsub.kit import NODES, STEPS_PER_SECOND, Listener, World

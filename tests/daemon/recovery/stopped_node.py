@@ -15,8 +15,8 @@ from rafter_storage.data_directory import DataDirectory
 from rafter_storage.file_system import FileSystem
 from rafter_storage.group_state import GroupWrite
 from rafter_storage.identity import Identity
-from rafter_storage.resharding import apply_shard_count
 from rafter_storage.segment_manager import SegmentManager
+from rafter_storage.shard_count import apply_shard_count
 from rafterd.cluster_map.records import (
     Command,
     NodeRecord,

@@ -13,9 +13,9 @@ from rafter_storage.data_directory import DataDirectory
 from rafter_storage.file_system import REAL_FILE_SYSTEM
 from rafterd.main import main
 from rafterd.recovery import command
-from tests import warm
 from tests.daemon.recovery.stopped_node import make_config, make_node, usual_logs
-from tests.ports import free_ports
+from tests.support import warm
+from tests.support.ports import free_ports
 
 ALONE = "Node 1 is the only member of all groups"
 

@@ -20,10 +20,11 @@ from rafterd.supervisor.node_identity import identity_from_config
 from rafterd.testing.fake_disk import CrashMode
 from rafterd.testing.fake_faults import Crashed
 from rafterd.testing.fake_file_system import FakeFileSystem
-from tests.cluster.kit import Cluster, wait_for
+from tests.cluster.kit import Cluster
 from tests.cluster.workload import connect
 from tests.daemon.recovery.stopped_node import contents, make_config, make_node, usual_logs
 from tests.daemon.recovery.test_skipped_entry import entries_of, payload
+from tests.support.waiting import wait_for
 
 
 @pytest.fixture

@@ -5,13 +5,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from rafter_kv.front_end.discovery.sentinel_view import SWITCH_CHANNEL, SentinelNode, SentinelView
 from rafter_kv.front_end.message_hub import CHANNEL
-from rafter_kv.front_end.sentinel_view import SWITCH_CHANNEL, SentinelNode, SentinelView
 from rafter_transport.payload import PayloadError
 from rafterd.library.counters import Counter, ShardState
 from rafterd.sentinel.service import ANNOUNCE_POLLS
-from tests.daemon.clients.test_node_watch import Monitor
 from tests.daemon.engine_bench import run
+from tests.daemon.serving.test_node_watch import Monitor
 from tests.daemon.shard_kit import RunningServices, make_config
 
 

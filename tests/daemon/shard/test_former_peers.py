@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafter_kv.front_end.user import digest_of
+from rafter_kv.front_end.acl.user import digest_of
 from rafter_transport.handshake import Hello, Lane, validate_hello
 from rafterd.cluster_map.layout import LayoutRecord
 from rafterd.cluster_map.messages import Publication

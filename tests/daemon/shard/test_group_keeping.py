@@ -18,9 +18,10 @@ from rafterd.cluster_map.records import NodeRecord
 from rafterd.config.schema import Config
 from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.placement import replica_id
-from tests.daemon.engine_bench import run, until
+from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import INCARNATION, RunningServices, make_config, write_log
-from tests.garbage import key_spaces, uncollected
+from tests.support.garbage import key_spaces, uncollected
+from tests.support.waiting import until
 from tests.transport.support import HOST
 
 NEXT = replica_id(1, 9)

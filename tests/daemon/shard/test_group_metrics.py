@@ -8,8 +8,9 @@ from rafter_core.sessions.batch import Batch
 from rafter_storage.errors import CorruptionError, Damage
 from rafterd.library.counters import Counter, GroupCounter
 from rafterd.library.routing.requests import Request
-from tests.daemon.engine_bench import run, until
+from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import RunningServices, make_config
+from tests.support.waiting import until
 
 
 def test_keys_and_sessions_are_counted_until_the_group_is_out_of_service(tmp_path: Path) -> None:

@@ -28,8 +28,8 @@ from rafterd.shard.main import ShardMain, run_shard
 from rafterd.shard.services import ShardServices
 from tests.daemon.engine_bench import turns
 from tests.daemon.shard_kit import ForkedShard, make_config, segment_of
-from tests.daemon.waiting import DEADLINE_SECONDS, wait_readable, wait_until
 from tests.kv.tls_kit import client_tls
+from tests.support.waiting import DEADLINE_SECONDS, wait_for, wait_readable
 from tests.transport.support import HOST
 from tests.transport.tls_support import Authority
 
@@ -84,7 +84,7 @@ def run_failing(boot: ShardBoot) -> int:
 class OutOfResources(ShardServices):
     """Services whose tick meets an error of the operating system."""
 
-    def expire_due_keys(self) -> None:
+    def advance_members(self) -> None:
         if self._counters[Counter.STATE] == ShardState.SERVING:
             raise OSError(24, "Too many open files")
 
@@ -134,7 +134,7 @@ def committed(shard: ForkedShard, group: int) -> int:
 def pass_time(seconds: float) -> None:
     """Wait for the clock: what is tested is what the passing of time itself does."""
     end = time.monotonic() + seconds
-    wait_until(lambda: time.monotonic() >= end)
+    wait_for(lambda: time.monotonic() >= end)
 
 
 # ---- serving ---------------------------------------------------------------------------------
@@ -155,7 +155,7 @@ def test_the_heartbeat_goes_on_and_the_process_is_measured(start: StartShard) ->
     shard = start()
     shard.wait_serving()
     first = shard.get(Counter.HEARTBEAT)
-    wait_until(lambda: shard.get(Counter.HEARTBEAT) >= first + 3)
+    wait_for(lambda: shard.get(Counter.HEARTBEAT) >= first + 3)
     assert shard.get(Counter.MEMORY_BYTES) > 1 << 20
     assert shard.get(Counter.CPU_MICROSECONDS_TOTAL) > 0
 
@@ -231,7 +231,7 @@ def test_a_stopped_shard_does_not_make_up_for_the_ticks_it_missed(
     assert words[TICKS_WORD] == stopped_at
     continued_seconds = time.monotonic()
     shard.kill(signal.SIGCONT)
-    wait_until(lambda: words[TICKS_WORD] >= stopped_at + 5)
+    wait_for(lambda: words[TICKS_WORD] >= stopped_at + 5)
     ticks, seconds = words[TICKS_WORD] - stopped_at, time.monotonic() - continued_seconds
     # One at once, then one for each 20 ms; fifty were missed.
     assert ticks <= 3 + seconds / 0.02
@@ -257,9 +257,9 @@ def test_a_process_without_descriptors_keeps_its_heartbeat(start: StartShard) ->
     most = max(len(list(descriptors.iterdir())) for _ in range(3))
     memory_words = shard.shared.counter_words(0)
     cpu = memory_words[Counter.CPU_MICROSECONDS_TOTAL]
-    wait_until(lambda: memory_words[Counter.CPU_MICROSECONDS_TOTAL] > cpu)
+    wait_for(lambda: memory_words[Counter.CPU_MICROSECONDS_TOTAL] > cpu)
     first = shard.get(Counter.HEARTBEAT)
-    wait_until(lambda: shard.get(Counter.HEARTBEAT) >= first + 12)
+    wait_for(lambda: shard.get(Counter.HEARTBEAT) >= first + 12)
     assert most > 20
 
 
@@ -304,7 +304,7 @@ def test_sigterm_while_the_log_is_not_replayed_yet_ends_the_shard(
     """It has no quorum, so its group never leads; draining does not wait for that."""
     config = make_config(tmp_path, nodes=3)
     shard = start(config=config)
-    wait_until(lambda: shard.get(Counter.HEARTBEAT) >= 2)
+    wait_for(lambda: shard.get(Counter.HEARTBEAT) >= 2)
     shard.kill(signal.SIGTERM)
     assert shard.wait() == 0
 
@@ -396,7 +396,7 @@ def start_pair(start: StartShard, tmp_path: Path) -> tuple[ForkedShard, ForkedSh
     second = start(config=config, shard=1, shared=shared, links={0: other})
     for shard in (first, second):
         shard.wait_serving()
-    wait_until(lambda: all(shared.route(group)[0] for group in range(1, 5)))
+    wait_for(lambda: all(shared.route(group)[0] for group in range(1, 5)))
     return first, second
 
 
@@ -434,7 +434,7 @@ def test_the_new_link_to_a_restarted_shard_is_used(start: StartShard, tmp_path: 
     send_control(second.control, "link", 0, descriptors=(other.fileno(),))
     other.close()
     again.wait_serving()
-    wait_until(lambda: all(again.shared.route(group)[0] for group in (2, 4)))
+    wait_for(lambda: all(again.shared.route(group)[0] for group in (2, 4)))
     assert client.ask(b"GET", key) == b"v"
 
 
@@ -472,10 +472,10 @@ def test_commands_for_another_shard_are_answered_when_both_drain(
     os.waitpid(first.pid, os.WUNTRACED)
     for key in keys:
         client.send(b"SET", key, b"v")
-    wait_until(lambda: second.get(Counter.WRITES_TOTAL) > 0)
+    wait_for(lambda: second.get(Counter.WRITES_TOTAL) > 0)
     for shard in (first, second):
         shard.kill(signal.SIGTERM)
-    wait_until(lambda: second.get(Counter.STATE) == ShardState.DRAINING)
+    wait_for(lambda: second.get(Counter.STATE) == ShardState.DRAINING)
     first.kill(signal.SIGCONT)
     replies = []
     while (reply := client.read()) is not None:
@@ -493,7 +493,7 @@ def test_a_log_level_of_the_supervisor_takes_effect(
     send_control(shard.control, "log", "error")
     send_control(shard.control, "something of a later version", 1)
     first = shard.get(Counter.HEARTBEAT)
-    wait_until(lambda: shard.get(Counter.HEARTBEAT) > first + 1)
+    wait_for(lambda: shard.get(Counter.HEARTBEAT) > first + 1)
     capfd.readouterr()
     shard.kill(signal.SIGTERM)
     assert shard.wait() == 0
@@ -526,12 +526,12 @@ def test_certificates_are_read_again_when_the_supervisor_says_so(
         authority.issue("127.0.0.1")
         assert serial_number_now() == first
         send_control(shard.control, "tls")
-        wait_until(lambda: serial_number_now() != first)
+        wait_for(lambda: serial_number_now() != first)
         second = serial_number_now()
         key.write_bytes(b"")
         send_control(shard.control, "tls")
         failed = re.compile('event="TLS not reloaded" .* error="client.tls_certificate')
-        wait_until(lambda: failed.search(capfd.readouterr().err))
+        wait_for(lambda: failed.search(capfd.readouterr().err))
         assert serial_number_now() == second
         old.sendall(b"PING\r\n")
         assert old.recv(100) == b"+PONG\r\n"

@@ -12,7 +12,7 @@ from rafter_core import Message, MessageKind, Role
 from rafter_storage.errors import CorruptionError, Damage
 from rafter_transport import Channel, NodeInfo
 from rafterd.cluster_map.records import NodeRecord, UpdateNode, create_map_command, pack_command
-from tests.daemon.engine_bench import run, turns, until
+from tests.daemon.engine_bench import run, turns
 from tests.daemon.shard_kit import (
     INCARNATION,
     RunningServices,
@@ -23,6 +23,7 @@ from tests.daemon.shard_kit import (
     send_raft,
     write_log,
 )
+from tests.support.waiting import until
 from tests.transport.support import HOST, Peer
 
 

@@ -11,7 +11,7 @@ from rafter_transport import Channel
 from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.routing.requests import Request
 from rafterd.library.shared import SharedState
-from tests.daemon.engine_bench import run, until
+from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import (
     RunningServices,
     damage,
@@ -21,6 +21,7 @@ from tests.daemon.shard_kit import (
     write_log,
     write_request,
 )
+from tests.support.waiting import until
 
 # ---- damage ----------------------------------------------------------------------------------
 
@@ -162,7 +163,7 @@ def test_keys_past_their_deadline_are_removed_by_the_leader(tmp_path: Path) -> N
             await until(lambda: running.machine(1).expires_count)
 
             def removed() -> bool:
-                services.expire_due_keys()
+                services.expiration.expire_due_keys()
                 return not running.machine(1).key_count
 
             await until(removed)
@@ -178,11 +179,11 @@ def test_a_shard_is_not_drained_while_clients_of_another_shard_wait(tmp_path: Pa
         config = make_config(tmp_path, shards=2, groups=2)
         async with RunningServices(config, shared=shared) as running:
             await running.lead()
-            running.services.begin_drain()
-            assert running.services.is_drained()
+            running.services.drain.begin()
+            assert running.services.drain.is_drained()
             shared.set_counter(1, Counter.CLIENTS, 1)
-            assert not running.services.is_drained()
+            assert not running.services.drain.is_drained()
             shared.set_counter(1, Counter.CLIENTS, 0)
-            assert running.services.is_drained()
+            assert running.services.drain.is_drained()
 
     run(main())

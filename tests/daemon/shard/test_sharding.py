@@ -1,7 +1,7 @@
 """Which shards a survey reaches."""
 
-from rafterd.sharding.reports import History
-from tests.daemon.sharding.kit import World
+from rafterd.split_policy.reports import History
+from tests.daemon.split_policy.kit import World
 
 
 def test_a_round_includes_this_node_and_skips_nodes_that_never_connected() -> None:

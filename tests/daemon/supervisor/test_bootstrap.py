@@ -19,7 +19,7 @@ from rafterd.supervisor import bootstrap
 from rafterd.supervisor.bootstrap import BootstrapWatch, correct_identity, with_stored_groups
 from rafterd.supervisor.node import _load_identity
 from rafterd.supervisor.notify import Notifier
-from rafterd.supervisor.resharding import reshard
+from rafterd.supervisor.shard_count import reshard
 from tests.daemon.shard_kit import make_config
 from tests.daemon.supervisor.test_node import vote
 

@@ -16,7 +16,7 @@ from rafterd.supervisor.http_server import (
     parse_request,
 )
 from rafterd.supervisor.select_loop import run_once
-from tests.daemon.waiting import wait_readable
+from tests.support.waiting import wait_readable
 
 BIG = b"x" * 5_000_000
 

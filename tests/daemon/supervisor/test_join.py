@@ -12,7 +12,7 @@ from tests.daemon.config.test_joined import TOKEN
 from tests.kv.cli.test_commands import server
 from tests.kv.cli.test_nodes import answer_status, asked, node_row
 from tests.kv.resp_server import RespServer, encode
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 __all__ = ["server"]
 

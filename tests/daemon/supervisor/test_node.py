@@ -11,10 +11,10 @@ import pytest
 from rafter_core.entries import HardState
 from rafter_storage.group_state import GroupWrite
 from rafter_storage.segment_manager import SegmentManager
-from tests import warm
 from tests.daemon.supervised_node import SEGMENT_BYTES
-from tests.daemon.waiting import DEADLINE_SECONDS
-from tests.ports import free_ports
+from tests.support import warm
+from tests.support.ports import free_ports
+from tests.support.waiting import DEADLINE_SECONDS
 
 
 def start(tmp_path: Path, **settings: str) -> tuple[int, str]:

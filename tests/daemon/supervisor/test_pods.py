@@ -13,7 +13,7 @@ from rafterd.supervisor.join import JoinError
 from rafterd.supervisor.pods import EMPTY, EmptyPod, NotYet, answering_probes
 from tests.kv.cli.test_nodes import answer_status, node_row
 from tests.kv.resp_server import RespServer, encode
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 READY = 200, b"ok\n"
 

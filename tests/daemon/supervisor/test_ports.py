@@ -11,7 +11,7 @@ from rafterd.supervisor.ports import (
     clear_unix_socket,
     open_listener,
 )
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 
 def port(number: int, host: str = "127.0.0.1") -> Port:

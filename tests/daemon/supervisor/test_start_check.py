@@ -10,10 +10,10 @@ import pytest
 
 from rafter_storage.data_directory import DataDirectory
 from rafter_storage.file_system import RealFileSystem
-from rafterd.commands.certificates import make_authority, open_authority
 from rafterd.config.loading import load_config
+from rafterd.offline_tools.certificates import make_authority, open_authority
 from rafterd.supervisor.start_check import Findings, check_start
-from tests.ports import HOST, free_ports
+from tests.support.ports import HOST, free_ports
 
 
 @pytest.fixture

@@ -17,10 +17,10 @@ from typing import Any
 import pytest
 
 from rafterd.supervisor.notify import Notifier
-from tests import warm
 from tests.cluster.kit import is_alive
-from tests.daemon.waiting import DEADLINE_SECONDS, wait_readable, wait_until
-from tests.ports import free_ports
+from tests.support import warm
+from tests.support.ports import free_ports
+from tests.support.waiting import DEADLINE_SECONDS, wait_for, wait_readable
 from tests.transport.support import every_kind_of_link
 from tests.transport.tls_support import Authority
 
@@ -208,7 +208,7 @@ def test_shards_killed_together_all_come_back(start_node: StartNode) -> None:
     for pid in old.values():
         os.kill(pid, signal.SIGKILL)
     node.expect(r"\d serving .*", 6)
-    wait_until(lambda: node.get("/readyz")[0] == 200)
+    wait_for(lambda: node.get("/readyz")[0] == 200)
     # Whatever the order of the restarts, each pair is connected in the end.
     for shard in range(3):
         for other in {0, 1, 2} - {shard}:
@@ -217,7 +217,7 @@ def test_shards_killed_together_all_come_back(start_node: StartNode) -> None:
 
 def test_a_shard_that_raises_is_logged_and_restarted(start_node: StartNode) -> None:
     node = start_node("raising", shards=1)
-    wait_until(lambda: node.log().count("shard died") >= 2)
+    wait_for(lambda: node.log().count("shard died") >= 2)
     assert "RuntimeError: a bug in the shard" in node.log()
     node.process.send_signal(signal.SIGTERM)
     assert node.wait() == 0
@@ -247,7 +247,7 @@ def test_shards_exit_when_the_supervisor_is_killed(start_node: StartNode) -> Non
     pids = node.pids()
     node.process.kill()
     node.expect(r"\d orphaned", 3)
-    wait_until(lambda: all(not is_alive(pid) for pid in pids.values()))
+    wait_for(lambda: all(not is_alive(pid) for pid in pids.values()))
 
 
 def test_a_node_starts_again_right_after_a_kill_of_its_supervisor(start_node: StartNode) -> None:
@@ -338,7 +338,7 @@ def test_ready_is_told_again_after_it_was_lost(tmp_path: Path, start_node: Start
         manager.bind(path)
         fill_queue(path)
         node = start_node("serve", environment={"NOTIFY_SOCKET": path})
-        wait_until(lambda: "node serves" in node.log())
+        wait_for(lambda: "node serves" in node.log())
         receive_until(manager, "READY=1")
         # One that was taken can be lost, too: by a manager that was just being started anew.
         receive_until(manager, "READY=1")
@@ -432,7 +432,7 @@ def test_a_tls_file_that_cannot_be_used_is_refused_at_the_start(
 def test_health_and_metrics_of_a_serving_node(start_node: StartNode) -> None:
     node = start_node("serve")
     node.expect(r"\d serving .*", 2)
-    wait_until(lambda: node.get("/readyz") == (200, "ok\n"))
+    wait_for(lambda: node.get("/readyz") == (200, "ok\n"))
     assert node.get("/livez") == (200, "ok\n")
     assert "[+]group_8 ok" in node.get("/readyz?verbose")[1]
     metrics = node.get("/metrics")[1]

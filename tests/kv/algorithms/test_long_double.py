@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from rafter_kv.algorithms import long_double
 from rafter_kv.data_commands.counters import incrbyfloat
 from rafter_kv.state.databases import Databases
-from tests.kv.redis_comparison import RealRedis, running_redis
+from tests.support.redis_server import RealRedis, running_redis
 
 
 @pytest.fixture(scope="module")

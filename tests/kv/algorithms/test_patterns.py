@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from rafter_kv.algorithms.patterns import compile_pattern
-from tests.kv.redis_comparison import RealRedis, running_redis
+from tests.support.redis_server import RealRedis, running_redis
 
 
 @pytest.fixture(scope="module")

@@ -5,16 +5,16 @@ import pytest
 from rafter_kv.backup.append_only import UNFINISHED, AppendOnly
 from rafter_kv.client.connection import pack_command
 from rafter_kv.rdb.errors import RdbError
-from tests.cluster.kit import wait_for
 from tests.kv.cli.test_commands import run
 from tests.kv.cli.test_import_file import import_piped
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.contents import LATER, LIBRARY, contents, play
 from tests.kv.rdb.redis_values import ask
 from tests.kv.rdb.test_file_reader import rdb_file
-from tests.kv.redis_comparison import running_redis
 from tests.kv.resp_server import RespServer
-from tests.tools import CURRENT_SERVERS, need_tool
+from tests.support.redis_server import running_redis
+from tests.support.tools import CURRENT_SERVERS, need_tool
+from tests.support.waiting import wait_for
 
 
 def written(script: str) -> bytes:

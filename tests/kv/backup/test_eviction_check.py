@@ -7,7 +7,7 @@ from rafter_kv.rdb.values import HashData
 from tests.kv.backup.test_importer import entry
 from tests.kv.backup.test_replica_link import client_of
 from tests.kv.rdb.contents import LATER, play
-from tests.kv.redis_comparison import running_redis
+from tests.support.redis_server import running_redis
 
 
 def test_absent_keys_are_missing_unless_they_have_expired(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from rafter_kv.backup.import_commands import Command
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Connection, Endpoint, UnknownOutcome, pack_command
 from tests.kv.rdb.contents import contents
-from tests.kv.redis_comparison import running_redis_port
+from tests.support.redis_server import running_redis_port
 
 
 class Interrupted(Client):

@@ -8,12 +8,12 @@ from rafter_kv.backup import follower as module
 from rafter_kv.backup.eviction_check import KeysMissing
 from rafter_kv.backup.follower import Follower
 from rafter_kv.backup.replica_link import ReplicaLink
-from tests.cluster.kit import wait_for
 from tests.kv.backup.test_replica_link import AT_ONCE, client_of
 from tests.kv.rdb.contents import contents, play
 from tests.kv.rdb.redis_values import ask
-from tests.kv.redis_comparison import RealRedis, running_redis
-from tests.tools import need_tool
+from tests.support.redis_server import RealRedis, running_redis
+from tests.support.tools import need_tool
+from tests.support.waiting import wait_for
 
 Scene = tuple[RealRedis, RealRedis, Follower]
 

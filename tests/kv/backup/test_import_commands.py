@@ -20,7 +20,7 @@ from rafter_kv.rdb.values import (
 )
 from rafter_kv.slots import slot_of
 from tests.kv.rdb import redis_values
-from tests.kv.redis_comparison import running_redis
+from tests.support.redis_server import running_redis
 
 
 def test_a_string_is_set_and_all_else_restored() -> None:

@@ -7,7 +7,7 @@ from rafter_kv.rdb.payload import dump
 from rafter_kv.rdb.values import ConsumerGroup, HashData, ListData, SetData, StreamData, Value
 from tests.kv.backup.test_replica_link import client_of
 from tests.kv.rdb.contents import LATER
-from tests.kv.redis_comparison import running_redis_port
+from tests.support.redis_server import running_redis_port
 
 NOW = 100_000
 MISSING = Copy(None, None)

@@ -7,11 +7,11 @@ from rafter_kv.backup.replica_link import ReplicaLink
 from rafter_kv.client.client import Client
 from rafter_kv.client.connection import Endpoint
 from rafter_kv.rdb.file_reader import RdbFile
-from tests.cluster.kit import wait_for
 from tests.kv.rdb.contents import play
 from tests.kv.rdb.redis_values import ask
-from tests.kv.redis_comparison import running_redis
-from tests.tools import need_tool
+from tests.support.redis_server import running_redis
+from tests.support.tools import need_tool
+from tests.support.waiting import wait_for
 
 AT_ONCE = ("--repl-diskless-sync-delay", "0")
 

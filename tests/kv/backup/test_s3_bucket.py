@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 
 from rafter_kv.backup.file_store import FileStore, file_store, is_folder
-from tests import warm
 from tests.faults.proxy import Faults, Proxy
 from tests.kv.backup.test_backup_source import ClusterServer
 from tests.kv.backup.test_file_store import (
@@ -27,8 +26,9 @@ from tests.kv.backup.test_retention import put_backup
 from tests.kv.cli.test_backup import images, server
 from tests.kv.cli.test_commands import environment
 from tests.kv.rdb.test_file_reader import rdb_file
-from tests.kv.s3_server import BUCKET, OWNER, READER, needs_s3, s3_environment, s3_server
-from tests.ports import HOST, free_ports
+from tests.support import warm
+from tests.support.ports import HOST, free_ports
+from tests.support.s3_server import BUCKET, OWNER, READER, needs_s3, s3_environment, s3_server
 
 needs_s3()
 

@@ -15,9 +15,9 @@ from rafter_kv.backup.backup_file import GroupSnapshot
 from rafter_kv.backup.file_store import file_store
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import DECIDE, FINISH, HOLD, MIGRATE, TOGETHER
-from rafter_kv.migration.commands import COPY, EXPORT, HANDOVER, IMPORT, LAST_ATTEMPT, SWEEP
-from rafter_kv.migration.export import Export
 from rafter_kv.slot_table import SlotTable, initial_table
+from rafter_kv.slot_transfer.commands import COPY, EXPORT, HANDOVER, IMPORT, LAST_ATTEMPT, SWEEP
+from rafter_kv.slot_transfer.export import Export
 from rafter_kv.slots import slot_of
 from tests.kv.resp_server import RespServer, encode
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from tests import warm
-from tests.cluster.kit import wait_for
 from tests.kv.backup.test_archiver import names_of_marks, restored
 from tests.kv.cli.logged_cluster import LoggedCluster, opened
 from tests.kv.cli.test_commands import environment, run
+from tests.support import warm
+from tests.support.waiting import wait_for
 
 
 def test_once_archives_what_has_changed_and_tells_the_moment(

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests import warm
 from tests.kv.resp_server import Fault, RespServer, array, bulk, closed_endpoint, encode
 from tests.kv.tls_kit import server_tls
+from tests.support import warm
 from tests.transport.tls_support import Authority
 
 BINARY = b"\x00\xff\r\n\x1b[31m" + bytes(range(256))

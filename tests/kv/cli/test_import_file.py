@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 from rafter_kv.state.keyspace import VALUE_BYTES_MAX
-from tests import warm
 from tests.kv.cli.test_commands import environment, run, run_on_terminal
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.test_file_reader import rdb_file
-from tests.kv.redis_comparison import RealRedis, running_redis
 from tests.kv.resp_server import Fault, RespServer
+from tests.support import warm
+from tests.support.redis_server import RealRedis, running_redis
 
 PAST = b"\xfc" + (1000).to_bytes(8, "little")
 

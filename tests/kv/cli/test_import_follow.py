@@ -5,15 +5,15 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests import warm
-from tests.cluster.kit import wait_for
 from tests.cluster.manual import ROOT
 from tests.kv.backup.test_replica_link import AT_ONCE
 from tests.kv.cli.test_commands import environment, run
 from tests.kv.rdb.contents import contents, play
 from tests.kv.rdb.redis_values import ask
-from tests.kv.redis_comparison import running_redis
-from tests.tools import need_tool
+from tests.support import warm
+from tests.support.redis_server import running_redis
+from tests.support.tools import need_tool
+from tests.support.waiting import wait_for
 
 
 @contextmanager

@@ -12,7 +12,7 @@ import pytest
 from rafter_kv.cli.status import write_status
 from rafter_kv.client.cluster_status import ClusterStatus, parse_status
 from rafter_kv.client.connection import ServerError
-from rafter_kv.command_line.output import Output
+from rafter_kv.terminal.output import Output
 from tests.kv.resp_server import encode
 
 FULL = {

@@ -6,7 +6,7 @@ import socket
 import struct
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -16,10 +16,11 @@ from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.front_end.front_end import ClientLimits
 from rafter_transport.tls_session import TlsSession
-from tests.garbage import collected
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
 from tests.kv.tls_kit import client_tls, server_tls
+from tests.support.garbage import collected
+from tests.support.raw_client import RawClient, request
+from tests.support.waiting import wait_for
 from tests.transport.tls_support import Authority
 
 LONG_LINGER = ClientLimits(linger_seconds=3600)
@@ -36,14 +37,6 @@ def debugging_loop() -> asyncio.AbstractEventLoop:
 def server(request: pytest.FixtureRequest) -> Iterator[FakeServer]:
     with serving(loop=request.param()) as running:
         yield running
-
-
-def until(condition: Callable[[], bool]) -> None:
-    """Wait for what another thread brings about; the limit is far beyond any slow machine."""
-    deadline = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < deadline, "it never came about"
-        time.sleep(0.001)
 
 
 def client_count(server: FakeServer) -> int:
@@ -71,9 +64,9 @@ def test_a_reply_never_overtakes_an_earlier_one(server: FakeServer) -> None:
     server.call(front_end.hold)
     with RawClient(server.port) as client:
         client.send(request(b"GET", b"a"))
-        until(lambda: front_end.pending_count == 1)
+        wait_for(lambda: front_end.pending_count == 1)
         client.send(request(b"PING"))
-        until(lambda: front_end.clients.commands_total == 2)
+        wait_for(lambda: front_end.clients.commands_total == 2)
         client.socket.settimeout(0.05)
         with pytest.raises(TimeoutError):
             client.reply()
@@ -147,7 +140,7 @@ def test_quit_is_answered_behind_earlier_replies_and_ends_the_connection(
         client.send(request(b"SET", b"a", b"1") + request(b"QUIT") + request(b"SET", b"a", b"2"))
         assert client.rest() == b"+OK\r\n+OK\r\n"
     assert [command for _, command, _ in server.front_end.submitted] == [[b"SET", b"a", b"1"]]
-    until(lambda: client_count(server) == 0)
+    wait_for(lambda: client_count(server) == 0)
 
 
 @pytest.mark.parametrize(
@@ -167,12 +160,12 @@ def test_protocol_errors_are_answered_behind_earlier_replies_and_end_the_connect
     server.call(server.front_end.hold)
     with RawClient(server.port) as client:
         client.send(request(b"INCR", b"n") + request(b"PING") + data)
-        until(lambda: server.front_end.clients.protocol_errors_total == 1)
+        wait_for(lambda: server.front_end.clients.protocol_errors_total == 1)
         # Whatever else is sent cannot make the kernel throw the reply away.
         client.send(b"garbage\r\n" * 1000)
         server.call(server.front_end.release)
         assert client.rest() == b":1\r\n+PONG\r\n-ERR Protocol error: " + text + b"\r\n"
-    until(lambda: client_count(server) == 0)
+    wait_for(lambda: client_count(server) == 0)
 
 
 def test_a_closed_connection_ends_even_if_the_client_never_closes_it() -> None:
@@ -180,7 +173,7 @@ def test_a_closed_connection_ends_even_if_the_client_never_closes_it() -> None:
     with serving(front_end) as server, RawClient(server.port) as client:
         client.send(b"*x\r\n")
         assert client.rest().startswith(b"-ERR Protocol error")
-        until(lambda: client_count(server) == 0)
+        wait_for(lambda: client_count(server) == 0)
 
 
 def test_a_half_closed_client_gets_its_replies_and_is_forgotten_at_once(server: FakeServer) -> None:
@@ -189,19 +182,19 @@ def test_a_half_closed_client_gets_its_replies_and_is_forgotten_at_once(server: 
     with RawClient(server.port) as client:
         client.send(request(b"INCR", b"n") * 3 + b"*1\r\n$4\r\nPI")
         client.socket.shutdown(socket.SHUT_WR)
-        until(lambda: server.front_end.pending_count == 3)
+        wait_for(lambda: server.front_end.pending_count == 3)
         server.call(server.front_end.release)
         assert client.rest() == b":1\r\n:2\r\n:3\r\n"
-    until(lambda: client_count(server) == 0)
+    wait_for(lambda: client_count(server) == 0)
 
 
 def test_results_for_a_client_that_went_away_are_dropped(server: FakeServer) -> None:
     server.call(server.front_end.hold)
     with RawClient(server.port) as client:
         client.send(request(b"MGET", *(b"{n}%d" % i for i in range(50))) + request(b"INCR", b"n"))
-        until(lambda: server.front_end.pending_count == 2)
+        wait_for(lambda: server.front_end.pending_count == 2)
         client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    until(lambda: client_count(server) == 0)
+    wait_for(lambda: client_count(server) == 0)
     server.call(server.front_end.release)
     with RawClient(server.port) as client:
         assert client.command(b"INCR", b"n") == b":2\r\n"
@@ -215,7 +208,7 @@ def test_a_client_over_the_limit_is_told_so_and_closed() -> None:
             with RawClient(server.port) as three:
                 assert three.rest() == b"-ERR max number of clients reached\r\n"
             assert one.command(b"PING") == b"+PONG\r\n"
-        until(lambda: client_count(server) == 0)
+        wait_for(lambda: client_count(server) == 0)
         assert front_end.clients.rejected_total == 1
         with RawClient(server.port) as four:
             assert four.command(b"PING") == b"+PONG\r\n"
@@ -264,8 +257,8 @@ def test_a_client_that_does_not_read_stops_being_served() -> None:
         count = 200
         client.send(request(b"GET", b"a") * count)
         (connection,) = front_end.clients.connections.values()
-        until(lambda: server.call(lambda: connection.write_buffer_bytes) > 0)
-        until(lambda: front_end.pending_count == 0)
+        wait_for(lambda: server.call(lambda: connection.write_buffer_bytes) > 0)
+        wait_for(lambda: front_end.pending_count == 0)
         # 200 MB of replies are due; what is encoded stays near one write of 1 MB.
         assert server.call(lambda: connection.write_buffer_bytes) < 4_000_000
         for _ in range(count):
@@ -333,7 +326,7 @@ def test_nothing_behind_a_line_of_http_is_executed(
     assert [command for _, command, _ in server.front_end.submitted] == [[b"INCR", b"n"]]
     assert server.front_end.clients.protocol_errors_total == 1
     assert len(server.front_end.reports) == 1
-    until(lambda: client_count(server) == 0)
+    wait_for(lambda: client_count(server) == 0)
 
 
 def test_a_value_may_look_like_http(server: FakeServer) -> None:
@@ -350,7 +343,7 @@ def test_draining_answers_what_was_taken_and_closes(server: FakeServer) -> None:
     with RawClient(server.port) as busy, RawClient(server.port) as idle:
         assert idle.command(b"PING") == b"+PONG\r\n"
         busy.send(request(b"INCR", b"n"))
-        until(lambda: front_end.pending_count == 1)
+        wait_for(lambda: front_end.pending_count == 1)
         for connection in list(front_end.clients.connections.values()):
             server.call(connection.close_after_replies)
         assert idle.rest() == b""
@@ -410,11 +403,11 @@ def test_a_connection_that_nobody_uses_is_closed_and_one_that_waits_is_not() -> 
         server.call(front_end.hold)
         with RawClient(server.port) as busy, RawClient(server.port) as idle:
             busy.send(request(b"INCR", b"n"))
-            until(lambda: front_end.pending_count == 1)
+            wait_for(lambda: front_end.pending_count == 1)
             assert idle.rest() == b""
             server.call(front_end.release)
             assert busy.rest() == b":1\r\n"
-        until(lambda: client_count(server) == 0)
+        wait_for(lambda: client_count(server) == 0)
 
 
 def test_time_spent_blocked_is_not_idle_time(server: FakeServer) -> None:
@@ -422,7 +415,7 @@ def test_time_spent_blocked_is_not_idle_time(server: FakeServer) -> None:
         client.command(b"PING")
         (connection,) = server.front_end.clients.connections.values()
         client.send(request(b"BLPOP", b"k", b"0"))
-        until(lambda: connection.blocked is not None)
+        wait_for(lambda: connection.blocked is not None)
         blocked_seconds = time.monotonic()
         with RawClient(server.port) as other:
             other.command(b"RPUSH", b"k", b"v")
@@ -436,7 +429,7 @@ def test_a_part_of_a_request_counts_as_use(server: FakeServer) -> None:
         (connection,) = server.front_end.clients.connections.values()
         used_seconds = connection.last_seconds
         client.send(b"*1\r\n$4\r\nPI")
-        until(lambda: connection.last_seconds > used_seconds)
+        wait_for(lambda: connection.last_seconds > used_seconds)
 
 
 # ---- TLS -------------------------------------------------------------------------------------
@@ -465,7 +458,7 @@ def test_pipelines_and_large_values_pass_through_tls(
         for _ in range(5):
             assert client.reply() == b"$2000000\r\n%b\r\n" % value
         assert client.rest() == b"+OK\r\n"
-    until(lambda: client_count(tls_server) == 0)
+    wait_for(lambda: client_count(tls_server) == 0)
 
 
 def test_clients_in_the_middle_of_their_tls_handshake_count_towards_the_limit(
@@ -478,15 +471,15 @@ def test_clients_in_the_middle_of_their_tls_handshake_count_towards_the_limit(
     front_end = FakeFrontEnd(limits=ClientLimits(connections_max=2))
     with serving(front_end, tls=server_tls(authority)) as server:
         with RawClient(server.port), RawClient(server.port) as silent:
-            until(lambda: client_count(server) == 2)
+            wait_for(lambda: client_count(server) == 2)
             with RawClient(server.port) as third:
                 assert third.rest() == b""
             assert front_end.clients.rejected_total == 1
             silent.socket.close()
-            until(lambda: client_count(server) == 1)
+            wait_for(lambda: client_count(server) == 1)
             with RawClient(server.port, tls=client_tls(authority)) as fourth:
                 assert fourth.command(b"PING") == b"+PONG\r\n"
-        until(lambda: client_count(server) == 0)
+        wait_for(lambda: client_count(server) == 0)
 
 
 @pytest.mark.parametrize("is_announced", [True, False])
@@ -508,12 +501,12 @@ def test_a_half_closed_tls_client_still_gets_its_replies(
             session.send_close_notify()
         client.send(session.outgoing())
         client.socket.shutdown(socket.SHUT_WR)
-        until(lambda: tls_server.front_end.pending_count == count)
+        wait_for(lambda: tls_server.front_end.pending_count == count)
         tls_server.call(tls_server.front_end.release)
         replies = b"".join(b":%d\r\n" % (number + 1) for number in range(count))
         assert session.receive(client.rest()) == replies
         assert session.is_closed_by_peer
-    until(lambda: client_count(tls_server) == 0)
+    wait_for(lambda: client_count(tls_server) == 0)
 
 
 def test_commands_behind_a_large_one_that_waited_come_before_later_pieces() -> None:
@@ -598,7 +591,7 @@ def test_a_command_waits_in_its_place_for_a_level_that_the_cluster_is_about_to_h
         client.send(request(b"GET", b"a"))
         if before:
             assert client.reply() == b"+OK\r\n"
-        until(lambda: any(c.is_held for c in front_end.clients.connections.values()))
+        wait_for(lambda: any(c.is_held for c in front_end.clients.connections.values()))
         assert other.command(b"GET", b"a") == b"$1\r\n1\r\n"
         front_end.feature_level = FEATURE_LEVEL
         assert [client.reply() for _ in range(3)] == [b":1\r\n", b":2\r\n", b"$1\r\n2\r\n"]
@@ -629,12 +622,12 @@ def test_what_waits_for_a_level_is_not_executed_when_the_server_stops(
     front_end = low_server.front_end
     with RawClient(low_server.port) as client:
         client.send(request(b"HLEN", b"h") + request(b"SET", b"a", b"1"))
-        until(lambda: any(c.is_held for c in front_end.clients.connections.values()))
+        wait_for(lambda: any(c.is_held for c in front_end.clients.connections.values()))
         (connection,) = front_end.clients.connections.values()
         low_server.call(connection.close_after_replies)
         assert client.rest() == b""
         front_end.feature_level = FEATURE_LEVEL
-    until(lambda: not client_count(low_server))
+    wait_for(lambda: not client_count(low_server))
     assert front_end.submitted == []
 
 
@@ -643,8 +636,8 @@ def test_a_connection_that_has_ended_is_freed_without_the_collector(server: Fake
         for command in (b"MULTI",), (b"INCR", b"n"), (b"EXEC",), (b"SUBSCRIBE", b"news"):
             client.command(*command)
         (connection,) = server.front_end.clients.connections.values()
-    until(lambda: client_count(server) == 0)
-    until(lambda: sys.getrefcount(connection) == 2)  # the variable and the argument
+    wait_for(lambda: client_count(server) == 0)
+    wait_for(lambda: sys.getrefcount(connection) == 2)  # the variable and the argument
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from rafter_kv.machine.steps import TOGETHER
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
 from tests.kv.fake_lanes import FakeLanes
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
 
 
 @pytest.fixture(params=[1, 4])

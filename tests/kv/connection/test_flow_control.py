@@ -18,10 +18,11 @@ import uvloop
 from rafter_kv.connection import client_watch
 from rafter_kv.front_end.front_end import ClientLimits
 from rafter_kv.results import PagedArray
-from tests.kv.connection.test_connection import client_count, until
+from tests.kv.connection.test_connection import client_count
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
 from tests.kv.tls_kit import client_tls, server_tls
+from tests.support.raw_client import RawClient, request
+from tests.support.waiting import wait_for
 from tests.transport.tls_support import Authority
 
 VALUE = b"v" * (256 << 10)
@@ -81,16 +82,16 @@ def test_the_long_reply_of_a_client_that_has_gone_is_freed_in_slices(
         monkeypatch.setattr(front, "execute", lambda *_: arrays.pop())
         server.call(front.hold)
         client.send(GET)
-        until(lambda: front.pending_count == 1)
+        wait_for(lambda: front.pending_count == 1)
         if is_begun:
             server.call(front.release)
             assert client.socket.recv(1) == b"*"
         turns = front.slice_turns
         client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    until(lambda: client_count(server) == 0)
+    wait_for(lambda: client_count(server) == 0)
     server.call(front.release)
-    until(lambda: front.slice_turns > turns + 400)
-    until(lambda: sys.getrefcount(value) < 10)
+    wait_for(lambda: front.slice_turns > turns + 400)
+    wait_for(lambda: sys.getrefcount(value) < 10)
 
 
 def test_the_same_goes_for_tls(tmp_path: Path) -> None:
@@ -125,10 +126,10 @@ def test_a_client_is_not_refused_because_its_writes_wait_for_the_server(server: 
     with connected(server) as client, ThreadPoolExecutor(1) as sender:
         connection: Any = next(iter(front_end.clients.connections.values()))
         client.send(GET * 12)
-        until(lambda: connection._flow.unread is not None)
+        wait_for(lambda: connection._flow.unread is not None)
         server.call(front_end.hold)
         sent = sender.submit(client.send, SET * 12)
-        until(
+        wait_for(
             lambda: server.call(
                 lambda: connection.is_reading_paused and not connection._flow.unparsed
             )
@@ -146,7 +147,7 @@ def test_a_client_that_sends_without_end_and_never_reads_is_cut_off() -> None:
         client.send(GET * 40)
         with pytest.raises(ConnectionError):
             client.send(request(b"PING", b"x" * 100) * 200_000)
-        until(lambda: client_count(server) == 0)
+        wait_for(lambda: client_count(server) == 0)
         assert server.front_end.reports == ["it sends requests and reads no replies"]
 
 
@@ -156,7 +157,7 @@ def test_a_draining_server_lets_a_client_finish_sending(server: FakeServer) -> N
         server.call(front_end.hold)
         client.send(SET * 5)
         (connection,) = front_end.clients.connections.values()
-        until(lambda: server.call(lambda: connection.is_reading_paused))
+        wait_for(lambda: server.call(lambda: connection.is_reading_paused))
         taken = front_end.pending_count
         server.call(connection.close_after_replies)
         client.send(SET * 30)
@@ -180,8 +181,8 @@ def test_a_large_output_buffer_arrives_whole_before_the_end(
     ):
         connection: Any = next(iter(front_end.clients.connections.values()))
         client.send(GET * count)
-        until(lambda: len(front_end.submitted) > count)
-        until(
+        wait_for(lambda: len(front_end.submitted) > count)
+        wait_for(
             lambda: server.call(
                 lambda: connection._flow.unread is not None or not connection._replies.slots
             )

@@ -8,7 +8,7 @@ import uvloop
 
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.connection.moved_state import pack_state, restore_state
-from rafter_kv.front_end.user import User
+from rafter_kv.front_end.acl.user import User
 from tests.kv.fake_front_end import FakeFrontEnd
 
 READER = User(b"reader", commands=frozenset([b"GET"]), rules=(b"-@all", b"+get"))

@@ -5,8 +5,8 @@ import pytest
 from rafter_kv.connection import push_queue
 from rafter_kv.connection.push_queue import PushQueue
 from rafter_kv.front_end.front_end import SLOW_SECONDS_MAX
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.front_end.message_hub import Subscriber
-from rafter_kv.front_end.reply_slot import ReplySlot
 
 
 def make_slot() -> ReplySlot:

@@ -4,7 +4,7 @@ import pytest
 
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.connection.queueing import queue_commands
-from rafter_kv.front_end.queued_commands import QueuedCommands
+from rafter_kv.front_end.in_flight.queued_commands import QueuedCommands
 from rafter_kv.resp.marked_values import RefusedCommand
 from tests.kv.fake_front_end import FakeFrontEnd
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.front_end.command_watch import WatchSettings
-from rafter_kv.front_end.slow_log import SlowCommand
+from rafter_kv.front_end.monitoring.command_watch import WatchSettings
+from rafter_kv.front_end.monitoring.slow_log import SlowCommand
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient, request
+from tests.support.redis_server import running_redis_cluster
 
 
 @pytest.fixture
@@ -141,7 +141,7 @@ def monitored(port: int) -> list[bytes]:
 
 
 def test_monitors_see_what_those_of_redis_see(server: FakeServer, tmp_path: Path) -> None:
-    with redis_server(tmp_path) as port:
+    with running_redis_cluster(tmp_path) as port:
         ours, theirs = (monitored(each) for each in (server.port, port))
     assert ours == theirs
     assert len(ours) == 8

@@ -8,7 +8,7 @@ import pytest
 from rafter_kv.machine.steps import TRANSACTION, TRANSACTION_COMMANDS_MAX
 from tests.kv.connection.test_execution import execute
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import pytest
 
 from rafter_kv.connection.connection import RespConnection
 from rafter_kv.connection.unread_replies import UnreadReplies
-from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.results import Result
 from tests.kv.fake_front_end import FakeFrontEnd
 

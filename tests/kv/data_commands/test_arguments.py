@@ -21,7 +21,7 @@ from rafter_kv.data_commands.table import OPERATIONS
 from rafter_kv.results import NOT_AN_INTEGER, Result
 from rafter_kv.state.databases import Databases
 from tests.differential.strings import ANYTHING, FAMILIES
-from tests.kv.redis_comparison import RealRedis, running_redis
+from tests.support.redis_server import RealRedis, running_redis
 
 TOLERANCE_MILLISECONDS = 20_000
 

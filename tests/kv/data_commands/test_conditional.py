@@ -4,7 +4,7 @@ import pytest
 from xxhash import xxh3_64_hexdigest
 
 from rafter_kv.results import SYNTAX_ERROR, WRONG_TYPE, Result
-from tests.kv.scripting.kit import Group
+from tests.kv.lua_runtime.kit import Group
 
 DIGEST = xxh3_64_hexdigest(b"v")
 

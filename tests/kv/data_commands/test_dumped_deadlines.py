@@ -8,7 +8,7 @@ from rafter_kv.backup.backup_entries import snapshot_content
 from rafter_kv.data_commands.newer_payloads import NEWER
 from rafter_kv.machine.wall_times import in_group_time, with_wall_times
 from rafter_kv.rdb.payload import load
-from tests.kv.migration.kit import Group
+from tests.kv.slot_transfer.kit import Group
 
 AHEAD_MS = 7000
 

@@ -5,7 +5,7 @@ import pytest
 from rafter_kv.data_commands.event_scope import EVENTS, as_one_command
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.kv.machine.test_key_events import Told
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 from rafter_kv.data_commands.evict import EVICT
 from rafter_kv.machine.steps import keys_of
 from rafter_kv.server_commands.table import COMMANDS
-from tests.kv.migration.kit import Group, Move
+from tests.kv.slot_transfer.kit import Group, Move
 
 
 def test_a_key_that_lost_its_deadline_since_the_choice_survives_a_volatile_policy() -> None:

@@ -7,15 +7,15 @@ from typing import Any
 
 from rafter_kv.data_commands import field_expiry
 from rafter_kv.data_commands.table import DATA_COMMANDS
-from rafter_kv.front_end.user import READ
+from rafter_kv.front_end.acl.user import READ
 from rafter_kv.resp.reply_encoding import encode
 from rafter_kv.server_commands.permissions import key_access
 from rafter_kv.state.event_sink import EventSink
 from tests.differential.replies import are_alike
-from tests.kv.migration.kit import Group
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_comparison import running_redis, running_redis_port
-from tests.tools import need_tool
+from tests.kv.slot_transfer.kit import Group
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis, running_redis_port
+from tests.support.tools import need_tool
 
 FORMS = """
 HSET K F 1 F 2,HSET K F 1,HDEL K F,HINCRBY K F 1,HINCRBYFLOAT K F 1,HSETNX K F 1,COPY h g REPLACE

@@ -12,8 +12,8 @@ from rafter_kv.algorithms.trigonometry import QUICK, SAME_EVERYWHERE
 from rafter_kv.machine.steps import TOGETHER
 from tests.differential.geo import COMMAND, MEMBERS, PLACE, nearly
 from tests.kv.differential import Pair
-from tests.kv.scripting.kit import Group
-from tests.scale import scaled
+from tests.kv.lua_runtime.kit import Group
+from tests.support.scale import scaled
 
 
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])

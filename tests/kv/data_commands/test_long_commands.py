@@ -29,7 +29,7 @@ from rafter_kv.results import (
     Result,
     finish,
 )
-from tests.garbage import uncollected
+from tests.support.garbage import uncollected
 
 MEMBERS = 12 * 1024
 NUMBERS = [b"%d" % number for number in range(MEMBERS)]

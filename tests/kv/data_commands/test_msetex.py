@@ -6,9 +6,9 @@ import pytest
 
 from rafter_kv.machine.wall_times import in_group_time
 from tests.kv.rdb.redis_values import ask
-from tests.kv.redis_comparison import running_redis
 from tests.kv.transactions.kit import connected, script
-from tests.tools import need_tool
+from tests.support.redis_server import running_redis
+from tests.support.tools import need_tool
 
 LEVEL_3 = ["MSETEX 1 a 1", "XDELEX s IDS 1 1", "XACKDEL s g IDS 1 1"]
 

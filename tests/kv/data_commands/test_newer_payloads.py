@@ -1,11 +1,11 @@
 import pytest
 
 from rafter_core.sessions.batch import Batch
+from rafter_kv.lua_runtime.functions import Functions
 from rafter_kv.results import CommandError
-from rafter_kv.scripting.functions import Functions
 from rafter_kv.state.scripts import ScriptStore
-from tests.kv.migration.kit import Group
 from tests.kv.rdb.test_payload import sealed
+from tests.kv.slot_transfer.kit import Group
 
 REFUSED = "-ERR DUMP payload version or checksum are wrong"
 RESTORE = [b"@3", b"RESTORE", b"k", b"0", sealed(b"\x00\x01a", version=14)]

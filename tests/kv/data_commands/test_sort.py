@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from rafter_kv.data_commands.table import DATA_COMMANDS
 from tests.differential.sorting import COMMAND, ELEMENTS, MADE
 from tests.kv.differential import Pair
-from tests.kv.redis_comparison import running_redis
+from tests.support.redis_server import running_redis
 
 
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])

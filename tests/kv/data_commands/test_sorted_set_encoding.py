@@ -4,7 +4,7 @@ import pytest
 
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.machine.steps import TOGETHER
-from tests.kv.scripting.kit import Group
+from tests.kv.lua_runtime.kit import Group
 
 SORTING = "return redis.call('SORT_RO', 'z')"
 

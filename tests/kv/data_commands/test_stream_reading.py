@@ -9,9 +9,9 @@ import pytest
 from rafter_kv.data_commands.stream_reading import ReadRequest, find_keys
 from rafter_kv.results import CommandError
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
-from tests.kv.redis_comparison import running_redis_port
-from tests.tools import need_tool
+from tests.support.raw_client import RawClient, request
+from tests.support.redis_server import running_redis_port
+from tests.support.tools import need_tool
 
 NOTHING = b"*-1\r\n"
 

@@ -6,7 +6,7 @@ from rafter_kv.command_spec import Routing
 from rafter_kv.data_commands import field_expiry
 from rafter_kv.data_commands.scripts import LOW_MEMORY
 from rafter_kv.data_commands.table import DATA_COMMANDS, OPERATIONS, READ_OPERATIONS
-from tests.kv.redis_comparison import running_redis
+from tests.support.redis_server import running_redis
 
 SINCE_8 = {b"DELEX", b"DELIFEQ", b"DIGEST", *(spec.name for spec in field_expiry.command.specs)}
 SINCE_8 |= {b"MSETEX", b"XACKDEL", b"XDELEX"}

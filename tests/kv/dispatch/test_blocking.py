@@ -13,10 +13,10 @@ from rafter_kv.machine.steps import TOO_LATE
 from rafter_kv.script_requests import OPEN
 from rafter_kv.slots import slot_of
 from rafterd.library.routing.router import NO_LEADER
-from tests.kv.connection.test_connection import until
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
 from tests.kv.transactions.kit import connected
+from tests.support.raw_client import RawClient, request
+from tests.support.waiting import wait_for
 
 NOTHING = b"*-1\r\n"
 
@@ -333,7 +333,7 @@ def test_a_try_that_a_migration_refuses_is_repeated(
         client.command(b"RPUSH", b"k", b"one")
         server.call(front_end.hold)
         client.send(request(b"BLPOP", b"k", b"0"))
-        until(lambda: front_end.pending_count == 1)
+        wait_for(lambda: front_end.pending_count == 1)
         if is_expired:
             connection: Any = next(iter(front_end.clients.connections.values()))
             server.call(connection.blocked.expire)
@@ -349,7 +349,7 @@ def test_a_command_outwaits_an_election_and_a_lock(server: FakeServer, error: st
         client.command(b"RPUSH", b"k", b"one")
         server.call(front_end.hold)
         client.send(request(b"BLPOP", b"k", b"0"))
-        until(lambda: front_end.pending_count == 1)
+        wait_for(lambda: front_end.pending_count == 1)
         server.call(lambda: deliver([front_end._pending.pop()[3]], [0], [error]))
         server.call(front_end.release)
         assert client.reply() == array(b"k", b"one")

@@ -4,9 +4,9 @@ import pytest
 import redis
 
 from rafter_kv.slots import group_by_slot, slot_of
-from tests.kv.connection.test_connection import until
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
+from tests.support.waiting import wait_for
 
 GROUPS = 7
 OWN = [2, 4, 6]
@@ -81,7 +81,7 @@ def test_a_shard_waits_for_the_groups_of_a_lost_node_which_it_may_lead_next(
         shard.call(front_end.hold)
         with RawClient(shard.port) as client:
             client.send(command)
-            until(lambda: front_end.pending_count == 1)
+            wait_for(lambda: front_end.pending_count == 1)
             assert front_end.submitted[-1] == (4, [b"DBSIZE"], False)
             front_end.leaders[4] = 1
             shard.call(front_end.release)

@@ -12,7 +12,7 @@ from rafter_core.slices import STEPS_PER_TURN
 from rafter_kv.dispatch.splitter import ARGUMENTS_PER_PART_MAX
 from rafter_kv.slots import group_by_slot, slot_of
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 GROUPS = 5
 COUNT = 4000

@@ -19,7 +19,7 @@ from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.state.snapshots import collection_digest
 from tests.daemon.fakes import FakeConnection
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 COUNT = 3001
 MEMBERS = [b"m:%d" % (number * 7 % 2500) for number in range(COUNT)]

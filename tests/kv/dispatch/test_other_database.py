@@ -1,7 +1,7 @@
 from rafter_kv.dispatch.other_database import OtherDatabase
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 
 class IdleFrontEnd(FakeFrontEnd):

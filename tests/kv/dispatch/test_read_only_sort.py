@@ -2,7 +2,7 @@
 
 from rafter_kv.results import OUT_OF_MEMORY, Result
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
 
 SORTED = b"*1\r\n$1\r\n1\r\n"
 

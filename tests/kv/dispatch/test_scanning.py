@@ -5,10 +5,10 @@ import redis
 
 from rafter_kv.data_commands.keys import SCAN_COUNT_MAX
 from rafter_kv.dispatch.scanning import GROUPS_A_CALL_MAX
-from rafter_kv.front_end.scan_walks import ScanWalks
+from rafter_kv.front_end.in_flight.scan_walks import ScanWalks
 from rafter_kv.slots import group_by_slot, slot_of
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 GROUPS = 7
 OWN = {2, 4, 6}

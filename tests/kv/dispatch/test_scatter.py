@@ -5,7 +5,7 @@ import redis
 
 from rafter_kv.slots import group_by_slot, slot_of
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 GROUPS = 7
 _table = group_by_slot(GROUPS)

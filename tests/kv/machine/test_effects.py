@@ -1,4 +1,4 @@
-"""Replicas apply the effects of scripts. `evaluation/test_overlay.py` replays random ones."""
+"""Replicas apply the effects of scripts. `test_overlay.py` replays random ones."""
 
 from rafter_core.sessions.batch import Batch, pack_commands, pack_payload, with_expiry
 from rafter_core.state_machine import Update
@@ -10,7 +10,7 @@ from rafter_kv.results import (
     Result,
     finish,
 )
-from tests.kv.evaluation.kit import NOW_MS, State
+from tests.kv.script_effects.kit import NOW_MS, State
 
 
 def effects_of(*lines: bytes, reply: Result = OK) -> list[bytes]:

@@ -17,8 +17,8 @@ from rafter_kv.state.event_sink import EventSink
 from tests.differential.writes import WRITES
 from tests.kv.differential import canonical_name
 from tests.kv.machine.test_machine import Log, apply
-from tests.kv.raw_client import RawClient, request
-from tests.kv.redis_comparison import running_redis
+from tests.support.raw_client import RawClient, request
+from tests.support.redis_server import running_redis
 
 Messages = list[tuple[bytes, bytes]]
 

@@ -26,8 +26,8 @@ from rafter_kv.machine.machine import (
 )
 from rafter_kv.results import OK, Result
 from rafter_kv.state.keyspace import KeySpace
-from tests.garbage import key_spaces, uncollected
 from tests.kv.state.test_removed import buckets_in
+from tests.support.garbage import key_spaces, uncollected
 
 
 class Log:

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient, request
-from tests.kv.redis_oracle import need
-from tests.ports import free_ports
+from tests.support.raw_client import RawClient, request
+from tests.support.redis_server import running_redis_port
 
 SESSION = """
 UNSUBSCRIBE
@@ -158,17 +156,8 @@ GET a
 @pytest.fixture
 def redis_port(tmp_path: Path) -> Iterator[int]:
     """Run a redis-server that is no cluster: it takes shard channels of several slots at once."""
-    port = free_ports()
-    options = ["--bind", "127.0.0.1", "--save", "", "--dir", str(tmp_path)]
-    command = [need("redis-server"), "--port", str(port), *options]
-    process = subprocess.Popen(command, stdout=subprocess.PIPE)
-    try:
-        assert process.stdout is not None
-        assert any(b"Ready to accept connections" in line for line in process.stdout)
+    with running_redis_port(tmp_path) as port:
         yield port
-    finally:
-        process.terminate()
-        process.communicate(timeout=30)
 
 
 def _replay(port: int, protocol: bytes, session: str) -> list[tuple[str, bytes]]:

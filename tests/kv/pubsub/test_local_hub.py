@@ -4,8 +4,8 @@ from collections import deque
 from collections.abc import Callable
 
 from rafter_core.slices import STEPS_PER_TURN, Slices
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.front_end.message_hub import CHANNEL, PATTERN
-from rafter_kv.front_end.reply_slot import ReplySlot
 from rafter_kv.pubsub.local_hub import LocalHub
 from tests.kv.pubsub.test_subscriptions import Listener
 

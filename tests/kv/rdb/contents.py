@@ -6,7 +6,7 @@ from typing import Any
 from rafter_kv.rdb.values import StreamData
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.redis_values import ask
-from tests.kv.redis_comparison import RealRedis
+from tests.support.redis_server import RealRedis
 
 LIBRARY = "#!lua name=moved\nredis.register_function('moved', function() return 7 end)"
 LATER = 4_000_000_000_000

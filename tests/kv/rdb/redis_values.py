@@ -20,7 +20,7 @@ from rafter_kv.rdb.values import (
     Value,
 )
 from rafter_kv.results import is_error
-from tests.kv.redis_comparison import RealRedis
+from tests.support.redis_server import RealRedis
 
 LONG = b"long " * 40
 BINARY = bytes(range(256)) * 3

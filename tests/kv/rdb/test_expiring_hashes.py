@@ -9,8 +9,8 @@ from rafter_kv.rdb.values import HashData
 from rafter_kv.results import finish
 from tests.kv.rdb.redis_values import ask
 from tests.kv.rdb.test_payload import sealed
-from tests.kv.redis_comparison import running_redis
-from tests.tools import CURRENT_SERVERS, need_tool
+from tests.support.redis_server import running_redis
+from tests.support.tools import CURRENT_SERVERS, need_tool
 
 LATER = 4_000_000_000_000
 HASH = HashData({b"a": b"1", b"b": b"2", b"c": b"3"}, {b"b": LATER + 7, b"c": LATER})

@@ -22,8 +22,8 @@ from tests.kv.rdb import redis_values
 from tests.kv.rdb.contents import play
 from tests.kv.rdb.old_forms import string
 from tests.kv.rdb.test_payload import SETTINGS
-from tests.kv.redis_comparison import running_redis
-from tests.tools import need_tool
+from tests.support.redis_server import running_redis
+from tests.support.tools import need_tool
 
 
 def rdb_file(*records: bytes, version: int = 11, end: bytes = b"\xff") -> bytes:

@@ -9,8 +9,8 @@ from rafter_kv.results import finish
 from tests.kv.rdb import redis_values
 from tests.kv.rdb.contents import LATER, LIBRARY, contents, play
 from tests.kv.rdb.redis_values import ask
-from tests.kv.redis_comparison import running_redis
-from tests.tools import CURRENT_SERVERS, need_tool
+from tests.support.redis_server import running_redis
+from tests.support.tools import CURRENT_SERVERS, need_tool
 
 
 @pytest.mark.parametrize("part_bytes", [1, 1 << 20])

@@ -28,7 +28,7 @@ from rafter_kv.rdb.values import (
 )
 from rafter_kv.results import finish
 from tests.kv.rdb import redis_values
-from tests.kv.redis_comparison import running_redis
+from tests.support.redis_server import running_redis
 
 SETTINGS: dict[str, dict[str, int | str]] = {
     "packed": {},

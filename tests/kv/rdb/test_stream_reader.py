@@ -23,8 +23,8 @@ from rafter_kv.rdb.values import (
 from tests.kv.rdb.old_forms import string
 from tests.kv.rdb.redis_values import ask, joined
 from tests.kv.rdb.test_payload import sealed
-from tests.kv.redis_comparison import running_redis
-from tests.tools import need_tool
+from tests.support.redis_server import running_redis
+from tests.support.tools import need_tool
 
 RAW_ID = (5).to_bytes(8, "big") + (1).to_bytes(8, "big")
 

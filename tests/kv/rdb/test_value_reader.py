@@ -15,7 +15,7 @@ from tests.kv.rdb import redis_values
 from tests.kv.rdb.old_forms import intset, string, ziplist, zipmap
 from tests.kv.rdb.test_packed import ELEMENTS, listpack
 from tests.kv.rdb.test_payload import sealed
-from tests.kv.redis_comparison import running_redis
+from tests.support.redis_server import running_redis
 
 PAIRS = [(element, b"%d" % at) for at, element in enumerate(ELEMENTS) if element != b"0"]
 FLAT = [text for pair in PAIRS for text in pair]

@@ -15,10 +15,10 @@ from redis.retry import Retry
 from rafter_kv.connection.routes import find_route_before_login
 from rafter_kv.password import Password
 from rafter_kv.server_commands.table import COMMANDS
-from tests.cluster.kit import wait_for
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient, request
+from tests.support.redis_server import running_redis_cluster
+from tests.support.waiting import wait_for
 
 SECRET = b"s3cret \xc3\xa9"
 WRONG = b"-WRONGPASS invalid username-password pair or user is disabled.\r\n"
@@ -85,7 +85,7 @@ def _comparable(reply: bytes) -> bytes:
 
 @pytest.fixture(scope="module")
 def oracle(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    with redis_server(tmp_path_factory.mktemp("redis")) as port:
+    with running_redis_cluster(tmp_path_factory.mktemp("redis")) as port:
         with RawClient(port) as client:
             client.command(b"CONFIG", b"SET", b"requirepass", b"secret")
         yield port

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.kv.fake_front_end import FakeServer, serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 
 @pytest.fixture
@@ -65,7 +65,11 @@ def test_a_client_that_waits_for_a_key_is_closed(server: FakeServer) -> None:
 
 
 def test_errors_are_those_of_redis(server: FakeServer, tmp_path: Path) -> None:
-    with redis_server(tmp_path) as port, RawClient(port) as theirs, RawClient(server.port) as ours:
+    with (
+        running_redis_cluster(tmp_path) as port,
+        RawClient(port) as theirs,
+        RawClient(server.port) as ours,
+    ):
         for words in (
             b"127.0.0.1:1", b"ID 0", b"ID x", b"ID 1 ID", b"TYPE x", b"USER x", b"SKIPME x",
             b"OTHER x", b"ADDR 127.0.0.1:1", b"ID 999 SKIPME no",

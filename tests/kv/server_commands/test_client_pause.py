@@ -7,8 +7,8 @@ import pytest
 
 from rafter_kv.front_end.front_end import ClientLimits
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 
 @pytest.fixture
@@ -62,7 +62,11 @@ def test_what_a_killed_client_had_to_wait_with_is_not_executed(server: FakeServe
 
 
 def test_errors_are_those_of_redis(server: FakeServer, tmp_path: Path) -> None:
-    with redis_server(tmp_path) as port, RawClient(port) as theirs, RawClient(server.port) as ours:
+    with (
+        running_redis_cluster(tmp_path) as port,
+        RawClient(port) as theirs,
+        RawClient(server.port) as ours,
+    ):
         for words in (
             b"PAUSE x",
             b"PAUSE -1",

@@ -1,13 +1,13 @@
 """CLIENT LIST and KILL use these: their tests have the filters one by one."""
 
-from rafter_kv.front_end.command_watch import Later
+from rafter_kv.front_end.monitoring.command_watch import Later
 from rafter_kv.server_commands.client_queries import (
     KILL_CLIENTS,
     LIST_CLIENTS,
     client_answers,
 )
 from tests.kv.fake_front_end import FakeServer, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 
 def ids(server: FakeServer, *filters: tuple[bytes, bytes]) -> list[bytes]:

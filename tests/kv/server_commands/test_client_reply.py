@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 READS = (
     b"CLIENT REPLY ON",
@@ -29,7 +29,7 @@ def answers(port: int) -> bytes:
 
 
 def test_replies_are_left_out_as_in_redis(tmp_path: Path) -> None:
-    with redis_server(tmp_path) as port, serving(FakeFrontEnd(1)) as server:
+    with running_redis_cluster(tmp_path) as port, serving(FakeFrontEnd(1)) as server:
         ours = answers(server.port)
         assert ours == answers(port)
         assert b"heard" in ours

@@ -1,7 +1,7 @@
 import redis
 
 from rafter_kv.connection.connection import RespConnection
-from rafter_kv.front_end.topology import ClusterView, GroupView, NodeView, shard_identity
+from rafter_kv.front_end.discovery.topology import ClusterView, GroupView, NodeView, shard_identity
 from rafter_kv.results import Result
 from rafter_kv.server_commands.table import COMMANDS
 from tests.kv.fake_front_end import FakeFrontEnd, serving

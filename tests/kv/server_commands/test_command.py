@@ -8,7 +8,7 @@ from rafter_kv.results import Result
 from rafter_kv.server_commands.command import describe, find
 from rafter_kv.server_commands.table import COMMANDS
 from tests.kv.fake_front_end import FakeFrontEnd
-from tests.kv.redis_comparison import running_redis
+from tests.support.redis_server import running_redis
 
 
 def ask(*arguments: bytes) -> Result:

@@ -3,11 +3,11 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.front_end.command_watch import WatchSettings
 from rafter_kv.front_end.front_end import ClientLimits
+from rafter_kv.front_end.monitoring.command_watch import WatchSettings
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 
 @pytest.fixture
@@ -52,7 +52,7 @@ def test_nothing_is_changed_if_one_value_is_wrong_and_errors_are_those_of_redis(
     server: FakeServer, client: RawClient, tmp_path: Path
 ) -> None:
     before = server.front_end.clients.watch.settings
-    with redis_server(tmp_path) as port, RawClient(port) as theirs:
+    with running_redis_cluster(tmp_path) as port, RawClient(port) as theirs:
         for words in (
             b"slowlog-max-len 1 slowlog-log-slower-than x",
             b"slowlog-max-len 1 slowlog-max-len 2",

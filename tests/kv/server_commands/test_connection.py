@@ -7,7 +7,7 @@ import pytest
 
 from rafter_core.slices import STEPS_PER_TURN
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 
 @pytest.fixture

@@ -1,10 +1,10 @@
 from typing import Any
 
-from rafter_kv.front_end.command_watch import CommandWatch, Join
-from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.front_end.monitoring.command_watch import CommandWatch, Join
 from rafter_kv.results import Result
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 
 class WatchOfThree(CommandWatch):

@@ -3,7 +3,7 @@
 from rafter_kv.server_commands.command import categories_of
 from rafter_kv.server_commands.full_sync import local
 from tests.kv.fake_front_end import serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 
 def test_the_commands_have_the_acl_categories_of_redis() -> None:

@@ -4,8 +4,8 @@ from pathlib import Path
 
 from rafter_kv.server_commands.ignored_parameters import IGNORED_DEFAULTS, OLD_NAMES
 from tests.kv.fake_front_end import serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 
 def test_the_same_names_and_forms_are_accepted_as_in_redis(tmp_path: Path) -> None:
@@ -16,7 +16,7 @@ def test_the_same_names_and_forms_are_accepted_as_in_redis(tmp_path: Path) -> No
         ("hz", "many"), ("repl-backlog-size", "2MB"),
     ]  # fmt: skip
     with (
-        redis_server(tmp_path) as port,
+        running_redis_cluster(tmp_path) as port,
         serving() as server,
         RawClient(port) as theirs,
         RawClient(server.port) as ours,

@@ -3,7 +3,7 @@
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import parse_users
 from tests.kv.fake_front_end import serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 
 def test_a_part_is_asked_for_by_name_group_node_and_offset() -> None:

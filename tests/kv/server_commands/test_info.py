@@ -5,7 +5,7 @@ import pytest
 from rafter_kv.compilation import is_compiled
 from rafter_kv.front_end.front_end import ClientLimits
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
 
 
 @pytest.fixture

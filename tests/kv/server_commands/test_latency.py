@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 
 @pytest.fixture
@@ -68,7 +68,7 @@ def test_the_histogram_counts_calls_up_to_each_power_of_two(
 
 
 def test_errors_and_help_are_those_of_redis(client: RawClient, tmp_path: Path) -> None:
-    with redis_server(tmp_path) as port, RawClient(port) as theirs:
+    with running_redis_cluster(tmp_path) as port, RawClient(port) as theirs:
         for words in (
             b"HELP", b"LATEST", b"HISTORY command", b"GRAPH command", b"RESET", b"RESET a",
             b"HISTORY", b"X", b"HISTOGRAM no-such",

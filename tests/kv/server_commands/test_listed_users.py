@@ -1,11 +1,11 @@
 """Users are parsed when they are needed."""
 
-from rafter_kv.front_end.user import User
+from rafter_kv.front_end.acl.user import User
 from rafter_kv.server_commands.listed_users import ListedUsers
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import parse_user
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 
 def test_only_users_in_use_are_parsed_and_again_only_after_a_change() -> None:

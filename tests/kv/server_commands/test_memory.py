@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 
 class FrontEndWithMemory(FakeFrontEnd):
@@ -59,7 +59,7 @@ def test_the_doctor_names_what_is_wrong(front_end: FrontEndWithMemory, client: R
 
 
 def test_other_replies_are_those_of_redis(client: RawClient, tmp_path: Path) -> None:
-    with redis_server(tmp_path) as port, RawClient(port) as theirs:
+    with running_redis_cluster(tmp_path) as port, RawClient(port) as theirs:
         for words in (b"PURGE", b"PURGE x", b"STATS x", b"FOO", b"USAGE", b"USAGE nope"):
             command = (b"MEMORY", *words.split())
             assert client.command(*command) == theirs.command(*command), words

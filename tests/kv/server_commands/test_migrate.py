@@ -6,8 +6,8 @@ from rafter_kv.connection.redaction import without_secrets
 from rafter_kv.server_commands.command import categories_of
 from rafter_kv.server_commands.migrate import local
 from tests.kv.fake_front_end import serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_comparison import running_redis_port
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_port
 
 
 def test_acls_and_logs_see_keys_and_no_passwords() -> None:

@@ -1,9 +1,9 @@
 """MONITOR; tests/kv/connection/test_shown_commands.py compares what it shows with Redis."""
 
-from rafter_kv.front_end.command_watch import ALWAYS
 from rafter_kv.front_end.front_end import ClientLimits
+from rafter_kv.front_end.monitoring.command_watch import ALWAYS
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 
 def test_commands_are_shown_until_the_monitor_resets_or_goes() -> None:

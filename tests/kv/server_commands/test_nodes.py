@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from rafter_kv.password import Password
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import parse_users
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 BOB = (
     b"bob on >pw ~{a}* &news* +@read +@transaction +config|get +publish +subscribe +psubscribe "
@@ -60,7 +60,11 @@ EXEC
 
 
 def test_a_user_may_do_what_redis_would_let_it(server: FakeServer, tmp_path: Path) -> None:
-    with redis_server(tmp_path) as port, RawClient(port) as theirs, RawClient(server.port) as ours:
+    with (
+        running_redis_cluster(tmp_path) as port,
+        RawClient(port) as theirs,
+        RawClient(server.port) as ours,
+    ):
         theirs.command(b"ACL", b"SETUSER", *BOB.split())
         different = []
         for client in (ours, theirs):

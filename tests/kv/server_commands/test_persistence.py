@@ -2,7 +2,7 @@ from typing import Any
 
 from rafter_kv.server_commands.persistence import BEGIN_SAVE
 from tests.kv.fake_front_end import FakeFrontEnd, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 
 def test_each_save_asks_the_shards_for_snapshots() -> None:

@@ -9,9 +9,10 @@ import pytest
 
 from rafter_kv.front_end.front_end import ClientLimits
 from rafter_kv.server_commands.table import COMMANDS
-from tests.kv.connection.test_connection import client_count, until
+from tests.kv.connection.test_connection import client_count
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
+from tests.support.waiting import wait_for
 
 LIMITS = ClientLimits(
     key_bytes_max=100, subscriptions_max=3, subscriber_bytes_max=4 << 20, idle_seconds=0.2
@@ -36,12 +37,12 @@ def test_no_message_comes_before_the_confirmation_or_after_that_of_the_end(
     with RawClient(server.port) as client, RawClient(server.port) as other:
         server.call(server.front_end.hold)
         client.send(request(b"GET", b"x"))
-        until(lambda: server.front_end.pending_count == 1)
+        wait_for(lambda: server.front_end.pending_count == 1)
         client.send(request(b"SUBSCRIBE", b"a"))
-        until(lambda: server.front_end.messages.subscriptions.name_count(0) == 1)
+        wait_for(lambda: server.front_end.messages.subscriptions.name_count(0) == 1)
         assert other.command(b"PUBLISH", b"a", b"1") == b":1\r\n"
         client.send(request(b"UNSUBSCRIBE", b"a"))
-        until(lambda: server.front_end.messages.subscriptions.name_count(0) == 0)
+        wait_for(lambda: server.front_end.messages.subscriptions.name_count(0) == 0)
         assert other.command(b"PUBLISH", b"a", b"2") == b":0\r\n"
         server.call(server.front_end.release)
         assert client.reply() == b"$-1\r\n"
@@ -56,7 +57,7 @@ def test_messages_pass_a_reply_of_version_3_that_is_still_to_come(server: FakeSe
         client.command(b"SUBSCRIBE", b"a")
         server.call(server.front_end.hold)
         client.send(request(b"GET", b"x"))
-        until(lambda: server.front_end.pending_count == 1)
+        wait_for(lambda: server.front_end.pending_count == 1)
         other.command(b"PUBLISH", b"a", b"1")
         assert client.reply() == message(b"a", b"1", b">")
         server.call(server.front_end.release)
@@ -90,7 +91,7 @@ def test_a_subscriber_that_does_not_read_is_cut_off(server: FakeServer) -> None:
             assert len(answers) < 100, "it is never cut off"
             other.send(publish)
             answers.append(other.reply())
-        until(lambda: client_count(server) == 1)
+        wait_for(lambda: client_count(server) == 1)
         assert len(answers) > 4
         assert server.front_end.reports == ["it is too slow for its subscriptions"]
         assert server.front_end.clients.subscribers_cut_total == 1
@@ -124,7 +125,7 @@ def test_a_client_that_leaves_is_no_subscriber(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         client.command(b"SUBSCRIBE", b"a")
         assert server.front_end.messages.subscriptions.subscriber_count(0, b"a") == 1
-    until(lambda: server.front_end.messages.subscriptions.subscriber_count(0, b"a") == 0)
+    wait_for(lambda: server.front_end.messages.subscriptions.subscriber_count(0, b"a") == 0)
 
 
 def test_cluster_clients_learn_that_shard_channels_belong_to_slots() -> None:

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.kv.fake_front_end import serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def test_the_role_is_that_of_info(client: RawClient) -> None:
 
 
 def test_errors_of_wait_are_those_of_redis(client: RawClient, tmp_path: Path) -> None:
-    with redis_server(tmp_path) as port, RawClient(port) as theirs:
+    with running_redis_cluster(tmp_path) as port, RawClient(port) as theirs:
         for command in (b"WAIT x 0", b"WAIT 0 x", b"WAIT 0 -1", b"WAIT 0", b"ROLE x"):
             words = command.split()
             assert client.command(*words) == theirs.command(*words), command

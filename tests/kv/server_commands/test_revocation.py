@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.cluster.kit import wait_for
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
+from tests.support.waiting import wait_for
 
 OK = b"+OK\r\n"
 

@@ -1,4 +1,4 @@
-"""SCRIPT and FUNCTION over several groups. What single groups answer: tests/kv/scripting."""
+"""SCRIPT and FUNCTION over several groups. What single groups answer: tests/kv/lua_runtime."""
 
 from collections.abc import Iterator
 
@@ -6,7 +6,7 @@ import pytest
 
 from rafter_kv.state.scripts import script_name
 from tests.kv.fake_front_end import FakeServer, serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 SCRIPT = b"return redis.call('set',KEYS[1],ARGV[1])"
 NAME = script_name(SCRIPT)

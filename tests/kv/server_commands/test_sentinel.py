@@ -4,7 +4,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from rafter_kv.front_end.sentinel_view import SentinelNode, SentinelView
+from rafter_kv.front_end.discovery.sentinel_view import SentinelNode, SentinelView
 from rafter_kv.results import NO_ARRAY
 from rafter_kv.server_commands.sentinel import is_unanswerable, sentinel_reply
 

@@ -4,7 +4,7 @@ import pytest
 
 from rafter_kv.slots import slot_of
 from tests.kv.fake_front_end import serving
-from tests.kv.raw_client import RawClient
+from tests.support.raw_client import RawClient
 
 KEYS = 3000
 """More than one page in each group."""

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.front_end.command_watch import WatchSettings
+from rafter_kv.front_end.monitoring.command_watch import WatchSettings
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def test_the_newest_commands_come_first_and_ten_unless_more_are_asked_for(
 @pytest.mark.parametrize("protocol", [b"2", b"3"])
 def test_replies_are_those_of_redis(server: FakeServer, tmp_path: Path, protocol: bytes) -> None:
     replies = []
-    with redis_server(tmp_path) as port:
+    with running_redis_cluster(tmp_path) as port:
         for each in (server.port, port):
             with RawClient(each) as client:
                 client.command(b"CONFIG", b"SET", b"slowlog-log-slower-than", b"0")

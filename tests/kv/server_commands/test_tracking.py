@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.kv.connection.test_connection import until
 from tests.kv.fake_front_end import FakeServer, serving
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
+from tests.support.waiting import wait_for
 
 FORGET_A = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n"
 OK = b"+OK\r\n"
@@ -28,7 +28,7 @@ def test_a_key_that_changes_while_it_is_read_is_forgotten_after_the_reply(
         client.command(b"CLIENT", b"TRACKING", b"ON")
         server.call(server.front_end.hold)
         client.send(request(b"GET", b"a"))
-        until(lambda: server.front_end.pending_count == 1)
+        wait_for(lambda: server.front_end.pending_count == 1)
         server.call(lambda: server.front_end.tracked_keys.changed([b"a"]))
         server.call(server.front_end.release)
         assert client.reply() == b"_\r\n"
@@ -56,7 +56,7 @@ def test_a_client_that_leaves_tracks_nothing(server: FakeServer) -> None:
         client.command(b"CLIENT", b"TRACKING", b"ON")
         assert b" flags=t " in client.command(b"CLIENT", b"INFO")
         assert server.front_end.tracking_clients == 1
-    until(lambda: server.front_end.tracking_clients == 0)
+    wait_for(lambda: server.front_end.tracking_clients == 0)
 
 
 def test_thirty_thousand_prefixes_work_and_more_than_the_limit_are_refused(server):

@@ -6,7 +6,7 @@ import pytest
 
 from rafter_kv.front_end.front_end import ClientLimits
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
 
 ABORTED = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
 QUEUED = b"+QUEUED\r\n"

@@ -3,10 +3,10 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.front_end.command_watch import SAVE_USERS
+from rafter_kv.front_end.monitoring.command_watch import SAVE_USERS
 from tests.kv.fake_front_end import FakeServer, serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 DIGEST = b"9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"
 
@@ -18,7 +18,11 @@ def server() -> Iterator[FakeServer]:
 
 
 def test_users_are_changed_with_the_replies_of_redis(server: FakeServer, tmp_path: Path) -> None:
-    with redis_server(tmp_path) as port, RawClient(port) as theirs, RawClient(server.port) as ours:
+    with (
+        running_redis_cluster(tmp_path) as port,
+        RawClient(port) as theirs,
+        RawClient(server.port) as ours,
+    ):
         for words in (
             b"SETUSER bob", b"SETUSER bob on >pw ~a* &n* +@read -get", b"DRYRUN bob GET a",
             b"DRYRUN bob STRLEN a", b"DRYRUN bob STRLEN b", b"SETUSER bob +get resetkeys ~b*",

@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.front_end.user import User, digest_of
+from rafter_kv.front_end.acl.user import User, digest_of
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import (
     RulesError,
@@ -10,8 +10,8 @@ from rafter_kv.server_commands.user_rules import (
     parse_user,
     parse_users,
 )
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 
 def user(rules: str) -> User:
@@ -82,7 +82,7 @@ def test_redis_and_rafter_read_each_others_lists(tmp_path: Path) -> None:
     rules = b"on >pw ~app:* &news* +@read +config|get -get"
     ours = described(parse_user(b"bob", rules.split(), COMMANDS))
     assert digest_of(b"pw") in ours
-    with redis_server(tmp_path) as port, RawClient(port) as redis:
+    with running_redis_cluster(tmp_path) as port, RawClient(port) as redis:
         assert redis.command(b"ACL", b"SETUSER", *ours.split()[1:]) == b"+OK\r\n"
         theirs = redis.command(b"ACL", b"LIST").split(b"\r\n")[2]
     assert theirs.startswith(b"user bob on")

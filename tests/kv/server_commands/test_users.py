@@ -3,13 +3,13 @@ from pathlib import Path
 
 import pytest
 
-from rafter_kv.front_end.command_watch import LOAD_USERS
+from rafter_kv.front_end.monitoring.command_watch import LOAD_USERS
 from rafter_kv.password import Password
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import parse_users
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient
-from tests.kv.redis_oracle import redis_server
+from tests.support.raw_client import RawClient
+from tests.support.redis_server import running_redis_cluster
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ def client() -> Iterator[RawClient]:
 def test_replies_are_those_of_a_redis_without_users(
     client: RawClient, tmp_path: Path, protocol: bytes
 ) -> None:
-    with redis_server(tmp_path) as port, RawClient(port) as theirs:
+    with running_redis_cluster(tmp_path) as port, RawClient(port) as theirs:
         for each in (client, theirs):
             each.command(b"HELLO", protocol)
         for words in (

@@ -8,7 +8,7 @@ from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import finish
 from rafter_kv.state.digest import StateDigest
 from rafter_kv.state.table.hashing import BUCKET_COUNT, bucket_of
-from tests.kv.migration.kit import Group
+from tests.kv.slot_transfer.kit import Group
 
 CONTENT = (
     "SET a 1", "HSET h f 1 g 2", "RPUSH l x y", "SADD s x y", "ZADD z 1 x 2 y", "XADD t 1-1 f v",

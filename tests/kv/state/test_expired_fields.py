@@ -8,7 +8,7 @@ from rafter_kv.state.digest import StateDigest
 from rafter_kv.state.event_sink import EventSink
 from rafter_kv.state.expired_fields import FIELDS_PER_ENTRY_MAX
 from rafter_kv.state.table.hashing import BUCKET_COUNT
-from tests.kv.migration.kit import Group, Move
+from tests.kv.slot_transfer.kit import Group, Move
 from tests.kv.state.kit import stored_values
 
 

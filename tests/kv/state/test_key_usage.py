@@ -3,7 +3,7 @@ from typing import Any
 import pytest
 
 from rafter_kv.state.key_usage import UsageRules
-from tests.kv.migration.kit import Group
+from tests.kv.slot_transfer.kit import Group
 
 
 class Cache(Group):

@@ -18,7 +18,7 @@ from rafter_kv.state.removed import RemovedBuckets, RemovedKeys, dropped, free
 from rafter_kv.values.collection import Collection
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.set_value import SetValue
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 MEMBERS = 22_000
 STEPS_MAX = 2 * 1024

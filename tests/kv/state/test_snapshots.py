@@ -21,7 +21,7 @@ from rafter_kv.state.snapshots import ImageReader, PreparedSnapshot, read_frames
 from rafter_kv.values.hash_value import HashValue
 from rafter_kv.values.long_string import LongString
 from rafter_kv.values.packed_collection import PackedCollection
-from tests.kv.evaluation.kit import State
+from tests.kv.script_effects.kit import State
 from tests.kv.state.kit import stored_values
 
 # Written by format version 1; it must stay readable for good.

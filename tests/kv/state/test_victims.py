@@ -2,7 +2,7 @@ import pytest
 
 from rafter_kv.results import finish
 from rafter_kv.state.victims import Victims
-from tests.kv.migration.kit import HALF, Move
+from tests.kv.slot_transfer.kit import HALF, Move
 from tests.kv.state.test_key_usage import Cache
 
 

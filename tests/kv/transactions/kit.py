@@ -9,7 +9,7 @@ from rafter_core.features import FEATURE_LEVEL
 from rafter_kv.machine.steps import step_of
 from tests.differential.trees import Tree, parse
 from tests.kv.fake_front_end import FakeFrontEnd, FakeServer, serving
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
 
 Line = str | Sequence[bytes]
 """A command; a str is split at its spaces."""

@@ -3,8 +3,8 @@
 import random
 from queue import SimpleQueue
 
-from rafter_kv.front_end.reply_slot import Answers, CommandSource
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.reply_slot import Answers, CommandSource
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.machine.steps import DECIDE
 from rafter_kv.results import OK, Result
 from rafter_kv.transactions.contention import INTERACTIVE_MEMBERS_MAX

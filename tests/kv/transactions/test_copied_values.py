@@ -5,12 +5,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from rafter_kv.evaluation.fiber import Fiber
-from rafter_kv.front_end.transaction_lanes import TransactionLanes
-from rafter_kv.scripting.runtime import ScriptStopped
+from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.lua_runtime.runtime import ScriptStopped
+from rafter_kv.script_effects.fiber import Fiber
 from rafter_kv.transactions.copied_values import TOO_LARGE, CopiedValues
 from rafterd.library.routing.reply_sender import NO_SPACE
-from tests.kv.evaluation.kit import Loop
+from tests.kv.script_effects.kit import Loop
 from tests.kv.transactions.kit import Client, connected
 
 

@@ -13,9 +13,9 @@ from rafter_kv.state.databases import with_database
 from rafter_kv.transactions import cross_group as dispatch
 from tests.differential.everything import Command
 from tests.differential.replies import are_alike_together
-from tests.kv.evaluation.kit import NOW_MS
 from tests.kv.fake_front_end import FakeFrontEnd, serving
 from tests.kv.random_commands import random_lists
+from tests.kv.script_effects.kit import NOW_MS
 from tests.kv.state.kit import stored_values
 from tests.kv.transactions.kit import Client, connected, script
 

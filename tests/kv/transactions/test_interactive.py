@@ -9,8 +9,8 @@ from rafter_kv.machine.steps import ABORTED, DECIDE, HELD, HOLD, TOO_LATE
 from rafter_kv.results import OK
 from rafter_kv.script_requests import CALL, CLOSE, LOST, OPEN
 from rafter_kv.state.transactions import hold_seconds
-from tests.garbage import uncollected
 from tests.kv.transactions.kit import connected, script
+from tests.support.garbage import uncollected
 
 BOTH = script("return {redis.call('incr', 'a'), redis.call('incr', 'b')}", "a b c")
 

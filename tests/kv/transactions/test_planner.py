@@ -2,8 +2,8 @@
 
 import pytest
 
-from rafter_kv.front_end.reply_slot import CommandSource, Replies
-from rafter_kv.front_end.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
 from rafter_kv.slot_table import initial_table
 from rafter_kv.transactions.planner import Method, plan
 

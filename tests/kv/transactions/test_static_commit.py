@@ -6,7 +6,7 @@ import pytest
 
 from rafter_core.sessions.batch import Batch, pack_payload
 from rafter_core.state_machine import Update
-from rafter_kv.front_end.reply_slot import Replies
+from rafter_kv.front_end.in_flight.reply_slot import Replies
 from rafter_kv.machine.machine import BatchOutcome, KeyValueMachine
 from rafter_kv.machine.steps import (
     DECIDE,

@@ -4,7 +4,7 @@ import pytest
 
 from rafter_kv.transactions import watching
 from tests.kv.fake_front_end import serving
-from tests.kv.raw_client import RawClient, request
+from tests.support.raw_client import RawClient, request
 
 
 def test_each_group_is_asked_once_and_later_commands_wait() -> None:

@@ -14,7 +14,7 @@ from rafter_kv.values.list_value import ListValue
 from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 from rafter_kv.values.stream import Stream, pack_fields
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 KINDS = [HashValue, SetValue, SortedSet, ListValue, Stream]
 

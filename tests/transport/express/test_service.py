@@ -10,8 +10,8 @@ from rafter_transport.express.service import Transfer
 from rafter_transport.express.snapshot_io import Run, SinkError, SinkState
 from rafter_transport.handshake import Lane, decode_answer, encode_hello
 from rafter_transport.registry import NodeInfo
-from tests.ports import free_ports
-from tests.scale import scaled
+from tests.support.ports import free_ports
+from tests.support.scale import scaled
 from tests.transport.express_support import (
     CHUNK_BYTES,
     QUICK_EXPRESS,

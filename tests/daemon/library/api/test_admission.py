@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from rafterd import GroupFailed, NotExecuted, OutcomeUnknown
-from tests.daemon.engine_bench import until
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.library.machines import Counter, Ledger
+from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("how", ["open_group", "create_group"])

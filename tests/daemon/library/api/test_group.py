@@ -21,9 +21,9 @@ from rafterd.library.api.errors import (
 )
 from rafterd.library.api.group import Group
 from rafterd.library.api.node import Node
-from tests.daemon.engine_bench import until
 from tests.daemon.library.api.test_node import closed, configs, started
 from tests.daemon.library.machines import Counter, Ledger
+from tests.support.waiting import until
 
 
 def test_without_a_majority_a_call_says_what_is_known(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from rafterd.library.api.machine import Machine
 from rafterd.library.api.node import Node
 from rafterd.library.host.events import GroupStopped
 from tests.daemon.library.machines import Counter
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 
 def configs(directory: Path, count: int) -> dict[int, NodeConfig]:

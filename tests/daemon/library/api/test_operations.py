@@ -8,9 +8,9 @@ import pytest
 
 from rafter_storage.errors import StorageError
 from rafterd import GroupFailed, NotExecuted, ReplicasDiffer, import_group, recover_groups
-from tests.daemon.engine_bench import until
 from tests.daemon.library.api.kit import with_nodes
 from tests.daemon.library.machines import Counter, Ledger
+from tests.support.waiting import until
 
 
 class Digested(Counter):

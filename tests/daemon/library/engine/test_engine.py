@@ -20,8 +20,8 @@ from tests.daemon.engine_bench import (
     read_back,
     run,
     turns,
-    until,
 )
+from tests.support.waiting import until
 
 APPEND = MessageKind.APPEND
 APPEND_RESPONSE = MessageKind.APPEND_RESPONSE

@@ -25,8 +25,8 @@ from tests.daemon.engine_bench import (
     run,
     to_item,
     turns,
-    until,
 )
+from tests.support.waiting import until
 
 APPEND = MessageKind.APPEND
 APPEND_RESPONSE = MessageKind.APPEND_RESPONSE

@@ -14,8 +14,9 @@ from rafter_storage.group_log import GroupLog
 from rafterd.library.engine.engine import APPLY_SECONDS, REST_SECONDS_MAX, REST_TURNS_MAX
 from rafterd.library.engine.replica import APPLIED_BYTES_MAX, DEFERRED_BYTES_MIN, LOG_START
 from rafterd.library.snapshot.service import Recovered
-from tests.daemon.engine_bench import EngineBench, Journal, entry, run, turns, until
+from tests.daemon.engine_bench import EngineBench, Journal, entry, run, turns
 from tests.daemon.library.engine.test_engine_snapshots import Handler, take_in
+from tests.support.waiting import until
 
 APPEND = MessageKind.APPEND
 HEARTBEAT = MessageKind.HEARTBEAT

@@ -19,14 +19,8 @@ from rafter_storage.group_log import GroupLog
 from rafter_storage.group_state import GroupChange
 from rafter_storage.segment_manager import SegmentManager
 from rafterd.library.engine.replica import LogPosition, Replica
-from tests.daemon.engine_bench import (
-    SEGMENT_BYTES,
-    EngineBench,
-    entry,
-    run,
-    turns,
-    until,
-)
+from tests.daemon.engine_bench import SEGMENT_BYTES, EngineBench, entry, run, turns
+from tests.support.waiting import until
 
 APPEND = MessageKind.APPEND
 APPEND_RESPONSE = MessageKind.APPEND_RESPONSE

@@ -19,8 +19,8 @@ from rafterd.library.engine.flusher import (
     ThreadFlusher,
     make_flusher,
 )
-from tests.daemon.engine_bench import run, turns, until
-from tests.daemon.waiting import DEADLINE_SECONDS
+from tests.daemon.engine_bench import run, turns
+from tests.support.waiting import DEADLINE_SECONDS, until
 
 every_mode = pytest.mark.parametrize("mode", ["auto", "thread", "inline"])
 

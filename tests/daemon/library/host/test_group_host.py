@@ -12,7 +12,7 @@ from rafter_core.sessions.batch import Batch
 from rafter_transport import Channel
 from rafterd.library.counters import GroupCounter, GroupState
 from rafterd.library.routing.requests import ReplyStatus, Request, decode_reply
-from tests.daemon.engine_bench import run, until
+from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import (
     SET,
     RunningServices,
@@ -24,6 +24,7 @@ from tests.daemon.shard_kit import (
     write_log,
     write_request,
 )
+from tests.support.waiting import until
 
 
 def test_a_request_for_a_damaged_group_is_turned_away(tmp_path: Path) -> None:

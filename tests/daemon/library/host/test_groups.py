@@ -26,8 +26,9 @@ from rafterd.library.host.events import (
 )
 from rafterd.library.host.replica_making import Unservable
 from rafterd.library.routing.requests import Request
-from tests.daemon.engine_bench import Value, run, until
+from tests.daemon.engine_bench import Value, run
 from tests.daemon.shard_kit import SET, RunningServices, damage, make_config, segment_of, write_log
+from tests.support.waiting import until
 
 FOUNDING = Membership((1,))
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from rafter_core import Role
-from tests.daemon.engine_bench import run, turns, until
+from tests.daemon.engine_bench import run, turns
 from tests.daemon.shard_kit import (
     RunningServices,
     make_config,
     make_peer,
 )
+from tests.support.waiting import until
 
 
 def test_a_running_election_is_not_started_again_at_each_tick(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from rafter_core import Message, MessageKind
 from rafter_transport import Channel
 from rafterd.library.leaders.leadership import PAUSE_SECONDS, SETTLED_SECONDS
 from rafterd.shard.services import ShardServices
-from tests.daemon.engine_bench import run, until
+from tests.daemon.engine_bench import run
 from tests.daemon.shard_kit import (
     RunningServices,
     make_config,
@@ -21,6 +21,7 @@ from tests.daemon.shard_kit import (
     raft_kinds,
     send_raft,
 )
+from tests.support.waiting import until
 from tests.transport.support import Peer
 
 
@@ -58,15 +59,15 @@ async def leading(directory: Path) -> AsyncIterator[tuple[ShardServices, Peer, P
 def test_a_node_that_stops_hands_over_to_the_most_advanced_follower(tmp_path: Path) -> None:
     async def main() -> None:
         async with leading(tmp_path) as (services, second, third):
-            services.begin_drain()
-            assert not services.is_drained()
-            services.hand_over_leadership()
-            services.hand_over_leadership()
+            services.drain.begin()
+            assert not services.drain.is_drained()
+            services.drain.hand_over_leadership()
+            services.drain.hand_over_leadership()
             await third.recorder.until(lambda: MessageKind.TIMEOUT_NOW in raft_kinds(third))
             assert MessageKind.TIMEOUT_NOW not in raft_kinds(second)
             assert ["unwilling", 1] in third.recorder.of(Channel.ADMIN)
             say(third, 3, MessageKind.HEARTBEAT, term=2)
-            await until(services.is_drained)
+            await until(services.drain.is_drained)
 
     run(main())
 
@@ -74,14 +75,14 @@ def test_a_node_that_stops_hands_over_to_the_most_advanced_follower(tmp_path: Pa
 def test_a_node_that_stops_hands_over_to_no_unwilling_node(tmp_path: Path) -> None:
     async def main() -> None:
         async with leading(tmp_path) as (services, second, third):
-            services.begin_drain()
+            services.drain.begin()
             third.send(1, 0, Channel.ADMIN, ["unwilling", 1])
             leadership = services.host.leadership
             await until(lambda: not leadership._is_fit(3, 1))
-            assert not services.is_drained()
+            assert not services.drain.is_drained()
             second.send(1, 0, Channel.ADMIN, ["unwilling", 1])
-            await until(services.is_drained)
-            services.hand_over_leadership()
+            await until(services.drain.is_drained)
+            services.drain.hand_over_leadership()
             assert services.engine.replicas[1].node.status().transferee == 0
 
     run(main())

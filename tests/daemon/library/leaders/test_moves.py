@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from rafter_kv.connection.connection import RespConnection
-from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafterd.library.leaders.moves import MOVES_MAX, POLLS_MAX, LeaderMoves
 from rafterd.library.shared import SharedState
 from tests.daemon.shard_kit import make_config

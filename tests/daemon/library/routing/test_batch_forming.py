@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from rafter_kv.front_end.reply_slot import Gather, combine_sum
+from rafter_kv.front_end.in_flight.reply_slot import Gather, combine_sum
 from rafter_kv.machine.steps import TRANSACTION
 from rafterd.kv_service.kv_router import between_transactions
 from rafterd.library.routing.batch_forming import (

@@ -10,8 +10,8 @@ from rafter_core.sessions.batch import Batch, pack_payload, unpack_payload
 from rafter_core.state_machine import Update
 from rafter_kv.machine.machine import KeyValueMachine
 from rafter_kv.results import OUT_OF_MEMORY
+from rafterd.kv_service.blocked_at_leader import WaiterId
 from rafterd.kv_service.kv_group import KvService
-from rafterd.kv_service.waiting_list import WaiterId
 from rafterd.library.counters import Counter
 from rafterd.library.engine.replica import Replica
 from rafterd.library.routing.clock import Clock

@@ -6,7 +6,7 @@ import pytest
 
 from rafter_core.sessions.batch import Batch
 from rafter_core.sessions.completion import Completion
-from rafter_kv.front_end.reply_slot import Gather, ReplySlot, combine_sum
+from rafter_kv.front_end.in_flight.reply_slot import Gather, ReplySlot, combine_sum
 from rafterd.library.routing.outbound import OutboundBatch, Route, poison_overtaken, poison_reads
 from tests.daemon.fakes import FakeConnection
 

@@ -6,7 +6,7 @@ import gc
 
 import pytest
 
-from rafter_kv.front_end.reply_slot import ReplySlot
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
 from rafter_kv.results import PAGE, SET
 from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.routing.requests import ReplyStatus

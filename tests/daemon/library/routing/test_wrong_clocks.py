@@ -7,9 +7,9 @@ from collections import deque
 import pytest
 
 from rafter_core.sessions.completion import deliver
-from rafter_kv.front_end.reply_slot import Replies
-from rafter_kv.front_end.transaction import Step, Transaction
-from rafter_kv.front_end.transaction_lanes import TransactionLanes
+from rafter_kv.front_end.in_flight.reply_slot import Replies
+from rafter_kv.front_end.in_flight.transaction import Step, Transaction
+from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
 from rafter_kv.results import Result, finish
 from rafter_kv.slots import group_by_slot, slot_of
 from rafter_kv.transactions.coordinator import Coordinator

@@ -20,8 +20,9 @@ from rafter_storage.snapshot_reader import SnapshotInfo
 from rafter_transport.express.snapshot_io import SinkError
 from rafter_transport.payload import pack_item
 from rafterd.library.counters import Counter, GroupCounter, GroupState
-from tests.daemon.engine_bench import entry, run, turns, until
+from tests.daemon.engine_bench import entry, run, turns
 from tests.daemon.snapshot_bench import SnapshotBench, message_of
+from tests.support.waiting import until
 
 APPEND = MessageKind.APPEND
 APPEND_RESPONSE = MessageKind.APPEND_RESPONSE

@@ -19,8 +19,9 @@ from rafter_transport.express.send_machine import Ending, Outcome
 from rafter_transport.payload import unpack
 from rafterd.library.counters import Counter
 from rafterd.library.snapshot.sender import RETRY_SECONDS
-from tests.daemon.engine_bench import run, turns, until
+from tests.daemon.engine_bench import run, turns
 from tests.daemon.snapshot_bench import SnapshotBench
+from tests.support.waiting import until
 
 APPEND_RESPONSE = MessageKind.APPEND_RESPONSE
 HEARTBEAT = MessageKind.HEARTBEAT

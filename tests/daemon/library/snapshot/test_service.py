@@ -27,11 +27,11 @@ from rafterd.library.snapshot import express_files, taker
 from rafterd.library.snapshot import sender as snapshot_courier
 from rafterd.library.snapshot.service import Recovered, open_snapshots, recover
 from rafterd.library.snapshot.taker import IMAGE_NAME
-from tests.daemon.engine_bench import Journal, entry, run, until
+from tests.daemon.engine_bench import Journal, entry, run
 from tests.daemon.shard_kit import RunningServices, make_config, make_configs
 from tests.daemon.snapshot_bench import SnapshotDisk
-from tests.daemon.waiting import DEADLINE_SECONDS
 from tests.storage.snapshot_support import manifest_of
+from tests.support.waiting import DEADLINE_SECONDS, until
 
 MEMBERSHIP = Membership((1, 2, 3))
 

@@ -21,8 +21,9 @@ from rafterd.library.counters import Counter, GroupCounter, GroupState
 from rafterd.library.settings import SnapshotSection
 from rafterd.library.snapshot import taker as snapshot_taker
 from rafterd.library.snapshot.taker import PAUSE_SECONDS_MAX, RETRY_SECONDS, WORK_SECONDS
-from tests.daemon.engine_bench import SEGMENT_BYTES, Journal, entry, run, turns, until
+from tests.daemon.engine_bench import SEGMENT_BYTES, Journal, entry, run, turns
 from tests.daemon.snapshot_bench import LIMITS, SnapshotBench
+from tests.support.waiting import until
 
 APPEND = MessageKind.APPEND
 

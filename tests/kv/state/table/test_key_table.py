@@ -15,7 +15,7 @@ from rafter_kv.state.table.records import DATA_BYTES_MAX, NEVER, encode, keys_in
 from rafter_kv.values.collection import Value
 from rafter_kv.values.packed_collection import PackedCollection
 from tests.kv.state.kit import keys_in_first_buckets
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 SIZES = [0, 1, 20, 20, 100, 100, 300, DATA_BYTES_MAX, DATA_BYTES_MAX + 1]
 DEADLINES = [0, 0, KEEP, KEEP, 5, 5, 5, NEVER - 1, NEVER, 2**63 - 1]

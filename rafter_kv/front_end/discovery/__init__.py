@@ -1,0 +1,1 @@
+"""The cluster as it is presented to Cluster and Sentinel clients."""

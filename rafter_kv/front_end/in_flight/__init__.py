@@ -1,0 +1,1 @@
+"""The records of unfinished commands, scans and transactions."""

@@ -1,0 +1,349 @@
+"""Where the replies of commands gather until they can go out in the order of the commands.
+
+A connection makes one `ReplySlot` for each read. The result of a command goes into
+`slot.replies[position]`; then `slot.waiting` is reduced by one, and at zero `slot.complete()` is
+called: see `deliver`.
+
+A command whose keys lie in several groups gets a `Gather` of the same form in between.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from typing import Final, TypeAlias
+
+from mypy_extensions import mypyc_attr
+
+from rafter_core.sessions.completion import Completion
+from rafter_core.sessions.outcome import Outcome, Status, status_of
+from rafter_kv.front_end.in_flight.key_waiter import KeyWaiter
+from rafter_kv.front_end.in_flight.scan_walks import Slots
+from rafter_kv.front_end.monitoring.slow_log import shortened
+from rafter_kv.resp.marked_values import Encoded
+from rafter_kv.resp.reply_encoding import Encoder
+from rafter_kv.results import OK, Result, is_error
+from rafter_kv.slot_table import MOVED
+
+Combine: TypeAlias = Callable[[list[Result]], Result]
+
+PENDING: Final[str] = b"+PENDING".decode()
+"""Stands for a reply that is put into the slot later. Compared by identity: a decoded string is
+another object than any literal."""
+REPLY_LOST: Final = Outcome(
+    Status.UNKNOWN, "-TIMEOUT The transaction was executed, but this reply is lost"
+)
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class CommandSource:
+    """A connection, as the commands and reply slots know it that came from there.
+
+    `protocol` is 2 or 3, the version that replies are encoded in. `answers_for_shard` says that the
+    connection came in on a shard's own port: see `rafter_kv.dispatch.keyless`. While it
+    `is_checked`, some of its commands may have to wait, or be refused. With `is_transaction` it
+    stands for a transaction: each command asks its groups once, whatever they answer.
+    """
+
+    __slots__ = (
+        "answers_for_shard",
+        "expected_slots",
+        "is_checked",
+        "is_transaction",
+        "listed_slots",
+        "protocol",
+    )
+
+    def __init__(self, answers_for_shard: bool) -> None:
+        self.answers_for_shard = answers_for_shard
+        self.is_checked = False
+        self.is_transaction = False
+        self.listed_slots: Slots = ()
+        """On a shard's port: the slots that a cluster client probably expects there."""
+        self.expected_slots: Callable[[], Slots] | None = None
+        """On a shard's port: returns the slots that the client's host has used there."""
+        self.protocol = 2
+
+    def slot_completed(self, slot: ReplySlot) -> None:
+        """Take a slot whose replies are all there. Called by `ReplySlot.complete`."""
+        raise NotImplementedError
+
+    def hold(self) -> None:
+        """Execute no command behind the present one until `release`."""
+        raise NotImplementedError
+
+    def block(self, waiter: KeyWaiter, timeout_seconds: float | None) -> None:
+        """Do as `hold` for a command that waits, perhaps for ever.
+
+        Tell it to begin when the commands before it are answered, when its time is over, and when
+        the client has gone.
+        """
+        raise NotImplementedError
+
+    def refuse_if_revoked(self, command: list[bytes], attempt: Replies) -> bool:
+        """Check the permissions of a blocked command again, before it is retried.
+
+        Returns True if it is now forbidden. The attempt gets the error in a later loop iteration.
+        Called only while the source `is_checked`.
+        """
+        raise NotImplementedError
+
+    def can_execute_alone(self) -> bool:
+        """Tell whether `execute_alone` works: not in a transaction, nor at feature level 0."""
+        return False
+
+    def execute_alone(self, slot: ReplySlot, position: int, command: list[bytes]) -> None:
+        """Execute a command as a transaction, since its keys are in several groups."""
+        raise NotImplementedError
+
+    def release(self) -> None:
+        """Go on with the commands that `hold` has kept back, in their order."""
+        raise NotImplementedError
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Replies(Completion):
+    """Results that are complete together: the part of a slot that groups know."""
+
+    __slots__ = ("connection", "protocol")
+
+    def __init__(self, connection: CommandSource, count: int) -> None:
+        super().__init__(connection, count)
+        self.connection = connection
+        self.protocol = connection.protocol
+
+    def reads_values(self) -> bool:
+        """Tell whether a long array has to be a list here, and not a `PagedArray`."""
+        return False
+
+    def needs_outcome(self) -> bool:
+        """Tell whether a write that may have been executed is awaited beyond the usual timeout.
+
+        For results that hold the only copy of what was taken. Such a slot must also `replans`.
+        """
+        return False
+
+    def deadline_seconds(self) -> float:
+        """Return the deadline of a request on a lane, or 0 if it has a timeout of its own."""
+        return 0.0
+
+    def replans(self) -> bool:
+        """Tell whether it takes MOVED as a result, and then submits again by the new slot table.
+
+        Otherwise its commands are rerouted for it, which is possible only if they name their keys.
+        """
+        return False
+
+
+class ReplySlot(Replies):
+    """The replies of one read chunk. Made and read by the connection, filled by the front end.
+
+    A result that arrives when the connection is gone is dropped by `complete`; filling it stays
+    allowed. `is_last` closes the connection behind the replies.
+
+    For statistics it knows the name of its commands, or their `commands` once they differ; an empty
+    one stands for what is no command. For those who watch commands it has the `requests`, of which
+    the first `len(replies)` are its own, and the `database` that they began in; see
+    `rafter_kv.connection.shown_commands`.
+    """
+
+    __slots__ = (
+        "began_seconds",
+        "command",
+        "commands",
+        "database",
+        "has_errors",
+        "is_last",
+        "replies_sent",
+        "request_bytes",
+        "requests",
+    )
+
+    def __init__(self, connection: CommandSource, count: int, request_bytes: int) -> None:
+        super().__init__(connection, count)
+        self.request_bytes = request_bytes
+        self.replies_sent = 0
+        self.is_last = False
+        self.began_seconds = 0.0
+        self.command: bytes | None = b""
+        self.commands: list[bytes] | None = None
+        self.requests: list[list[bytes]] = []
+        self.database = 0
+        self.has_errors = False
+
+    def note(self, position: int, command: bytes) -> None:
+        """Remember the name of a command; needless while it is the one in `command`."""
+        if self.commands is not None:
+            self.commands.append(command)
+        elif not position:
+            self.command = command
+        elif self.command != command:
+            assert self.command is not None
+            self.commands = [self.command] * position
+            self.commands.append(command)
+            self.command = None
+
+    def shorten(self, position: int) -> None:
+        """Keep of a large command only what those see who watch: others free it in parts."""
+        self.requests[position] = shortened(self.requests[position])
+
+    def sent_up_to(self, end: int) -> None:
+        """Note that some replies are sent, and drop their arrays: all at once would take long."""
+        for position in range(self.replies_sent, end):
+            if type(self.replies[position]) is list:
+                self.replies[position] = None
+        self.replies_sent = end
+
+    def is_half_sent(self) -> bool:
+        """Tell whether a long reply is partly sent, so that no push may be written now."""
+        reply = self.replies[self.replies_sent] if self.replies_sent < len(self.replies) else None
+        return isinstance(reply, Encoder) and reply.is_suspended
+
+    def names(self) -> list[bytes]:
+        """Return the name of each command, an empty one for what is none."""
+        if self.commands is not None:
+            return self.commands
+        return [self.command or b""] * len(self.replies)
+
+    def complete(self) -> None:
+        """Tell the connection that every reply is there."""
+        self.connection.slot_completed(self)
+
+
+class SilentSlot(ReplySlot):
+    """The slot of a client that wants no reply to the first `silent_count` of its commands."""
+
+    __slots__ = ("silent_count",)
+
+    def __init__(
+        self, connection: CommandSource, count: int, request_bytes: int, silent_count: int
+    ) -> None:
+        super().__init__(connection, count, request_bytes)
+        self.silent_count = silent_count
+
+    def complete(self) -> None:
+        """Tell the connection that every reply is there, without those that nobody wants."""
+        for position in range(min(self.silent_count, len(self.replies))):
+            self.replies[position] = Encoded(b"")
+        super().complete()
+
+
+class Gather(Replies):
+    """The parts of one command that went to several groups. Has the form of a ReplySlot.
+
+    `combine` makes the one result of the parts', which are in the order of submission, and
+    `complete` puts it in the parent's position. If it is PENDING, `combine` has sent further parts,
+    with a Gather of their own for the same position. An error in any part makes the result an error
+    (see `joined_error`): what the other groups did stays done.
+    """
+
+    __slots__ = ("_combine", "_is_write", "_parent", "_position")
+
+    def __init__(
+        self, parent: ReplySlot, position: int, count: int, combine: Combine, is_write: bool
+    ) -> None:
+        super().__init__(parent.connection, count)
+        self.protocol = parent.protocol
+        self._parent = parent
+        self._position = position
+        self._combine = combine
+        self._is_write = is_write
+
+    def complete(self) -> None:
+        """Combine the parts, and complete the parent if this was the last it waited for."""
+        parent = self._parent
+        error = joined_error(self.replies, self._is_write)
+        result = self._combine(self.replies) if error is None else error
+        if result is PENDING:
+            return
+        parent.replies[self._position] = result
+        parent.waiting -= 1
+        if not parent.waiting:
+            parent.complete()
+
+
+class RepeatedGather(Gather):
+    """The parts of a command for whole groups, which may be repeated: `ask` submits it again."""
+
+    __slots__ = ("ask",)
+
+    ask: Callable[[], object]
+
+    def replans(self) -> bool:
+        """See `Replies`."""
+        return True
+
+    def complete(self) -> None:
+        """See `Gather`."""
+        if MOVED in self.replies:
+            self.ask()
+        else:
+            super().complete()
+
+
+def joined_error(results: list[Result], is_write: bool) -> str | None:
+    """Return the error for a command whose parts ended like this; None if none of them failed.
+
+    Every error but -TIMEOUT says that nothing was executed, and many clients then send the command
+    again by themselves. So the first of the parts' errors stands for a write only if all parts
+    failed alike; a read changes nothing, and may always be sent again.
+    """
+    errors = [result for result in results if isinstance(result, str) and is_error(result)]
+    if not errors:
+        return None
+    unknown = sum(status_of(error) is Status.UNKNOWN for error in errors)
+    are_alike = len(errors) == len(results) and unknown in (0, len(results))
+    if not is_write or are_alike or errors[0] == REPLY_LOST:
+        return errors[0]
+    return Outcome(
+        Status.UNKNOWN,
+        "-TIMEOUT The command may have been executed in part only: "
+        f"of {len(results)} groups {len(results) - len(errors)} did their part, "
+        f"{len(errors) - unknown} did not, {unknown} may have or may do it later",
+    )
+
+
+def combine_sum(results: list[Result]) -> Result:
+    """Add integer results: DEL, EXISTS, DBSIZE."""
+    return sum(result for result in results if isinstance(result, int))
+
+
+def combine_arrays(results: list[Result]) -> Result:
+    """Join arrays: KEYS in a transaction."""
+    return [item for result in results if isinstance(result, list) for item in result]
+
+
+def combine_one(results: list[Result]) -> Result:
+    """Choose among answers `[keys, key]`, each as likely as its group has keys: RANDOMKEY."""
+    found = [result for result in results if isinstance(result, list) and len(result) == 2]
+    if not found:
+        return None
+    counts = [count for count, _ in found if isinstance(count, int)]
+    (chosen,) = random.choices(found, counts)
+    return chosen[1]
+
+
+def combine_ok(results: list[Result]) -> Result:
+    """Every group said +OK, since an error does not come here: FLUSHALL."""
+    assert all(type(result) is str for result in results)
+    return OK
+
+
+class Answers(Replies):
+    """Results of reads that are not rerouted. `take` gets them, with MOVED if slots have moved."""
+
+    __slots__ = ("_take",)
+
+    def __init__(
+        self, source: CommandSource, count: int, take: Callable[[list[Result]], None]
+    ) -> None:
+        super().__init__(source, count)
+        self._take = take
+
+    def replans(self) -> bool:
+        """See `Replies`."""
+        return True
+
+    def complete(self) -> None:
+        """See `Replies`."""
+        self._take(self.replies)

@@ -1,0 +1,84 @@
+"""The way of transactions over several groups to their leaders."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeAlias
+
+from mypy_extensions import mypyc_attr
+
+from rafter_kv.front_end.in_flight.reply_slot import CommandSource, Replies
+from rafter_kv.results import Result
+
+TakeResults: TypeAlias = Callable[[int, list[Result]], None]
+"""Takes the group that has executed a step, and the results."""
+
+
+class StepResults(Replies):
+    """Where the results of one step arrive."""
+
+    __slots__ = ("_group", "_take")
+
+    def __init__(self, source: CommandSource, group: int, count: int, take: TakeResults) -> None:
+        super().__init__(source, count)
+        self._group = group
+        self._take = take
+
+    def complete(self) -> None:
+        """Hand the results on."""
+        self._take(self._group, self.replies)
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class TransactionLanes:
+    """Lanes from this shard to all groups; `rafterd.kv_service.lanes` implements them.
+
+    A step may wait at its group for keys that another transaction holds. So each transaction that
+    is in flight has a lane of its own, where its steps keep their order and delay no others.
+    """
+
+    def __init__(self, bytes_max: int = 32 << 20) -> None:
+        self.bytes_max = bytes_max
+        """Of the values that one command copies from its groups, and of those it sends back."""
+        self.executing_bytes = 0
+        """Of the values that were copied and are being worked on."""
+        self.conflict_ms: dict[int, int] = {}
+        """By group, when it last refused to hold keys at once."""
+
+    def take(self) -> int:
+        """Return a free lane, or 0 if there are as many transactions as there may be.
+
+        Groups whose slots change from now on answer its requests for locks with MOVED.
+        """
+        raise NotImplementedError
+
+    def give_back(self, lane: int) -> None:
+        """Let others have a lane, when all that was submitted on it is answered."""
+        raise NotImplementedError
+
+    def new_number(self) -> int:
+        """Return an odd number of 63 bits that no transaction has had."""
+        raise NotImplementedError
+
+    def now_ms(self) -> int:
+        """Return the wall-clock time."""
+        raise NotImplementedError
+
+    def has_timing(self) -> bool:
+        """Tell whether all groups accept TIMING: from feature level 2 on."""
+        return False
+
+    def submit(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
+        """Have a group execute a step; the results fill `slot` from the beginning.
+
+        `commands` begin with TOGETHER. Like `Groups.submit`, it never raises.
+        """
+        raise NotImplementedError
+
+    def call(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
+        """Send one of the DIRECT_REQUESTS at once. `slot` may be complete before this returns."""
+        raise NotImplementedError
+
+    def forget(self, coordinator: int, number: int) -> None:
+        """Tell a group some time that a transaction which it has decided is finished everywhere."""
+        raise NotImplementedError

@@ -1,0 +1,1 @@
+"""What INFO, SLOWLOG, LATENCY and MONITOR report, and samples of key use."""

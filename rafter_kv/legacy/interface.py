@@ -1,0 +1,18 @@
+"""What current code needs to apply and route the scripts of feature level 1."""
+
+from rafter_kv.legacy.engine import ScriptEngine
+from rafter_kv.legacy.script_reach import SCRIPTS, learn, stays_in_group, touches_only_keys
+from rafter_kv.lua_runtime.runtime import known_script
+from rafter_kv.results import Arguments
+
+__all__ = ["ScriptEngine", "runs_in_log", "touches_only_keys"]
+
+
+def runs_in_log(command: Arguments) -> bool:
+    """Return whether a script whose keys are in one group is logged there as it is."""
+    if command[0] not in SCRIPTS:
+        return True
+    program = known_script(command[1].lower()) if command[0].startswith(b"EVALSHA") else None
+    if program is not None:
+        learn(program.name, program.source)
+    return stays_in_group(command)

@@ -1,0 +1,182 @@
+"""Where replicas should be: a plan of moves towards groups that are spread evenly over the nodes.
+
+Pure functions: the leader of the system group acts on them, and `rafter-cli balance` shows what it
+is going to do.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+
+from rafter_kv.replica_placement.loads import even_leading_loads, even_replica_loads
+from rafter_kv.replica_placement.spread import Load, Move, Spread, Steps
+
+
+def planned_moves(
+    members: Iterable[tuple[int, Sequence[int]]],
+    zones: Mapping[int, str],
+    replication: int,
+    fixed: Collection[int] = (),
+    loads: Mapping[int, Load] | None = None,
+) -> Steps:
+    """Yield the moves after which all is well, the most important ones first.
+
+    `members` are the nodes of each group now, preferred leader first. `zones` has each node that
+    may have replicas, with its zone. Groups in `fixed` stay. The work grows with the groups times
+    the logarithm of their number.
+
+    First each group gets `replication` replicas on such nodes, as far as there are enough, and
+    until then keeps those on other nodes; then its replicas get into different zones; then nodes
+    get equally many replicas, and lead equally often.
+    Among equally many, groups are exchanged if nodes differ much in their loads:
+    `loads`. Each move makes one of these better and none before it worse, so
+    moves come to an end.
+    """
+    spread = Spread(zones)
+    for group, nodes in members:
+        spread.put(group, nodes)
+        yield 1
+    if not zones:
+        return
+    movable = [group for group in spread.members if group not in fixed]
+    yield from _repair(spread, movable, replication)
+    yield from _separate(spread, movable)
+    yield from _even(spread, movable)
+    if loads:
+        yield from even_replica_loads(spread, movable, loads)
+    yield from _even_leading(spread, movable)
+    if loads:
+        yield from even_leading_loads(spread, movable, loads)
+        # Where numbers still differed by two, an exchange may have opened a way to even them.
+        yield from _even_leading(spread, movable)
+
+
+def next_move(
+    members: Mapping[int, Sequence[int]],
+    zones: Mapping[int, str],
+    replication: int,
+    fixed: Collection[int] = (),
+) -> Move | None:
+    """Return the first move, None if replicas and leaders are as even as they can be."""
+    return next(all_moves(members, zones, replication, fixed), None)
+
+
+def all_moves(
+    members: Mapping[int, Sequence[int]],
+    zones: Mapping[int, str],
+    replication: int,
+    fixed: Collection[int] = (),
+    loads: Mapping[int, Load] | None = None,
+) -> Iterator[Move]:
+    """Yield the moves alone."""
+    for item in planned_moves(members.items(), zones, replication, fixed, loads):
+        if isinstance(item, Move):
+            yield item
+
+
+def _repair(spread: Spread, movable: Sequence[int], replication: int) -> Steps:
+    """Give each group as many replicas as it should have, on nodes that may have them."""
+    wanted = min(replication, len(spread.zones))
+    for group in movable:
+        nodes = spread.members[group]
+        # A group with fewer replicas would not bear the loss of as many nodes.
+        elsewhere = [node for node in nodes if node not in spread.zones]
+        staying = elsewhere[: replication - wanted]
+        is_led = nodes[0] in spread.zones
+        if is_led and elsewhere == staying and len(nodes) == wanted + len(staying):
+            yield 1
+            continue
+        yield spread.move(group, _repaired(spread, nodes, wanted) + staying)
+        yield len(spread.zones)
+
+
+def _repaired(spread: Spread, nodes: Sequence[int], wanted: int) -> list[int]:
+    """Return so many nodes that may have replicas, those among `nodes` first."""
+    kept = [node for node in nodes if node in spread.zones]
+    while len(kept) > wanted:
+        # The one whose zone is there twice, on the busiest node. The preferred leader stays if it
+        # can.
+        def surplus(node: int) -> tuple[int, int, int]:
+            rest = [other for other in kept if other != node]
+            return spread.zone_count(rest), spread.counts[node], kept.index(node)
+
+        kept.remove(max(kept, key=surplus))
+    while len(kept) < wanted:
+        taken = {spread.zone(node) for node in kept}
+        others = [node for node in spread.zones if node not in kept]
+        kept.append(
+            min(others, key=lambda node: (spread.zone(node) in taken, spread.counts[node], node))
+        )
+    return kept
+
+
+def _separate(spread: Spread, movable: Sequence[int]) -> Steps:
+    """Get the replicas of each group into as many zones as there can be."""
+    zones_wanted = spread.zone_count(spread.zones)
+    for group in movable:
+        count = spread.zone_count(spread.members[group])
+        while count < min(len(spread.members[group]), zones_wanted):
+            yield spread.move(group, _separated(spread, spread.members[group]))
+            yield len(spread.zones)
+            count += 1
+        yield 1
+
+
+def _separated(spread: Spread, nodes: Sequence[int]) -> list[int]:
+    """Return nodes in one more zone."""
+    places = [spread.zone(node) for node in nodes]
+    free = [node for node in spread.zones if spread.zone(node) not in places]
+    target = min(free, key=lambda node: (spread.counts[node], node))
+    doubled = [node for node, place in zip(nodes, places, strict=True) if places.count(place) > 1]
+    source = max(doubled, key=lambda node: (spread.counts[node], nodes.index(node)))
+    return [target if node == source else node for node in nodes]
+
+
+def _even(spread: Spread, movable: Sequence[int]) -> Steps:
+    """Move replicas from busy nodes to idle ones, until they differ by one at most."""
+    counts = spread.counts
+    idlest = sorted(spread.zones, key=lambda node: (counts[node], node))
+    is_even = False
+    while not is_even:
+        is_even = True
+        for group in movable:
+            least = counts[idlest[0]]
+            busy = [node for node in spread.members[group] if counts[node] - least > 1]
+            if not busy:
+                yield 1
+                continue
+            yield len(idlest)
+            busy.sort(key=lambda node: -counts[node])
+            moved = _evened(spread, group, busy, idlest)
+            if moved is not None:
+                is_even = False
+                yield spread.move(group, moved)
+                idlest.sort(key=lambda node: (counts[node], node))
+
+
+def _evened(
+    spread: Spread, group: int, busy: Sequence[int], idlest: Sequence[int]
+) -> list[int] | None:
+    for source in busy:
+        for target in idlest:
+            if spread.counts[source] - spread.counts[target] < 2:
+                break
+            moved = spread.replaced(group, source, target)
+            if moved is not None:
+                return moved
+    return None
+
+
+def _even_leading(spread: Spread, movable: Sequence[int]) -> Steps:
+    """Let other nodes of a group be preferred, until nodes lead equally often as far as can be."""
+    leading = spread.leading
+    is_even = False
+    while not is_even:
+        is_even = True
+        for group in movable:
+            yield 1
+            nodes = spread.members[group]
+            target = min(filter(spread.zones.__contains__, nodes), key=leading.__getitem__)
+            if leading[nodes[0]] - leading[target] > 1:
+                is_even = False
+                yield spread.move(group, [target, *(node for node in nodes if node != target)])

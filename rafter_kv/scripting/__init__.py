@@ -1,5 +1,0 @@
-"""Lua scripts and functions, as in Redis.
-
-`runtime` runs a script once and passes its commands to the caller. `functions` manages function
-libraries. `level1` applies the log entries of feature level 1, which contain the script itself.
-"""

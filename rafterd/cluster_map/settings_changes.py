@@ -1,0 +1,48 @@
+"""The users and settings in the cluster's map: one document, replaced by compare-and-set.
+
+The map does not interpret the document; `rafterd.cluster_settings.document` does.
+"""
+
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta
+
+from rafterd.cluster_map.layout import Uint64
+
+DOCUMENT_BYTES_MAX: Final = 3 << 20
+TOKENS_MAX: Final = 128
+
+Document = Annotated[bytes, Meta(max_length=DOCUMENT_BYTES_MAX)]
+
+
+class ChangeSettings(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag="settings"
+):
+    """Replace the document if it still has `version`. Needs feature level 2."""
+
+    version: Uint64
+    token: Uint64
+    document: Document
+
+    def __repr__(self) -> str:
+        """Leave out the document, which has hashes of passwords."""
+        return f"ChangeSettings(version={self.version})"
+
+
+class Settings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The document, and the tokens of the latest changes, by which senders recognize theirs."""
+
+    version: Uint64 = 0
+    tokens: Annotated[tuple[Uint64, ...], Meta(max_length=TOKENS_MAX)] = ()
+    document: Document = b""
+
+    def after(self, change: ChangeSettings) -> "Settings":
+        """Return the settings after a change. A change of another version has no effect."""
+        if change.version != self.version:
+            return self
+        tokens = (*self.tokens, change.token)[-TOKENS_MAX:]
+        return Settings(self.version + 1, tokens, change.document)
+
+
+NO_SETTINGS: Final = Settings()

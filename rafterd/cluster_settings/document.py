@@ -1,0 +1,145 @@
+"""The users and settings of the cluster, and the rules by which files change them.
+
+Before feature level 2 the nodes may have different users. Reaching the level must change nothing
+for any client, so a node whose users differ keeps them, except those that are changed afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import lru_cache
+from hashlib import sha256
+
+import msgspec
+
+from rafter_kv.front_end.acl.user import DEFAULT_USER
+from rafter_kv.server_commands.user_rules import with_passwords
+from rafterd.cluster_settings.files import Lines, NodeFiles, is_open
+
+
+@lru_cache(maxsize=1 << 14)
+def _fingerprint(line: bytes) -> bytes:
+    return sha256(line).digest()[:8]
+
+
+def _default_line_key(node: int) -> bytes:
+    """Return a key of `Document.imported` that cannot be the name of a user."""
+    return b"default %d" % node
+
+
+class Document(msgspec.Struct):
+    """The content of the cluster map's `Settings`. Nodes are named by incarnation."""
+
+    initial: Lines = {}
+    """The users of the first original node that had a password, or else any users."""
+    changed: Lines = {}
+    """The users that were changed since. An empty line is a deleted user."""
+    original: list[int] = []
+    """Nodes that were members when the level was reached, unless their users are `initial`."""
+    files: dict[int, dict[bytes, bytes]] = {}
+    """For each node, a fingerprint of each user in its files, to detect edits."""
+    imported: dict[bytes, bytes] = {}
+    """For each user, the fingerprint of the last edit. Its copies on other nodes have no effect.
+
+    It also has the fingerprint of `user default` in each node's ACL file, which distinguishes an
+    edit of that line from one of `requirepass`. Older versions would drop a separate field.
+    """
+    loads: int = 0
+    """Counts ACL LOAD, which replaces `initial` and closes the connections of changed users."""
+    values: dict[str, str] = {}
+    """The values of CONFIG SET."""
+    backup_ms: int = 0
+    """The Unix time of the last complete backup; 0 if there was none."""
+
+    @classmethod
+    def unpack(cls, packed: bytes, nodes: list[int]) -> Document:
+        """Decode a document, or begin the first one with the current `nodes`."""
+        return msgspec.msgpack.decode(packed, type=cls) if packed else cls(original=[*nodes])
+
+    def pack(self) -> bytes:
+        """Encode the document."""
+        return msgspec.msgpack.encode(self)
+
+    def users(self, node: int, local: Lines) -> Lines:
+        """Return the users in force at a node, which by itself would have `local`."""
+        base = local if node in self.original or not self.initial else self.initial
+        return {name: line for name, line in (base | self.changed).items() if line}
+
+    def import_files(self, node: int, files: NodeFiles, local: Lines) -> None:
+        """Apply the edits to a node's files since their last import. The first finds no edits."""
+        users, before = files.users, self.files.get(node)
+        found = {name: _fingerprint(line) for name, line in users.items()}
+        is_default_edited = self._record_default_line(node, files)
+        if before is None:
+            self.files[node] = found
+            if node in self.original:
+                self._offer_initial(node, local)
+            return
+        if found == before:
+            return
+        # A forgotten setting must neither delete the users nor remove the password.
+        if files.acl is None:
+            found = before | found
+        if is_open(users) and not (files.acl and is_open(self.users(node, local))):
+            found[DEFAULT_USER] = before[DEFAULT_USER]
+        self.files[node] = found
+        for name in before | found:
+            fingerprint = found.get(name, b"")
+            if fingerprint not in (before.get(name, b""), self.imported.get(name)):
+                self.imported[name] = fingerprint
+                line = users.get(name, b"")
+                if name == DEFAULT_USER and not is_default_edited:
+                    line = _after_password_edit(self.users(node, local)[name], line, files.password)
+                self.changed[name] = line
+
+    def _record_default_line(self, node: int, files: NodeFiles) -> bool:
+        """Record the line of the default user in a node's ACL file; return whether it changed."""
+        key, line = _default_line_key(node), (files.acl or {}).get(DEFAULT_USER)
+        before = self.imported.get(key)
+        if line is None:
+            self.imported.pop(key, None)
+        else:
+            self.imported[key] = _fingerprint(line)
+        return self.imported.get(key) != before
+
+    def _offer_initial(self, node: int, local: Lines) -> None:
+        if is_open(local):
+            if not self.initial and local != NodeFiles().users:
+                self.initial = local
+            return
+        if not self.initial or is_open(self.initial):
+            self.initial = local
+        if local == self.initial:
+            self.original.remove(node)
+
+    def change_users(self, lines: Mapping[bytes, bytes], local: Lines) -> None:
+        """Set users on all nodes, and delete those with an empty line."""
+        self.changed.update(lines)
+        sources = [self.initial, local, *self.files.values()]
+        has_exceptions = bool(self.initial and self.original)
+        for name, line in lines.items():
+            if not (line or has_exceptions or any(name in source for source in sources)):
+                del self.changed[name]
+
+    def replace_users(self, users: Lines) -> None:
+        """Give all nodes exactly these users."""
+        self.initial, self.changed, self.original = users, {}, []
+        self.loads += 1
+
+    def keep_nodes(self, nodes: list[int]) -> None:
+        """Forget all other nodes."""
+        for node in self.files.keys() - nodes:
+            self.imported.pop(_default_line_key(node), None)
+        self.original = [node for node in self.original if node in nodes]
+        self.files = {node: found for node, found in self.files.items() if node in nodes}
+
+
+def _after_password_edit(current: bytes, in_files: bytes, password: bytes) -> bytes:
+    """Return the default user after an edit of `requirepass`.
+
+    A password that the user already has ends a rotation, which keeps the permissions. Any other
+    resets the user to what the files say, so that an operator can regain access.
+    """
+    if b"#" + password not in current.split():
+        return in_files
+    return with_passwords(current, [word for word in in_files.split() if word.startswith(b"#")])

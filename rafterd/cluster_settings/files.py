@@ -1,0 +1,92 @@
+"""The users and run-time settings in a node's files, as last read. All its processes share them."""
+
+import logging
+from collections.abc import Callable, Mapping
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from rafter_core.log_event import LogEvent
+from rafter_kv.front_end.acl.user import DEFAULT_USER, digest_of
+from rafter_kv.server_commands.table import COMMANDS
+from rafter_kv.server_commands.user_rules import described, edited_line
+from rafterd.config.parameters import PARSERS, parameter_values
+from rafterd.config.schema import Config
+from rafterd.config.users import read_users
+from rafterd.library.shared import SharedState
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+_OPEN_DEFAULT: Final = b"user default on nopass ~* &* +@all"
+
+Lines = dict[bytes, bytes]
+"""The line of ACL LIST for each user. It has hashes, never passwords."""
+
+
+class NodeFiles(msgspec.Struct, frozen=True):
+    """`password` is the hash of `requirepass`, if any. `acl` is None without an ACL file."""
+
+    password: bytes = b""
+    acl: Lines | None = None
+    values: dict[str, str] = {}
+    loads: int = 0
+    """Counts ACL LOAD on this node; see `Document.loads`."""
+
+    def with_default(self, users: Mapping[bytes, bytes]) -> Lines:
+        """Return these users and the default user, who also accepts `requirepass`."""
+        line = users.get(DEFAULT_USER) or (self.acl or {}).get(DEFAULT_USER, _OPEN_DEFAULT)
+        if self.password:
+            line = edited_line(DEFAULT_USER, line, [b"#" + self.password], COMMANDS)
+        return {**users, DEFAULT_USER: line}
+
+    @property
+    def users(self) -> Lines:
+        """All users that the files define."""
+        return self.with_default(self.acl or {})
+
+
+def is_open(users: Mapping[bytes, bytes]) -> bool:
+    """Return whether clients need no password."""
+    return users[DEFAULT_USER].startswith(b"user default on nopass ")
+
+
+def read_acl(config: Config) -> Lines | None:
+    """Read the ACL file, if there is one. Raises UsersError."""
+    if not config.client.acl_file:
+        return None
+    return {name: described(user) for name, user in read_users(config).items()}
+
+
+def read_files(config: Config) -> NodeFiles:
+    """Read the ACL file. `config` has its password and `maxmemory` resolved. Raises UsersError."""
+    password = config.client.requirepass.encode("utf-8", "surrogateescape")
+    values = {name: text for name, text in parameter_values(config).items() if name in PARSERS}
+    return NodeFiles(password and digest_of(password), read_acl(config), values)
+
+
+def shared_files(shared: SharedState) -> NodeFiles:
+    """Return what was last stored for the node."""
+    return _unpack(shared.file_text.read())
+
+
+def change_files(shared: SharedState, edit: Callable[[NodeFiles], NodeFiles]) -> None:
+    """Store new content for all shards. Content that would remove the password keeps the old."""
+
+    def change(packed: bytes | None) -> bytes:
+        before = _unpack(packed)
+        after = edit(before)
+        if is_open(after.users) and not is_open(before.users):
+            logger.warning(LogEvent("password kept", advice='use CONFIG SET requirepass ""'))
+            acl = after.acl
+            if before.acl and DEFAULT_USER in before.acl:
+                acl = {**(acl or {}), DEFAULT_USER: before.acl[DEFAULT_USER]}
+            after = replace(after, password=before.password, acl=acl)
+        shared.count_file_change()  # Readers wait for the lock, and so find the new content.
+        return msgspec.msgpack.encode(after)
+
+    shared.file_text.change(change)
+
+
+def _unpack(packed: bytes | None) -> NodeFiles:
+    return msgspec.msgpack.decode(packed, type=NodeFiles) if packed else NodeFiles()

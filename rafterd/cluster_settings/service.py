@@ -1,0 +1,356 @@
+"""Applies the cluster's users and settings to one shard, and replicates its clients' changes.
+
+Edits to the node's files apply here before they are committed, so that an operator can always log
+in. Shard 0 commits them as soon as there is a quorum.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from functools import lru_cache, partial
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from rafter_core.features import SETTINGS_LEVEL
+from rafter_core.log_event import LogEvent
+from rafter_kv.front_end.acl.user import DEFAULT_USER, User
+from rafter_kv.front_end.acl.user_list import EditUsers, Finish
+from rafter_kv.front_end.monitoring.command_watch import USE_USERS
+from rafter_kv.results import OK, CommandError, Result
+from rafter_kv.server_commands.listed_users import ListedUsers
+from rafter_kv.server_commands.table import COMMANDS
+from rafter_kv.server_commands.user_rules import RulesError, lines_of, parse_user
+from rafter_transport.exchanger import Exchanger
+from rafter_transport.payload import Channel
+from rafterd.boot import ShardBoot
+from rafterd.cluster_map.messages import Publication
+from rafterd.cluster_map.settings_changes import NO_SETTINGS, ChangeSettings, Settings
+from rafterd.cluster_settings.document import Document
+from rafterd.cluster_settings.files import (
+    Lines,
+    NodeFiles,
+    change_files,
+    is_open,
+    read_acl,
+    read_files,
+    shared_files,
+)
+from rafterd.cluster_settings.writer import COMMIT_SECONDS, SettingsWriter
+from rafterd.config.users import UsersError
+from rafterd.library.counters import Counter, GroupCounter, GroupState
+from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.serving.front import ClientFront
+from rafterd.serving.node_users import NO_FILE
+
+logger = logging.getLogger(f"rafter.{__name__}")
+
+_QUERY: Final = "settings?"
+_ANSWER: Final = "settings"
+
+
+class ShardSettings:
+    """Implements `ClusterSettings` of rafter_kv. Call it on the shard's event loop."""
+
+    def __init__(
+        self,
+        *,
+        boot: ShardBoot,
+        front: ClientFront,
+        publication: Callable[[], Publication],
+        send: Callable[[ChangeSettings], None],
+        use_events: Callable[[str], None],
+        links: Exchanger,
+        schedule: Callable[[], None],
+        random_bits: Callable[[int], int],
+        loop: asyncio.AbstractEventLoop,
+        was_rebuilt: Callable[[], bool],
+    ) -> None:
+        """`send` reaches the leader of the system group; `use_events` sets keyspace events.
+
+        `was_rebuilt` returns whether this node has given up its first replica of the system group.
+        """
+        self._was_rebuilt = was_rebuilt
+        self._boot = boot
+        self._shared = boot.shared
+        self._node = boot.identity.incarnation
+        self._front = front
+        self._publication = publication
+        self._use_events = use_events
+        self._links = links
+        self._schedule = schedule
+        self._loop = loop
+        self._writer = SettingsWriter(
+            current=self._current,
+            send=send,
+            is_applied=self._is_applied,
+            random_bits=random_bits,
+            now_seconds=loop.time,
+            call_later=loop.call_later,
+        )
+        self.close = self._writer.close
+        self.overrides: Mapping[str, str] = {}
+        """The values of CONFIG SET."""
+        self._settings = NO_SETTINGS
+        self._files = NodeFiles()
+        self._file_changes = -1
+        self._users = ListedUsers({}, _user)
+        self._lines_of = lru_cache(maxsize=1)(lines_of)
+        self._is_loading = False
+        self._origin: tuple[int, Lines] = (0, {})
+        self._was_member = False
+        self._has_peers = not boot.config.founds_alone
+        self._has_edits = False
+        self._retry_seconds = 0.0
+        self._warnings: list[str] = []
+        self._versions: dict[int, int] = {}  # that other nodes have applied
+        if not self._shared.file_changes:
+            change_files(self._shared, lambda _: read_files(boot.config))
+        front.node_users.cluster = self
+        front.node_users.on_file = self._store_acl
+        front.watch.answers[USE_USERS] = lambda keeps: self._apply(keeps_changed=keeps[0])
+        self.follow()
+
+    # Following the map and the files ----------------------------------------------------------
+
+    @property
+    def are_users_lost(self) -> bool:
+        """True while a node has neither a map nor its first replica of the system group."""
+        if self._publication().version:
+            return False
+        state = self._shared.get_group(SYSTEM_GROUP, GroupCounter.STATE)
+        return state in (GroupState.ABSENT, GroupState.DAMAGED) or self._was_rebuilt()
+
+    @property
+    def are_users_known(self) -> bool:
+        """False while a node that joins has not received the users of the cluster."""
+        if self._boot.config.cluster.joining is None:
+            return True
+        is_expected = self._publication().feature_level >= SETTINGS_LEVEL
+        return self._was_member and (self._settings.version > 0 or not is_expected)
+
+    def lines(self) -> Mapping[bytes, bytes]:
+        """Return the line of ACL LIST for each user in force."""
+        return self._users.lines
+
+    def follow(self) -> None:
+        """Apply what has changed. Call it in each tick, and when a map arrives."""
+        settings = self._publication().settings
+        is_new = settings is not self._settings and settings != self._settings
+        self._settings = settings
+        if is_new or self._file_changes != self._shared.file_changes:
+            # Logins from before this node knew the cluster's users do not count.
+            self._apply(keeps_changed=self._was_member)
+        self._front.clients.awaits_users = self._has_peers and not self._publication().version
+        self._was_member = self._was_member or self._node in self._nodes()
+        is_due = self._has_edits and self._loop.time() >= self._retry_seconds
+        if is_due and self._writer.is_idle and self._may_write():
+            self._submit(lambda _document, _local: OK, self._imported)
+
+    def _imported(self, reply: Result) -> None:
+        if reply != OK:
+            self._retry_seconds = self._loop.time() + COMMIT_SECONDS
+            logger.warning(LogEvent("users not replicated yet", reason=reply))
+
+    def _nodes(self) -> list[int]:
+        return [record.incarnation for record in self._publication().nodes]
+
+    def _document(self) -> tuple[Document, Lines]:
+        """Return the document with the edits to this node's files, and the node's own users."""
+        local = self._files.with_default(self._lines_of(self._front.node_users.read()))
+        document = Document.unpack(self._settings.document, self._nodes())
+        document.import_files(self._node, self._files, local)
+        return document, local
+
+    def _apply(self, *, keeps_changed: bool) -> None:
+        self._file_changes = self._shared.file_changes
+        self._files = shared_files(self._shared)
+        document, local = self._document()
+        lines = document.users(self._node, local)
+        loads = document.loads + self._files.loads
+        origin = loads, document.initial if self._settings.version else {}
+        if lines != self._users.lines:
+            self._users = self._users.with_lines(lines)
+            self._front.clients.use_users(self._users, keeps_changed and origin == self._origin)
+        self._origin = origin
+        self.overrides = document.values
+        values = self._files.values | document.values
+        self._front.use_settings(values, document.values.keys())
+        self._use_events(values["notify-keyspace-events"])
+        self._shared.set_counter(self._boot.shard, Counter.SETTINGS_VERSION, self._settings.version)
+        self._shared.set_counter(self._boot.shard, Counter.LAST_BACKUP_MS, document.backup_ms)
+        if self._boot.shard == 0:
+            self._shared.set_maxmemory(int(values["maxmemory"]))
+            self._has_edits = document.pack() != self._settings.document
+            self._warn(document, lines)
+
+    def _warn(self, document: Document, lines: Lines) -> None:
+        """Log once where the files of this node and the cluster disagree."""
+        warnings = [
+            f"CONFIG SET overrides {name}; undo it with CONFIG SET {name} default"
+            for name in document.values
+            if name in self._files.values
+        ]
+        if document.initial and lines != document.users(-1, {}):
+            kind = "needs no password" if is_open(lines) else "has its own users"
+            warnings.append(f"this node {kind}, unlike the cluster; see docs/guides/users.md")
+        if self._files.password not in lines[DEFAULT_USER]:
+            warnings.append(
+                "the cluster's password overrides requirepass; see docs/guides/users.md"
+            )
+        for warning in warnings:
+            if warning not in self._warnings:
+                logger.warning(LogEvent("configuration warning", warning=warning))
+        self._warnings = warnings
+
+    def _store_acl(self, lines: Lines | None) -> None:
+        change_files(self._shared, lambda files: replace(files, acl=lines))
+
+    # `ClusterSettings` ------------------------------------------------------------------------
+
+    @property
+    def is_replicated(self) -> bool:
+        """See `ClusterSettings`."""
+        level = max(self._front.feature_level, self._publication().feature_level)
+        return level >= SETTINGS_LEVEL or not self._front.nodes_below(SETTINGS_LEVEL)
+
+    def change(self, edit: EditUsers, values: Mapping[str, str | None], finish: Finish) -> None:
+        """See `ClusterSettings`."""
+
+        def change(document: Document, local: Lines) -> Result:
+            lines, reply = edit(document.users(self._node, local))
+            document.change_users(lines, local)
+            merged = {**document.values, **values}
+            document.values = {name: text for name, text in merged.items() if text is not None}
+            return reply
+
+        self._submit(change, finish)
+
+    def load(self, finish: Finish) -> None:
+        """See `ClusterSettings`. The default user changes only if the file has it."""
+        if self._is_loading:
+            self._loop.call_soon(finish, "-BUSY Another ACL LOAD is reading the file")
+            return
+        self._is_loading = True
+        reading = self._loop.run_in_executor(None, read_acl, self._boot.config)
+        reading.add_done_callback(partial(self._load, finish))
+
+    def _load(self, finish: Finish, reading: asyncio.Future[Lines | None]) -> None:
+        self._is_loading = False
+        error = reading.exception()
+
+        def change(document: Document, local: Lines) -> Result:
+            if isinstance(error, UsersError):
+                raise CommandError(f"-ERR {error}")
+            acl = reading.result()
+            if acl is None:
+                raise CommandError(f"-ERR {NO_FILE}")
+            files = replace(self._files, acl=acl)
+            users, before = files.users, document.users(self._node, local)
+            if DEFAULT_USER not in acl:
+                users[DEFAULT_USER] = before[DEFAULT_USER]
+            if is_open(users) and not (is_open(before) and is_open(document.users(-1, local))):
+                raise CommandError("-ERR The ACL file would remove the cluster's password")
+            document.import_files(self._node, files, local)
+            document.replace_users(users)
+            change_files(self._shared, lambda old: replace(old, acl=acl, loads=old.loads + 1))
+            return OK
+
+        self._submit(change, finish)
+
+    def save(self, finish: Finish) -> None:
+        """See `ClusterSettings`. The file's line for the default user stays as it is.
+
+        A commit before the write makes sure that the users are current. One after it records the
+        file, which would otherwise count as an edit later.
+        """
+
+        def write(reply: Result) -> None:
+            if reply != OK:
+                finish(reply)
+                return
+            document, local = self._document()
+            lines = document.users(self._node, local)
+            lines[DEFAULT_USER] = (self._files.acl or {}).get(DEFAULT_USER, b"")
+            text = b"".join(line + b"\n" for line in lines.values() if line)
+            saving = self._front.node_users.save(self._schedule, text)
+            if isinstance(saving, str):
+                record(saving)
+            else:
+                saving.begin(record)
+
+        def record(error: str | None) -> None:
+            if error is None:
+                self._submit(lambda _document, _local: OK, finish)
+            else:
+                finish(f"-ERR {error}")
+
+        self._submit(lambda _document, _local: OK, write)
+
+    # Writing ----------------------------------------------------------------------------------
+
+    def record_backup(self, moment_ms: int, finish: Finish) -> None:
+        """Store the time of a complete backup."""
+
+        def change(document: Document, _local: Lines) -> Result:
+            document.backup_ms = moment_ms
+            return OK
+
+        def reply(result: Result) -> None:
+            finish(result)
+            self._schedule()
+
+        self._submit(change, reply)
+
+    def _submit(self, change: Callable[[Document, Lines], Result], finish: Finish) -> None:
+        def edit() -> tuple[bytes, Result]:
+            document, local = self._document()
+            document.keep_nodes(self._nodes())
+            reply = change(document, local)
+            return document.pack(), reply
+
+        self._writer.submit(edit, finish)
+
+    def _may_write(self) -> bool:
+        return self._publication().feature_level >= SETTINGS_LEVEL and self._node in self._nodes()
+
+    def _current(self) -> Settings | None:
+        self.follow()
+        return self._settings if self._may_write() else None
+
+    def _own_version(self) -> int:
+        shared = self._shared
+        return min(shared.get(shard, Counter.SETTINGS_VERSION) for shard in range(shared.shards))
+
+    def _is_applied(self, version: int) -> bool:
+        """Return whether all connected nodes have applied a version; ask those that may not."""
+        behind = [
+            record.node
+            for record in self._publication().nodes
+            if record.incarnation != self._node
+            and self._versions.get(record.node, 0) < version
+            and self._links.is_up(record.node, 0)
+        ]
+        for node in behind:
+            self._links.post(node, 0, Channel.ADMIN, [_QUERY, 0])
+            self._schedule()
+        return not behind and self._own_version() >= version
+
+    def receive(self, node: int, shard: int, items: list[Any]) -> None:
+        """Handle ADMIN items about applied versions. `StatusGatherer` has checked their form."""
+        for item in items:
+            if item[0] == _QUERY:
+                self._links.post(node, shard, Channel.ADMIN, [_ANSWER, self._own_version()])
+                self._schedule()
+            elif item[0] == _ANSWER:
+                self._versions[node] = item[1]
+
+
+def _user(line: bytes) -> User:
+    """Parse a line. A user with rules of a later version is disabled on this node."""
+    _, name, *rules = line.split()
+    try:
+        return parse_user(name, rules, COMMANDS)
+    except RulesError as error:
+        logger.error(LogEvent("user disabled", user=name, error=error))
+        return parse_user(name, [], COMMANDS)

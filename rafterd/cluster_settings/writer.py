@@ -1,0 +1,123 @@
+"""Commits one shard's changes of the cluster's settings, in order and each at most once."""
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final
+
+from rafter_kv.front_end.acl.user_list import Finish
+from rafter_kv.results import CommandError, Result
+from rafterd.cluster_map.requests import TOO_MANY, UNKNOWN_OUTCOME
+from rafterd.cluster_map.settings_changes import (
+    DOCUMENT_BYTES_MAX,
+    TOKENS_MAX,
+    ChangeSettings,
+    Settings,
+)
+
+CHANGES_MAX: Final = 256
+POLL_SECONDS: Final = 0.01
+RESEND_SECONDS: Final = 0.1
+COMMIT_SECONDS: Final = 5.0
+SPREAD_SECONDS: Final = 1.0
+"""How long the reply to a committed change waits for connected nodes to apply it."""
+
+Edit = Callable[[], tuple[bytes, Result]]
+"""Returns the next document, based on the current one, and the reply. Raises CommandError."""
+
+
+@dataclass(slots=True)
+class _Change:
+    edit: Edit
+    finish: Finish
+    token: int
+    deadline_seconds: float
+    command: ChangeSettings | None = None
+    reply: Result = None
+    resend_seconds: float = 0.0
+    is_committed: bool = False
+
+
+class SettingsWriter:
+    """Sends a change until the map has its token. If another change wins, it edits again."""
+
+    def __init__(
+        self,
+        *,
+        current: Callable[[], Settings | None],
+        send: Callable[[ChangeSettings], None],
+        is_applied: Callable[[int], bool],
+        random_bits: Callable[[int], int],
+        now_seconds: Callable[[], float],
+        call_later: Callable[..., Any],
+    ) -> None:
+        """Start idle. `current` returns None while no change may be sent.
+
+        `is_applied` returns whether all connected nodes have applied a version.
+        """
+        self._current = current
+        self._send = send
+        self._is_applied = is_applied
+        self._random_bits = random_bits
+        self._now_seconds = now_seconds
+        self._call_later = call_later
+        self._changes: deque[_Change] = deque()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no change is in progress."""
+        return not self._changes
+
+    def submit(self, edit: Edit, finish: Finish) -> None:
+        """Queue a change. `finish` is called later, with the reply."""
+        if len(self._changes) >= CHANGES_MAX:
+            self._call_later(0.0, finish, TOO_MANY)
+            return
+        if not self._changes:
+            self._call_later(0.0, self._poll)
+        deadline_seconds = self._now_seconds() + COMMIT_SECONDS
+        self._changes.append(_Change(edit, finish, self._random_bits(63), deadline_seconds))
+
+    def close(self) -> None:
+        """Drop all changes without a reply."""
+        self._changes.clear()
+
+    def _poll(self) -> None:
+        if not self._changes:
+            return
+        change = self._changes[0]
+        try:
+            is_done = self._advance(change)
+        except CommandError as error:
+            is_done, change.reply = True, error.line
+        if is_done:
+            self._changes.popleft()
+        if self._changes:
+            self._call_later(POLL_SECONDS, self._poll)
+        if is_done:
+            change.finish(change.reply)
+
+    def _advance(self, change: _Change) -> bool:
+        """Take the next step; return whether the change is complete. Raises CommandError."""
+        settings, now_seconds, command = self._current(), self._now_seconds(), change.command
+        if not change.is_committed and settings is not None and change.token in settings.tokens:
+            for waiting in self._changes:
+                waiting.deadline_seconds = now_seconds + COMMIT_SECONDS
+            change.is_committed, change.deadline_seconds = True, now_seconds + SPREAD_SECONDS
+        is_late = now_seconds >= change.deadline_seconds
+        if change.is_committed and command is not None:
+            return is_late or self._is_applied(command.version + 1)
+        if is_late or (settings and command and settings.version > command.version + TOKENS_MAX):
+            raise CommandError(UNKNOWN_OUTCOME)
+        if settings is None:
+            return False
+        if command is None or command.version != settings.version:
+            document, change.reply = change.edit()
+            if len(document) > DOCUMENT_BYTES_MAX:
+                raise CommandError(f"-ERR The users would exceed {DOCUMENT_BYTES_MAX} bytes")
+            command = change.command = ChangeSettings(settings.version, change.token, document)
+        elif now_seconds < change.resend_seconds:
+            return False
+        change.resend_seconds = now_seconds + RESEND_SECONDS
+        self._send(command)
+        return False

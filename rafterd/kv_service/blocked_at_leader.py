@@ -1,0 +1,407 @@
+"""The blocking commands on keys of one group, at its leader.
+
+BLPOP and its like wait in line, for each key by the time at which they began. When a key gets
+members, as many of them are called as there are members, and each then tries to take one: an
+ordinary command, which the log has once. Who is called and gets nothing waits on in its old place.
+So a lost call, a lost leader or a lost client loses no member of any key.
+
+Waiters that one entry wakes form a *wave*. Tries from different shards would race, so a waiter is
+notified only when those before it in its wave and lines have ended. Consecutive waiters of one
+shard are notified together, since their router keeps the order. Waves do not wait for each other,
+which would limit a busy queue to one member per commit.
+
+The consumers of a stream have a line for each consumer group, whose members are the undelivered
+entries. XREAD takes nothing away: its line is ordered by the ID that each waiter has seen, and all
+are called who are behind the stream. No change of a key visits a waiter that it does not call.
+
+A call reserves members until the waiter ends or begins again, or until `expire_calls` gives up on
+it. Calls to that node then reserve nothing until it is heard from, so a hung node delays others
+once, however many waiters it has.
+
+The state says nothing yet of a key that a cross-group transaction holds, which may be
+executed already. Who begins to wait for it hears only after that whether it is ready.
+
+A waiter for a key that has moved to another group is called: its try learns the new slot table.
+
+The list is no part of the replicated state. The routers tell a new leader of all their waiters.
+"""
+
+from bisect import bisect_left, bisect_right, insort
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from rafter_kv.data_commands.stream_ids import parse_id
+from rafter_kv.front_end.in_flight.key_waiter import AwaitedKeys
+from rafter_kv.machine.keyed_machine import KeyedMachine
+
+WaiterId = tuple[int, int, int]
+"""The node and the shard of the client, and the number that the shard has given."""
+
+Place = tuple[int, bytes]
+"""A key in a database."""
+
+CallWaiter = Callable[[WaiterId, bool], None]
+"""Tells a waiter that it may try now (True), or that it is in line (False)."""
+
+HolderOf = Callable[[list[bytes]], int]
+"""Returns the transaction on whose end the state of keys depends, or 0."""
+
+_RESERVED_ENTRIES_MAX: Final = 4096
+"""Undelivered entries are counted up to this. Further consumers are called as others finish."""
+
+
+class _Line:
+    """Those who wait for the same of one key."""
+
+    __slots__ = (
+        "consumer_group",
+        "is_for_all",
+        "kind",
+        "place",
+        "reserved",
+        "size",
+        "turns",
+        "waves",
+    )
+
+    def __init__(self, place: Place, kind: str, consumer_group: bytes | None) -> None:
+        self.place = place
+        self.kind = kind
+        self.consumer_group = consumer_group
+        self.is_for_all = kind == "stream" and consumer_group is None
+        self.turns: list[tuple[int, WaiterId, bytes]] = []
+        """Rank, waiter and seen ID of those who are not called, in ascending order."""
+        self.size = 0
+        """The number of waiters, called or not."""
+        self.reserved = 0
+        self.waves: dict[int, list[tuple[int, WaiterId, bytes]]] = {}
+        """By wave, the turns of those who have a reservation here or elsewhere, in order."""
+
+
+class _Waiter:
+    """A waiter as the leader knows it."""
+
+    __slots__ = (
+        "awaited",
+        "began_us",
+        "called_for",
+        "is_called",
+        "is_notified",
+        "is_old_call",
+        "share",
+        "turns",
+        "wave",
+    )
+
+    def __init__(self, awaited: AwaitedKeys, began_us: int) -> None:
+        self.awaited = awaited
+        self.began_us = began_us
+        self.wave = 0
+        self.turns: list[tuple[_Line, tuple[int, WaiterId, bytes]]] = []
+        self.share = awaited.wanted or _RESERVED_ENTRIES_MAX
+        self.called_for: _Line | None = None
+        """Where its share is reserved."""
+        self.is_called = False
+        self.is_notified = False
+        self.is_old_call = False
+
+
+class WaitingList:
+    """The waiters of one group. On the shard's loop only.
+
+    Bounded by the connections of all nodes, each of which waits for one command at most.
+    """
+
+    __slots__ = (
+        "_call",
+        "_candidates",
+        "_epoch",
+        "_holder_of",
+        "_is_notifying",
+        "_last_wave",
+        "_late_nodes",
+        "_lines",
+        "_machine",
+        "_reserving",
+        "_unserved",
+        "_unsure",
+        "_waiters",
+    )
+
+    def __init__(self, machine: KeyedMachine, call: CallWaiter, holder_of: HolderOf) -> None:
+        self._machine = machine
+        self._epoch = 0
+        self._call = call
+        self._holder_of = holder_of
+        self._waiters: dict[WaiterId, _Waiter] = {}
+        self._lines: dict[Place, dict[str | bytes, _Line]] = {}  # by type or consumer group
+        self._reserving: dict[WaiterId, _Waiter] = {}
+        # Nodes that have let a call expire, and their shards that were heard from since.
+        self._late_nodes: dict[int, set[int]] = {}
+        # By transaction, those who are told nothing before its end; 0 for a half-applied entry.
+        self._unsure: dict[int, list[WaiterId]] = {}
+        # Lines to serve when the half-applied entry has ended, with their waves.
+        self._unserved: dict[_Line, int] = {}
+        self._last_wave = 0
+        # Called waiters whose turn to be notified may have come.
+        self._candidates: deque[WaiterId] = deque()
+        self._is_notifying = False
+
+    def __len__(self) -> int:
+        return len(self._waiters)
+
+    def count_at(self, place: Place) -> int:
+        """Return how many wait for a key."""
+        return sum([line.size for line in self._lines.get(place, {}).values()])
+
+    def begin(self, waiter: WaiterId, awaited: AwaitedKeys, began_us: int) -> None:
+        """Put a waiter in line, by the time at which its command began, and call it if it may.
+
+        One that is known waits on: it was called and got nothing, or tells of itself again.
+        """
+        wave, earlier = self._wave_of(waiter), self._waiters.get(waiter)
+        if earlier is not None:
+            began_us = earlier.began_us
+        freed = self._remove(waiter)
+        known = self._waiters[waiter] = _Waiter(awaited, began_us)
+        for at, key in enumerate(awaited.keys):
+            line = self._line_for(awaited, key)
+            seen = awaited.seen[at] if awaited.seen else b"0-0"
+            turn = parse_id(seen) if line.is_for_all else began_us, waiter, seen
+            insort(line.turns, turn)
+            line.size += 1
+            known.turns.append((line, turn))
+        self._tell(waiter, known, wave)
+        if freed is not None:
+            self._serve(freed, wave)
+        self._notify()
+
+    def _line_for(self, awaited: AwaitedKeys, key: bytes) -> _Line:
+        place, consumer_group = (awaited.database, key), awaited.consumer_group
+        lines = self._lines.get(place)
+        if lines is None:
+            lines = self._lines[place] = {}
+            self._machine.await_key(awaited.database, key)
+        name = awaited.kind if consumer_group is None else consumer_group
+        line = lines.get(name)
+        if line is None:
+            line = lines[name] = _Line(place, awaited.kind, consumer_group)
+        return line
+
+    def _tell(self, waiter: WaiterId, known: _Waiter, wave: int) -> None:
+        """Tell a waiter whether it may try now, once that is known."""
+        if self._is_misplaced(known):
+            self._call_one(waiter, None)
+            return
+        holder = self._holder_of(known.awaited.keys)
+        if holder or self._machine.is_mid_entry:
+            self._unsure.setdefault(holder, []).append(waiter)
+            return
+        for line, _ in known.turns:
+            kind = self._machine.kind_of_key(line.place[0], line.place[1])[0]
+            if kind == line.kind:
+                self._serve(line, wave)
+            elif kind or line.consumer_group is not None:  # the try will fail
+                self._call_one(waiter, None)
+            if known.called_for is not None and self._could_overtake(waiter, known):
+                break  # silence could hold up its try in another group
+            if known.is_called:
+                return
+        self._call(waiter, False)
+
+    def first_ready(self, waiter: WaiterId) -> int:
+        """Return the index of a called waiter's first key that exists, or may after a commit."""
+        awaited = self._waiters[waiter].awaited
+        if len(awaited.keys) > 1:
+            for at, key in enumerate(awaited.keys):
+                if self._machine.kind_of_key(awaited.database, key)[0] or self._holder_of([key]):
+                    return at
+        return 0
+
+    def _is_misplaced(self, known: _Waiter) -> bool:
+        """Return whether a waiter has yet to be called for a key that the group does not own."""
+        machine = self._machine
+        if known.is_called or not machine.epoch:
+            return False
+        return not all(machine.owns(key) for key in known.awaited.keys)
+
+    def end(self, waiter: WaiterId) -> None:
+        """Take a waiter out of its lines; then others may be called in its place."""
+        wave = self._wave_of(waiter)
+        freed = self._remove(waiter)
+        if freed is not None:
+            self._serve(freed, wave)
+        self._notify()
+
+    def _remove(self, waiter: WaiterId) -> _Line | None:
+        """Forget a waiter whose shard was heard from; return the line where it had reserved."""
+        if waiter[0] in self._late_nodes:
+            self._late_nodes[waiter[0]].add(waiter[1])
+        known = self._waiters.pop(waiter, None)
+        if known is None:
+            return None
+        for line, turn in known.turns:
+            if not known.is_called:
+                del line.turns[bisect_left(line.turns, turn)]
+            line.size -= 1
+            if not line.size:
+                lines = self._lines[line.place]
+                del lines[line.kind if line.consumer_group is None else line.consumer_group]
+                if not lines:
+                    del self._lines[line.place]
+                    self._machine.forget_key(line.place[0], line.place[1])
+        return self._release(waiter, known)
+
+    def _release(self, waiter: WaiterId, known: _Waiter) -> _Line | None:
+        line, known.called_for = known.called_for, None
+        if line is not None:
+            line.reserved -= known.share
+            del self._reserving[waiter]
+            self._consider_successors(known)
+            for each, turn in known.turns:
+                turns = each.waves[known.wave]
+                del turns[bisect_left(turns, turn)]
+                if not turns:
+                    del each.waves[known.wave]
+        return line
+
+    def expire_calls(self) -> bool:
+        """Pass on what was already reserved the last time; return whether reservations are left."""
+        late = {waiter[0] for waiter, known in self._reserving.items() if known.is_old_call}
+        freed: dict[_Line | None, int] = {}
+        for waiter, known in [*self._reserving.items()]:
+            if waiter[0] in late:
+                self._late_nodes[waiter[0]] = set()
+                freed[self._release(waiter, known)] = known.wave
+                self._candidates.append(waiter)
+            known.is_old_call = known.is_notified
+        for line, wave in freed.items():
+            assert line is not None
+            self._serve(line, wave)
+        self._notify()
+        return bool(self._reserving)
+
+    def end_all_of(self, node: int, shard: int) -> None:
+        """Take out all waiters of a shard: it is gone, or has to tell again."""
+        for waiter in [each for each in self._waiters if each[:2] == (node, shard)]:
+            self.end(waiter)
+
+    def clear(self) -> None:
+        """Forget all waiters: another node leads, and hears of them from their shards."""
+        for place in self._lines:
+            self._machine.forget_key(*place)
+        self._waiters.clear()
+        self._lines.clear()
+        self._unsure.clear()
+        self._unserved.clear()
+        self._reserving.clear()
+        self._late_nodes.clear()
+
+    def poll(self) -> None:
+        """Call those who may try, after entries were applied."""
+        wave = self._last_wave = self._last_wave + 1
+        if self._unserved:
+            for line, earlier_wave in self._unserved.items():
+                self._serve(line, earlier_wave)
+            self._unserved.clear()
+        if self._unsure:
+            for number in [each for each in self._unsure if each not in self._machine.holds]:
+                for waiter in self._unsure.pop(number):
+                    known = self._waiters.get(waiter)
+                    if known is not None and not known.is_called:
+                        self._tell(waiter, known, wave)
+        if self._lines:
+            if self._epoch != self._machine.epoch:
+                self._epoch = self._machine.epoch
+                for waiter in [*self._waiters]:
+                    if waiter in self._waiters and self._is_misplaced(self._waiters[waiter]):
+                        self._call_one(waiter, None)
+            for place in self._machine.take_touched():
+                for line in [*self._lines.get(place, {}).values()]:
+                    self._serve(line, wave)
+            self._notify()
+
+    def _serve(self, line: _Line, wave: int) -> None:
+        """Call waiters from the head of a line while the key has something for them."""
+        machine, turns = self._machine, line.turns
+        if not turns:
+            return
+        if machine.is_mid_entry:
+            self._unserved.setdefault(line, wave)
+            return
+        database, key = line.place
+        if line.is_for_all:
+            while turns and machine.has_news(database, key, turns[0][2]):
+                self._call_one(turns[0][1], None)
+            return
+        if line.consumer_group is None:
+            kind, count = machine.kind_of_key(database, key)
+            count = count if kind == line.kind else 0
+        else:
+            count = machine.count_undelivered(
+                database, key, line.consumer_group, _RESERVED_ENTRIES_MAX
+            )
+        while turns and (count < 0 or line.reserved < count):
+            self._call_one(turns[0][1], line, wave)
+
+    def _call_one(self, waiter: WaiterId, called_for: _Line | None, wave: int = 0) -> None:
+        """Take a waiter out of its turns and reserve its share; `_notify` has to follow."""
+        known = self._waiters[waiter]
+        known.is_called = True
+        for line, turn in known.turns:
+            del line.turns[bisect_left(line.turns, turn)]
+        heard = self._late_nodes.get(waiter[0])
+        if called_for is not None and (heard is None or waiter[1] in heard):
+            known.called_for, known.wave = called_for, wave
+            called_for.reserved += known.share
+            self._reserving[waiter] = known
+            for line, turn in known.turns:
+                insort(line.waves.setdefault(wave, []), turn)
+        self._candidates.append(waiter)
+
+    # The order within a wave ------------------------------------------------------------------
+
+    def _wave_of(self, waiter: WaiterId) -> int:
+        """Return the wave that inherits a waiter's reservation; a new one if it has none."""
+        known = self._reserving.get(waiter)
+        if known is not None:
+            return known.wave
+        self._last_wave += 1
+        return self._last_wave
+
+    def _notify(self) -> None:
+        """Notify the called waiters whose turn has come. They may begin or end meanwhile."""
+        if self._is_notifying or self._machine.is_mid_entry:
+            return
+        self._is_notifying = True
+        while self._candidates:
+            waiter = self._candidates.popleft()
+            known = self._waiters.get(waiter)
+            if known is None or not known.is_called or known.is_notified:
+                continue
+            if known.called_for is not None:
+                if self._could_overtake(waiter, known):
+                    continue
+                self._consider_successors(known)
+            known.is_notified = True
+            self._call(waiter, True)
+        self._is_notifying = False
+
+    def _could_overtake(self, waiter: WaiterId, known: _Waiter) -> bool:
+        for line, turn in known.turns:
+            turns = line.waves[known.wave]
+            at = bisect_left(turns, turn)
+            if at and (other := turns[at - 1][1]) != waiter:
+                before = self._waiters[other]
+                is_cross_group = known.awaited.is_cross_group or before.awaited.is_cross_group
+                if is_cross_group or other[:2] != waiter[:2] or not before.is_notified:
+                    return True
+        return False
+
+    def _consider_successors(self, known: _Waiter) -> None:
+        for line, turn in known.turns:
+            turns = line.waves[known.wave]
+            at = bisect_right(turns, turn)
+            if at < len(turns):
+                self._candidates.append(turns[at][1])

@@ -1,0 +1,182 @@
+"""Counts of clients, commands and errors, in the memory that the shards of a node share.
+
+Each shard writes its own counts ten times a second, and before it answers INFO. CONFIG RESETSTAT
+stores the current counts as the origin: INFO shows the difference from the origin, and /metrics the
+full counts.
+
+The statistics of a shard begin with a row of `ROW_WORDS` words for each command in `COMMAND_NAMES`,
+in the layout of `client_statistics`. A row for each kind of error follows: two
+words for its name, and one for the number of replies.
+"""
+
+from array import array
+from collections.abc import Iterator
+
+from rafter_kv.front_end.front_end import ClientRegistry
+from rafter_kv.front_end.message_hub import CHANNEL, PATTERN, SHARD_CHANNEL
+from rafter_kv.front_end.monitoring.client_statistics import (
+    CALLS,
+    ERRORS_MAX,
+    REJECTED,
+    ROW_WORDS,
+    ClientStatistics,
+)
+from rafter_kv.pubsub.local_hub import LocalHub
+from rafter_kv.server_commands.table import COMMANDS
+from rafterd.library.counters import Counter
+from rafterd.library.shared import COUNTER_WORDS, STATISTICS_WORDS, WORD_BYTES, SharedState
+
+SAMPLE_SECONDS = 1.0
+"""The shortest time over which a rate is measured."""
+
+COMMAND_NAMES: tuple[bytes, ...] = tuple(
+    name
+    for spec in COMMANDS.values()
+    for name in (spec.name, *(part.name for part in spec.subcommands))
+)
+_ERROR_WORDS = 3
+_NAME_BYTES = 2 * WORD_BYTES
+_ERRORS_AT = STATISTICS_WORDS - ERRORS_MAX * _ERROR_WORDS
+_ROW_AT = {name: number * ROW_WORDS for number, name in enumerate(COMMAND_NAMES)}
+assert len(COMMAND_NAMES) * ROW_WORDS <= _ERRORS_AT, (
+    "STATISTICS_WORDS is too small for all commands"
+)
+
+_RATES = (
+    (Counter.COMMANDS_TOTAL, Counter.COMMANDS_PER_SECOND),
+    (Counter.CLIENT_BYTES_RECEIVED_TOTAL, Counter.CLIENT_BYTES_RECEIVED_PER_SECOND),
+    (Counter.CLIENT_BYTES_SENT_TOTAL, Counter.CLIENT_BYTES_SENT_PER_SECOND),
+)
+
+
+class CountReader:
+    """Reads the sums over all shards of a node: since their start, or `since_reset`."""
+
+    def __init__(self, shared: SharedState, *, since_reset: bool) -> None:
+        self._shared = shared
+        self._since_reset = since_reset
+
+    def total(self, counter: Counter) -> int:
+        """Return the sum of a counter that only grows."""
+        total = self._shared.total(counter)
+        if self._since_reset:
+            shards = range(self._shared.shards)
+            total -= sum(self._shared.origin_words(shard)[counter] for shard in shards)
+        return total
+
+    def commands(self) -> dict[str, list[int]]:
+        """Return the rows of all commands that were called or rejected, by name in lower case."""
+        rows: dict[str, list[int]] = {}
+        for words, origins in self._statistics():
+            used = zip(
+                words[CALLS:_ERRORS_AT:ROW_WORDS].tolist(),
+                words[REJECTED:_ERRORS_AT:ROW_WORDS].tolist(),
+                COMMAND_NAMES,
+                strict=False,
+            )
+            for calls, rejected, name in used:
+                if not (calls or rejected):
+                    continue
+                at = _ROW_AT[name]
+                row = words[at : at + ROW_WORDS].tolist()
+                if origins is not None:
+                    before = origins[at : at + ROW_WORDS].tolist()
+                    row = [now - then for now, then in zip(row, before, strict=True)]
+                key = name.decode().lower()
+                if key in rows:
+                    row = [one + other for one, other in zip(rows[key], row, strict=True)]
+                rows[key] = row
+        return {name: row for name, row in rows.items() if row[CALLS] or row[REJECTED]}
+
+    def errors(self) -> dict[str, int]:
+        """Return the number of replies for each kind of error."""
+        errors: dict[str, int] = {}
+        for words, origins in self._statistics():
+            for at in range(_ERRORS_AT, STATISTICS_WORDS, _ERROR_WORDS):
+                name = words[at : at + 2].tobytes().rstrip(b"\0").decode()
+                count = words[at + 2] - (0 if origins is None else origins[at + 2])
+                if count:
+                    errors[name] = errors.get(name, 0) + count
+        return errors
+
+    def _statistics(self) -> Iterator[tuple[memoryview, memoryview | None]]:
+        for shard in range(self._shared.shards):
+            origins = self._shared.origin_words(shard)[COUNTER_WORDS:]
+            yield self._shared.statistics_words(shard), origins if self._since_reset else None
+
+
+class ClientCounts(CountReader):
+    """Writes the counts of one shard, and reads those of all shards since the last reset."""
+
+    def __init__(
+        self, shared: SharedState, shard: int, clients: ClientRegistry, messages: LocalHub
+    ) -> None:
+        super().__init__(shared, since_reset=True)
+        self._shard = shard
+        self._clients = clients
+        self._messages = messages
+        self._counters = shared.counter_words(shard)
+        self._words = shared.statistics_words(shard)
+        self._published_changes = 0
+        self._sampled_seconds = 0.0
+        self._sampled = [0] * len(_RATES)
+
+    def publish(self) -> None:
+        """Write the current counts of this shard to the shared memory."""
+        counters, clients = self._counters, self._clients
+        statistics = clients.statistics
+        counters[Counter.CLIENTS] = len(clients.connections)
+        counters[Counter.CONNECTIONS_TOTAL] = clients.connections_total
+        counters[Counter.COMMANDS_TOTAL] = clients.commands_total
+        counters[Counter.REJECTED_TOTAL] = clients.rejected_total
+        counters[Counter.PROTOCOL_ERRORS_TOTAL] = clients.protocol_errors_total
+        counters[Counter.CLIENT_BYTES_RECEIVED_TOTAL] = clients.request_bytes_total
+        counters[Counter.CLIENT_BYTES_SENT_TOTAL] = statistics.reply_bytes
+        counters[Counter.CLIENT_READS_TOTAL] = statistics.reads
+        counters[Counter.CLIENT_WRITES_TOTAL] = statistics.writes
+        subscriptions = self._messages.subscriptions
+        counters[Counter.CHANNELS] = subscriptions.name_count(CHANNEL)
+        counters[Counter.PATTERNS] = subscriptions.name_count(PATTERN)
+        counters[Counter.SHARD_CHANNELS] = subscriptions.name_count(SHARD_CHANNEL)
+        counters[Counter.MESSAGES_DROPPED_TOTAL] = self._messages.dropped_total
+        counters[Counter.SUBSCRIBERS_CUT_TOTAL] = clients.subscribers_cut_total
+        if statistics.changes != self._published_changes:
+            self._published_changes = statistics.changes
+            self._publish_statistics(statistics)
+
+    def sample(self, now_seconds: float) -> None:
+        """Update the rates if `SAMPLE_SECONDS` have passed. Call it after `publish`."""
+        seconds = now_seconds - self._sampled_seconds
+        if seconds < SAMPLE_SECONDS:
+            return
+        self._sampled_seconds = now_seconds
+        counters = self._counters
+        for number, (total, rate) in enumerate(_RATES):
+            counters[rate] = round((counters[total] - self._sampled[number]) / seconds)
+            self._sampled[number] = counters[total]
+        if self._shard == 0:
+            memory_bytes = self._shared.total(Counter.MEMORY_USED_BYTES)
+            counters[Counter.MEMORY_BYTES_MAX] = max(
+                counters[Counter.MEMORY_BYTES_MAX], memory_bytes
+            )
+
+    def reset(self) -> None:
+        """Store the current counts as the origin, so that `since_reset` starts at zero."""
+        self.publish()
+        for shard in range(self._shared.shards):
+            origins = self._shared.origin_words(shard)
+            origins[:COUNTER_WORDS] = self._shared.counter_words(shard)
+            origins[COUNTER_WORDS:] = self._shared.statistics_words(shard)
+
+    def _publish_statistics(self, statistics: ClientStatistics) -> None:
+        words = self._words
+        for name, count in statistics.commands.items():
+            row_at = _ROW_AT.get(name)
+            if row_at is not None:
+                words[row_at : row_at + ROW_WORDS] = memoryview(array("Q", count.row()))
+        at = _ERRORS_AT
+        for error, answered in statistics.errors.items():
+            name = error.encode("utf-8", "replace")[:_NAME_BYTES].ljust(_NAME_BYTES, b"\0")
+            words[at : at + 2] = memoryview(name).cast("Q")
+            words[at + 2] = answered
+            at += _ERROR_WORDS

@@ -1,0 +1,352 @@
+"""The `FrontEnd` of rafter_kv for one shard: it connects client connections with the node."""
+
+import logging
+from collections import deque
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, Final
+
+from rafter_core.log_event import LogEvent
+from rafter_core.slices import Slices
+from rafter_kv.front_end.caching.tracked_keys import TrackedKeys
+from rafter_kv.front_end.discovery.topology import ClusterView, GroupView, NodeView
+from rafter_kv.front_end.front_end import (
+    ClientConnection,
+    ClientLimits,
+    ClientRegistry,
+)
+from rafter_kv.front_end.in_flight.key_waiter import KeyWaits
+from rafter_kv.front_end.in_flight.reply_slot import Replies
+from rafter_kv.front_end.in_flight.scan_walks import ScanWalks
+from rafter_kv.front_end.in_flight.transaction_lanes import TransactionLanes
+from rafter_kv.front_end.monitoring.command_watch import (
+    LOAD_USERS,
+    SAVE_USERS,
+    USE_USERS,
+    WatchSettings,
+)
+from rafter_kv.password import Password
+from rafter_kv.pubsub.local_hub import LocalHub
+from rafter_kv.script_effects.script_run import ScriptEnvironment
+from rafter_kv.server_commands.client_queries import client_answers
+from rafter_kv.server_commands.configuration import WATCH_FIELDS
+from rafter_kv.server_commands.table import COMMANDS
+from rafter_kv.server_commands.user_changes import use_list
+from rafter_kv.slot_table import SlotTable
+from rafter_kv.transactions.coordinator import Coordinator
+from rafter_transport.peer_log import PeerLog
+from rafter_transport.registry import Registry
+from rafterd.cluster_map.node_requests import NodeRequests
+from rafterd.cluster_map.places import Places
+from rafterd.cluster_map.requests import MapRequests
+from rafterd.config.parameters import PARSERS, parameter_values
+from rafterd.config.schema import Config
+from rafterd.kv_service.kv_router import KvRouter
+from rafterd.kv_service.rerouter import Rerouter
+from rafterd.library.counters import Counter
+from rafterd.library.leaders.moves import LeaderMoves
+from rafterd.library.shared import SharedState
+from rafterd.serving.counts import ClientCounts
+from rafterd.serving.information import node_information
+from rafterd.serving.node_status import StatusGatherer
+from rafterd.serving.node_users import NodeUsers
+from rafterd.serving.node_watch import NodeWatch
+from rafterd.serving.part_requests import PartRequests
+from rafterd.serving.quorum_guard import QuorumGuard
+from rafterd.serving.shard_queries import ShardLinks
+
+logger: Final = logging.getLogger(f"rafter.{__name__}")
+
+CONNECTING_SECONDS: Final = 5.0
+"""Within this time after the start of a shard the other nodes connect, if they are up."""
+PUSHES_PER_ROUND: Final = 256
+"""Connections that messages are written to at the end of one round. A message may have thousands of
+readers, and each takes a system call."""
+
+
+def client_limits(config: Config) -> ClientLimits:
+    """Return the limits for the clients of one shard, from the configuration."""
+    client = config.client
+    return ClientLimits(
+        connections_max=client.connections_max,
+        query_buffer_bytes_max=client.query_buffer_bytes_max,
+        value_bytes_max=client.value_bytes_max,
+        key_bytes_max=client.key_bytes_max,
+        unanswered_commands_max=client.pipeline_commands_max,
+        unanswered_bytes_max=client.query_buffer_bytes_max,
+        write_buffer_bytes_max=client.output_buffer_bytes_max,
+        keepalive_seconds=client.keepalive_seconds,
+        idle_seconds=client.idle_seconds,
+        subscriptions_max=client.subscriptions_max,
+        subscriber_bytes_max=client.subscriber_bytes_max,
+        orders_across_groups=client.pipeline_order == "connection",
+        announced_mode=client.announce_mode,
+    )
+
+
+def watch_settings(config: Config) -> WatchSettings:
+    """Return what is watched of the clients' commands, from the configuration."""
+    client = config.client
+    return WatchSettings(
+        slow_microseconds=client.slowlog_microseconds,
+        slow_log_entries=client.slowlog_entries_max,
+        latency_milliseconds=client.latency_monitor_milliseconds,
+    )
+
+
+class ClientFront:
+    """Implements `rafter_kv.front_end.front_end.FrontEnd` for one shard."""
+
+    def __init__(
+        self,
+        *,
+        config: Config,
+        places: Places,
+        shard: int,
+        shared: SharedState,
+        registry: Registry,
+        router: KvRouter,
+        rerouter: Rerouter,
+        slices: Slices,
+        status: StatusGatherer,
+        map_requests: MapRequests,
+        node_requests: NodeRequests,
+        leader_moves: LeaderMoves,
+        part_requests: PartRequests,
+        messages: LocalHub,
+        tracked_keys: TrackedKeys,
+        links: ShardLinks,
+        is_up: Callable[[int, int], bool],
+        key_waits: KeyWaits,
+        lanes: TransactionLanes,
+        now_seconds: Callable[[], float],
+        call_later: Callable[..., Any],
+        log_script: Callable[[int, bytes], None] = lambda _level, _text: None,
+    ) -> None:
+        """`is_up(node, shard)` returns whether the link to a shard of another node is up."""
+        self.table = rerouter.table
+        self.group_by_slot: Sequence[int] = self.table.group_by_slot
+        self.database = 0
+        self.groups: Sequence[int] = self.table.groups
+        self.scan_walks = ScanWalks(config.cluster.groups)
+        self.limits = client_limits(config)
+        self.clients = ClientRegistry(self.limits.connections_max)
+        password = config.client.requirepass.encode("utf-8", "surrogateescape")
+        self.password = Password(password) if password else None
+        self.tracked_keys = tracked_keys
+        self._log = PeerLog(logger)
+        self.counts = ClientCounts(shared, shard, self.clients, messages)
+        self.slices = slices
+        self.key_waits = key_waits
+        self.lanes = lanes
+        scripts = ScriptEnvironment(self, config.client.script_cpu_seconds, now_seconds, log_script)
+        timeout_seconds = config.client.request_timeout_seconds
+        self.coordinator = rerouter.coordinator = Coordinator(scripts, timeout_seconds, call_later)
+        self.messages = messages
+        self.request_status = status.request
+        guard = QuorumGuard(status, map_requests, node_requests)
+        self.request_replacement, self.request_node_change = guard.replace, guard.change
+        self.request_resharding = map_requests.reshard
+        self.request_leader = leader_moves.request
+        self.request_part = part_requests.request
+        self._config = config
+        self._shard = shard
+        self._shared = shared
+        self._registry = registry
+        self._router = rerouter
+        self._is_up = is_up
+        self._now_seconds = now_seconds
+        self._connected_by_seconds = now_seconds() + CONNECTING_SECONDS
+        self._unflushed: list[ClientConnection] = []
+        self._pushed: deque[ClientConnection] = deque()
+        self._scheduler = router.scheduler
+        self._schedule = router.scheduler.schedule
+        self.node_users = NodeUsers(config, shared.user_text)
+        self.settings = parameter_values(config)
+        """The settings in force, by their names in CONFIG GET. Replaced when one changes."""
+        self.watch = self._make_watch(links, call_later)
+        self.client_number = 0
+        self._places = places
+
+    def use_table(self, table: SlotTable) -> None:
+        """Route commands by the new table of the rerouter."""
+        self.table, self.group_by_slot, self.groups = table, table.group_by_slot, table.groups
+
+    def use_settings(self, values: Mapping[str, str], replicated: Collection[str]) -> None:
+        """Apply values of CONFIG SET. Those not `replicated` are from the node's configuration."""
+        self.settings = {**self.settings, **values}
+        is_ordered = values["pipeline-order"] == "connection"
+        self.limits = self.limits._replace(orders_across_groups=is_ordered)
+        self.coordinator.environment.cpu_seconds_max = int(values["busy-reply-threshold"]) / 1000
+        self.watch.configure(
+            WatchSettings(*[int(values[name]) for name in WATCH_FIELDS]),
+            [name in replicated for name in WATCH_FIELDS],
+        )
+        if int(values["timeout"]) != self.limits.idle_seconds:
+            self.limits = self.limits._replace(idle_seconds=int(values["timeout"]))
+            for connection in self.clients.connections.values():
+                connection.limits_changed()
+
+    def _make_watch(self, links: ShardLinks, call_later: Callable[..., Any]) -> NodeWatch:
+        watch = self.clients.watch = NodeWatch(
+            node=self._config.node.id,
+            shard=self._shard,
+            shared=self._shared,
+            clients=self.clients,
+            settings=watch_settings(self._config),
+            links=links,
+            call_later=call_later,
+            schedule=self._schedule,
+        )
+        watch.answers = client_answers(self)
+        user_list = self.clients.user_list = self.node_users
+        watch.answers[USE_USERS] = lambda keeps: use_list(
+            self.clients, COMMANDS, keeps_changed=keeps[0]
+        )
+        watch.answers[LOAD_USERS] = lambda _: user_list.load()
+        watch.answers[SAVE_USERS] = lambda _: user_list.save(self._schedule)
+        error = user_list.load_first()
+        if error is not None:
+            # The supervisor has read them with success, so the file has just changed.
+            logger.error(LogEvent("users not loaded", error=error))
+        watch.answer([USE_USERS, False])
+        return watch
+
+    @property
+    def feature_level(self) -> int:
+        """The feature level of the cluster, as far as this node knows."""
+        return self._shared.feature_level
+
+    def nodes_below(self, level: int) -> Sequence[int]:
+        """Return the nodes that are down, or of a version that does not know a feature level.
+
+        A node that has not connected yet is not among them in the first seconds after the start.
+        """
+        registry, may_connect = self._registry, self._now_seconds() < self._connected_by_seconds
+        below = []
+        for node in registry.nodes():
+            known = registry.feature_level_of(node)
+            if known is None:
+                is_below = not may_connect
+            else:
+                is_below = known < level or not self._is_connected(node)
+            if is_below:
+                below.append(node)
+        return below
+
+    def _is_connected(self, node: int) -> bool:
+        return node == self._config.node.id or self._is_up(node, 0)
+
+    def submit(
+        self, group: int, command: list[bytes], is_write: bool, slot: Replies, position: int
+    ) -> None:
+        """Have the leader of a group execute one command; see `Router.submit`."""
+        self._router.submit(group, command, is_write, slot, position)
+
+    def submit_together(
+        self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
+    ) -> None:
+        """Execute commands of one group atomically; see `Router.submit_together`."""
+        self._router.submit_together(group, commands, is_write, slot, first)
+
+    def login_failed(self, connection: ClientConnection) -> None:
+        """Log a wrong password, at most once a minute for each host."""
+        host = connection.peer_address.rpartition(":")[0]
+        self._log.report(host, "password", LogEvent("wrong password", client=host))
+
+    def schedule_flush(self, connection: ClientConnection) -> None:
+        """Send the replies of this connection at the end of the round."""
+        self._unflushed.append(connection)
+        self._scheduler.schedule_flush()
+
+    def flush_replies(self) -> None:
+        """Write the replies of all scheduled connections. Called at the end of a round."""
+        while self._unflushed:
+            connections = self._unflushed
+            self._unflushed = []
+            for connection in connections:
+                connection.flush_replies()
+        if self._pushed:
+            for _ in range(min(len(self._pushed), PUSHES_PER_ROUND)):
+                self._pushed.popleft().flush_pushes()
+            if self._pushed:
+                self._schedule()
+
+    def schedule_push(self, connection: ClientConnection) -> None:
+        """Send the pushes of this connection at the end of this round, or of one soon after."""
+        self._pushed.append(connection)
+        self._schedule()
+
+    def report(self, connection: ClientConnection, reason: str) -> None:
+        """Log why a connection is closed, at most once a minute for each host and reason."""
+        host = connection.peer_address.rpartition(":")[0]
+        event = LogEvent("client connection closed", client=host, reason=reason)
+        self._log.report(host, reason, event)
+
+    def next_client_id(self) -> int:
+        """Return a client id that is unique on this node: the ids of its shards interleave."""
+        self.client_number += 1
+        return self.client_number * self._shared.shards + self._shard
+
+    def cluster_view(self) -> ClusterView:
+        """Return the nodes and groups that this shard knows now."""
+        config, registry = self._config, self._registry
+        nodes = []
+        for node in registry.nodes():
+            info = registry.node_info(node)
+            if not info.client_port or not info.shards:
+                continue  # The node has never connected, so its client ports are unknown.
+            ports = tuple(info.client_port + 1 + shard for shard in range(info.shards))
+            host = info.client_host or info.host
+            nodes.append(
+                NodeView(
+                    node, host, info.client_port, info.base_port, ports,
+                    # All nodes of a cluster speak TLS to clients, or none does.
+                    self._is_connected(node), config.client.has_tls,
+                )
+            )  # fmt: skip
+        groups = []
+        for group, first, last in self.table.ranges:
+            members = tuple(sorted(self._places.members(group)))
+            leader, term = self._shared.newest_route(group)
+            groups.append(GroupView(group, first, last, leader, term, members))
+        return ClusterView(
+            config.cluster_id,
+            config.node.id,
+            self._shard,
+            tuple(nodes),
+            tuple(groups),
+            self._shared.total(Counter.PEER_FRAMES_SENT_TOTAL),
+            self._shared.total(Counter.PEER_FRAMES_RECEIVED_TOTAL),
+        )
+
+    def server_info(
+        self, groups: Sequence[int] | None = None
+    ) -> Mapping[str, Mapping[str, object]]:
+        """Return the fields of INFO. Keys are counted in `groups`, or in all groups of the node."""
+        self.counts.publish()
+        return node_information(self._config, self._shared, self._shard, self.counts, groups)
+
+    def command_rows(self) -> Mapping[str, list[int]]:
+        """Return the statistics of the node's commands since the last CONFIG RESETSTAT."""
+        self.counts.publish()
+        return self.counts.commands()
+
+    def configuration(self) -> Mapping[str, str]:
+        """Return the settings that CONFIG GET shows."""
+        config = self._config
+        return {
+            # As in Redis, an unused port is 0.
+            "port": "0" if config.client.has_tls else str(config.client.port),
+            "tls-port": str(config.client.port) if config.client.has_tls else "0",
+            "bind": config.client.host,
+            "maxclients": str(config.client.connections_max * config.node.shards),
+            **self.settings,
+        }
+
+    def parameter_parsers(self) -> Mapping[str, Callable[[bytes], str]]:
+        """Return a parser for each parameter of CONFIG SET."""
+        return PARSERS
+
+    def reset_statistics(self) -> None:
+        """Reset the counts that INFO shows, for all shards of the node."""
+        self.counts.reset()

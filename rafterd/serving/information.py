@@ -1,0 +1,190 @@
+"""The fields of INFO, with the names and formats that monitoring tools for Redis read.
+
+The figures are sums over all shards of the node, so every shard gives the same answer.
+"""
+
+import time
+from bisect import bisect_left
+from collections.abc import Mapping, Sequence
+from itertools import accumulate
+
+from rafter_kv.front_end.monitoring.client_statistics import (
+    BUCKETS_AT,
+    CALLS,
+    FAILED,
+    MICROSECONDS,
+    REJECTED,
+    bucket_end,
+)
+from rafter_kv.state.databases import DATABASES
+from rafterd.config.schema import Config
+from rafterd.library.counters import Counter, GroupCounter, GroupState
+from rafterd.library.shared import TERM_BITS, SharedState
+from rafterd.serving.counts import CountReader
+from rafterd.serving.saves import save_information
+
+_TOTALS = {
+    "total_connections_received": Counter.CONNECTIONS_TOTAL,
+    "total_commands_processed": Counter.COMMANDS_TOTAL,
+    "total_net_input_bytes": Counter.CLIENT_BYTES_RECEIVED_TOTAL,
+    "total_net_output_bytes": Counter.CLIENT_BYTES_SENT_TOTAL,
+    "rejected_connections": Counter.REJECTED_TOTAL,
+    "expired_keys": Counter.EXPIRED_KEYS_TOTAL,
+    "evicted_keys": Counter.EVICTED_KEYS_TOTAL,
+    "keyspace_hits": Counter.KEYSPACE_HITS_TOTAL,
+    "keyspace_misses": Counter.KEYSPACE_MISSES_TOTAL,
+    "total_reads_processed": Counter.CLIENT_READS_TOTAL,
+    "total_writes_processed": Counter.CLIENT_WRITES_TOTAL,
+    "total_protocol_errors": Counter.PROTOCOL_ERRORS_TOTAL,
+}
+_PERCENTILES = (50, 99, 99.9)
+
+
+def node_information(
+    config: Config,
+    shared: SharedState,
+    shard: int,
+    counts: CountReader,
+    groups: Sequence[int] | None = None,
+) -> Mapping[str, Mapping[str, object]]:
+    """Return the fields of INFO by section, for a client of `shard`.
+
+    Keys are counted in `groups`, or in all groups with a replica on this node.
+    """
+    errors = counts.errors()
+    rows = sorted(counts.commands().items())
+    return {
+        "Server": _server(config, shared),
+        "Clients": {
+            "connected_clients": shared.total(Counter.CLIENTS),
+            "blocked_clients": shared.total(Counter.CLIENTS_BLOCKED),
+            "total_blocking_keys": shared.total(Counter.BLOCKING_KEYS),
+            "maxclients": config.client.connections_max * shared.shards,
+            "tracking_clients": shared.total(Counter.TRACKING_CLIENTS),
+        },
+        "Memory": _memory(config, shared),
+        "Persistence": save_information(shared),
+        "Stats": {
+            **{name: counts.total(counter) for name, counter in _TOTALS.items()},
+            "instantaneous_ops_per_sec": shared.total(Counter.COMMANDS_PER_SECOND),
+            "instantaneous_input_kbps": _kilobytes(
+                shared, Counter.CLIENT_BYTES_RECEIVED_PER_SECOND
+            ),
+            "instantaneous_output_kbps": _kilobytes(shared, Counter.CLIENT_BYTES_SENT_PER_SECOND),
+            "total_error_replies": sum(errors.values()),
+            "pubsub_channels": shared.total(Counter.CHANNELS),
+            "pubsub_patterns": shared.total(Counter.PATTERNS),
+            "pubsubshard_channels": shared.total(Counter.SHARD_CHANNELS),
+        },
+        "CPU": _processor_seconds(shared),
+        "Commandstats": {f"cmdstat_{name}": _command_text(row) for name, row in rows},
+        "Errorstats": {
+            f"errorstat_{name}": f"count={count}" for name, count in sorted(errors.items())
+        },
+        "Latencystats": {
+            f"latency_percentiles_usec_{name}": _latency_text(row)
+            for name, row in rows
+            if row[CALLS]
+        },
+        "Raft": _raft(config, shared, shard),
+        "Keyspace": _keyspace(shared, shared.local_groups() if groups is None else groups),
+    }
+
+
+def _server(config: Config, shared: SharedState) -> dict[str, object]:
+    uptime_seconds = int(time.monotonic() - shared.started_seconds)
+    return {
+        "process_id": shared.process_id,
+        "run_id": shared.run_id,
+        "tcp_port": config.client.port,
+        "uptime_in_seconds": uptime_seconds,
+        "uptime_in_days": uptime_seconds // 86400,
+    }
+
+
+def _memory(config: Config, shared: SharedState) -> dict[str, object]:
+    resident_bytes = shared.total(Counter.MEMORY_BYTES)
+    used_bytes = shared.total(Counter.MEMORY_USED_BYTES)
+    peak_bytes = max(used_bytes, shared.total(Counter.MEMORY_BYTES_MAX))
+    bytes_max = shared.maxmemory_bytes(config.node.maxmemory_bytes)
+    return {
+        "used_memory": used_bytes,
+        "used_memory_human": _human(used_bytes),
+        "used_memory_rss": resident_bytes,
+        "used_memory_rss_human": _human(resident_bytes),
+        "used_memory_peak": peak_bytes,
+        "used_memory_peak_human": _human(peak_bytes),
+        "maxmemory": bytes_max,
+        "maxmemory_human": _human(bytes_max),
+    }
+
+
+def _human(size_bytes: int) -> str:
+    """Return a size in the format of Redis for humans, such as 1.50M."""
+    power = min((size_bytes.bit_length() - 1) // 10, 4)
+    return f"{size_bytes / 1024**power:.2f}{'BKMGT'[power]}" if power > 0 else f"{size_bytes}B"
+
+
+def _kilobytes(shared: SharedState, rate: Counter) -> str:
+    return f"{shared.total(rate) / 1024:.2f}"
+
+
+def _processor_seconds(shared: SharedState) -> dict[str, object]:
+    system = shared.total(Counter.CPU_SYSTEM_MICROSECONDS_TOTAL)
+    user = max(0, shared.total(Counter.CPU_MICROSECONDS_TOTAL) - system)
+    return {
+        "used_cpu_sys": f"{system / 1_000_000:.6f}",
+        "used_cpu_user": f"{user / 1_000_000:.6f}",
+    }
+
+
+def _command_text(row: list[int]) -> str:
+    calls, microseconds = row[CALLS], row[MICROSECONDS]
+    return (
+        f"calls={calls},usec={microseconds},usec_per_call={microseconds / max(calls, 1):.2f},"
+        f"rejected_calls={row[REJECTED]},failed_calls={row[FAILED]}"
+    )
+
+
+def _latency_text(row: list[int]) -> str:
+    calls_until = list(accumulate(row[BUCKETS_AT:]))
+    return ",".join(
+        f"p{percentile}={bucket_end(bisect_left(calls_until, row[CALLS] * percentile / 100)):.3f}"
+        for percentile in _PERCENTILES
+    )
+
+
+def _raft(config: Config, shared: SharedState, shard: int) -> dict[str, object]:
+    local_groups = shared.local_groups()
+    routes, states = shared.of_groups(GroupCounter.ROUTE), shared.of_groups(GroupCounter.STATE)
+    return {
+        "node_id": config.node.id,
+        "cluster_name": config.cluster.name,
+        "cluster_id": f"{config.cluster_id:016x}",
+        "shard": shard,
+        "shards": shared.shards,
+        "nodes": len(config.nodes),
+        "feature_level": shared.feature_level,
+        "groups": shared.groups,
+        "groups_local": len(local_groups),
+        "groups_serving": sum(states[group] == GroupState.SERVING for group in local_groups),
+        "groups_led": sum(routes[group] >> TERM_BITS == config.node.id for group in local_groups),
+        "entries_applied": shared.total(Counter.ENTRIES_APPLIED_TOTAL),
+        "transactions": shared.total(Counter.TRANSACTIONS),
+        "transactions_holding": shared.total(Counter.TRANSACTIONS_HOLDING),
+        "waiting_for_keys": shared.total(Counter.WAITING_FOR_KEYS),
+        "wal_syncs": shared.total(Counter.WAL_SYNCS_TOTAL),
+        "wal_bytes": shared.total(Counter.WAL_BYTES_TOTAL),
+    }
+
+
+def _keyspace(shared: SharedState, groups: Sequence[int]) -> dict[str, object]:
+    fields: dict[str, object] = {}
+    for number in range(DATABASES):
+        keys = shared.of_groups(GroupCounter.KEYS_OF_DATABASE + number)
+        keys_count = sum(keys[group] for group in groups)
+        if keys_count:
+            expires = shared.of_groups(GroupCounter.EXPIRES_OF_DATABASE + number)
+            expires_count = sum(expires[group] for group in groups)
+            fields[f"db{number}"] = f"keys={keys_count},expires={expires_count},avg_ttl=0"
+    return fields

@@ -1,0 +1,110 @@
+"""CLIENT TRACKING REDIRECT to a connection on another shard of the node.
+
+The target is pinned to its shard when it is found. ADMIN items: ["invalidate", id, keys] goes to
+that shard, which answers ["target-gone", id] if the connection has closed.
+"""
+
+from collections.abc import Callable
+from typing import Any, Final
+from weakref import WeakValueDictionary
+
+from rafter_kv.front_end.caching.redirect import LocalRedirect, Redirect
+from rafter_kv.front_end.front_end import ClientRegistry
+from rafterd.serving.shard_queries import ShardQueries
+
+PIN: Final = "pin-client"
+"""A query with a client id. The shard that has the client answers with its own number."""
+ATTEMPTS: Final = 4
+"""No shard has a connection while it moves, so the search is repeated."""
+_RETRY_SECONDS: Final = 0.05
+_INVALIDATE: Final = "invalidate"
+_GONE: Final = "target-gone"
+
+Post = Callable[[int, list[Any]], bool]
+"""Queues an item for a shard of this node; returns False if the link refuses it."""
+
+
+class _RemoteRedirect(Redirect):
+    def __init__(self, client_id: int, shard: int, post: Post, missed: set[Redirect]) -> None:
+        super().__init__(client_id)
+        self.shard = shard
+        self._post = post
+        self._missed = missed
+
+    def send(self, keys: list[bytes] | None) -> None:
+        if not (self.is_broken or self._post(self.shard, [_INVALIDATE, self.client_id, keys])):
+            self._missed.add(self)
+
+
+class NodeRedirects:
+    """Both ends of the redirections of one shard. Runs on that shard's event loop."""
+
+    def __init__(
+        self,
+        shard: int,
+        clients: ClientRegistry,
+        queries: ShardQueries,
+        post: Post,
+        call_later: Callable[..., Any],
+    ) -> None:
+        self._shard = shard
+        self._clients = clients
+        self._queries = queries
+        self._post = post
+        self._call_later = call_later
+        self._remote = WeakValueDictionary[int, _RemoteRedirect]()
+        self._missed: set[Redirect] = set()
+
+    def find(
+        self, client_id: int, finish: Callable[[Redirect | None], None], attempts: int = ATTEMPTS
+    ) -> None:
+        """Call `finish` later with the way to a client, or with None if no shard has it."""
+
+        def answered(answers: list[Any]) -> None:
+            shard = next((answer for answer in answers if answer is not None), None)
+            if shard is None and attempts > 1:
+                self._call_later(_RETRY_SECONDS, self.find, client_id, finish, attempts - 1)
+            else:
+                finish(None if shard is None else self._redirect(client_id, shard))
+
+        if not self._queries.ask([PIN, client_id], answered):
+            # A pool may open many connections at once. Each query ends within a second.
+            self._call_later(_RETRY_SECONDS, self.find, client_id, finish, attempts)
+
+    def _redirect(self, client_id: int, shard: int) -> Redirect:
+        if shard == self._shard:
+            return LocalRedirect(client_id, self._clients.connections)
+        redirect = _RemoteRedirect(client_id, shard, self._post, self._missed)
+        return self._remote.setdefault(client_id, redirect)
+
+    def pin(self, client_id: int) -> int | None:
+        """Answer PIN."""
+        target = self._clients.connections.get(client_id)
+        return self._shard if target is not None and target.pin() else None
+
+    def poll(self) -> None:
+        """Invalidate all keys at the targets whose link has refused an item."""
+        for redirect in [*self._missed]:
+            self._missed.remove(redirect)
+            redirect.send(None)
+
+    def receive(self, shard: int, item: list[Any]) -> None:
+        """Handle an ADMIN item from another shard of this node, if it is about a redirection."""
+        if item[0] == _INVALIDATE:
+            redirect = LocalRedirect(item[1], self._clients.connections)
+            redirect.send(item[2])
+            if redirect.is_broken:
+                self._post(shard, [_GONE, item[1]])
+        elif item[0] == _GONE:
+            self._break(item[1])
+
+    def link_lost(self, shard: int) -> None:
+        """Break the redirections to a shard that has ended: its client ids may be used again."""
+        for redirect in [*self._remote.values()]:
+            if redirect.shard == shard:
+                self._break(redirect.client_id)
+
+    def _break(self, client_id: int) -> None:
+        redirect = self._remote.pop(client_id, None)
+        if redirect is not None:
+            redirect.set_broken()

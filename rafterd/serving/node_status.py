@@ -1,0 +1,171 @@
+"""RAFTER.STATUS: gathers the status reports of all nodes.
+
+The client's shard asks shard 0 of every other node for its report, and merges all reports. The
+command must work while nodes are down, so a node that does not answer in time is listed as
+unreachable.
+"""
+
+import time
+from collections.abc import Callable, Generator, Mapping
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from rafter_core.sessions.completion import deliver
+from rafter_core.slices import Slices, Work
+from rafter_kv.front_end.in_flight.reply_slot import ReplySlot
+from rafter_kv.replica_placement.quorum_risks import Redundancy
+from rafter_transport.payload import Channel, PayloadError
+from rafter_transport.registry import Registry
+from rafterd.cluster_map.places import Places
+from rafterd.config.schema import Config
+from rafterd.library.engine.raft_sender import PeerLinks
+from rafterd.library.shared import SharedState
+from rafterd.rpc import REQUESTS_MAX, Answers, RpcTracker
+from rafterd.serving.status_report import (
+    MapView,
+    is_valid_report,
+    local_report,
+    redundancy_of,
+    status_reply,
+)
+
+WAIT_SECONDS = 1.0
+
+_REQUEST = "status"
+_REPORT = "status-of"
+
+
+class StatusGatherer:
+    """Handles the status requests of clients and of other nodes. Runs on the shard's event loop."""
+
+    def __init__(
+        self,
+        config: Config,
+        shared: SharedState,
+        registry: Registry,
+        links: PeerLinks,
+        call_later: Callable[..., Any],
+        schedule: Callable[[], None],
+        cluster_map: MapView,
+        places: Places,
+        slices: Slices,
+        settings: Callable[[], Mapping[str, str]] = dict,
+    ) -> None:
+        self._settings = settings
+        self._config = config
+        self._shared = shared
+        self._registry = registry
+        self._links = links
+        self._schedule = schedule
+        self._cluster_map = cluster_map
+        self._places = places
+        self._slices = slices
+        self.sharding_decisions: Callable[[], list[str]] = list
+        self._requests = RpcTracker(self._finish, WAIT_SECONDS, call_later)
+        self._is_publishing = False
+        # By shard: requests that wait for a link to it. The first try to answer starts to dial it.
+        self._unanswered: dict[tuple[int, int], set[int]] = {}
+
+    def request(self, slot: ReplySlot, position: int) -> None:
+        """Fill `slot.replies[position]` when all nodes have answered, or after WAIT_SECONDS."""
+        if self._requests.is_full:
+            deliver(
+                (slot,), (position,), ("-BUSY Too many status requests in flight; retry later",)
+            )
+            return
+        self._gather(partial(self._reply, slot, position))
+
+    def request_redundancy(self, finish: Callable[[Redundancy | None], None]) -> None:
+        """Find the healthy replicas; None on a removed node. Make one such request at a time."""
+
+        def judge(reports: dict[int, list[Any]]) -> Work:
+            found = yield from self._redundancy(reports)
+            finish(None if self._shared.is_removed else found)
+            self._schedule()
+
+        self._gather(judge)
+
+    def publish_if_requested(self) -> None:
+        """Gather a status if the status page has asked for one. Only shard 0 may call this."""
+        if not self._is_publishing and self._shared.status.take_request():
+            self._is_publishing = True
+            self._gather(self._publish)
+
+    def _publish(self, reports: dict[int, list[Any]]) -> Work:
+        registry, cluster_map, places = self._registry, self._cluster_map, self._places
+        reply = yield from status_reply(
+            self._config, registry, cluster_map, places, reports, self._shared
+        )
+        reply[b"sharding_decisions"] = self.sharding_decisions()
+        tolerance = (yield from self._redundancy(reports)).failures_tolerated()
+        if (migration := cluster_map.sharding.migration) is not None:
+            reply[b"migration"] = {"source": migration.source, "target": migration.target}
+        self._shared.status.write(msgspec.msgpack.encode([time.monotonic(), tolerance, reply]))
+        self._is_publishing = False
+
+    def _redundancy(self, reports: Answers) -> Generator[int, None, Redundancy]:
+        return redundancy_of(self._registry, self._cluster_map, self._places, reports)
+
+    def _gather(self, finish: Callable[[dict[int, list[Any]]], Work]) -> None:
+        own = self._config.node.id
+        number = self._requests.next_number()
+        waiting = {
+            node
+            for node in self._registry.nodes()
+            if node != own and self._links.post(node, 0, Channel.ADMIN, [_REQUEST, number])
+        }
+        self._requests.begin(number, waiting, finish)
+        if waiting:
+            self._schedule()
+
+    def receive(self, node: int, shard: int, items: list[Any]) -> None:
+        """Check the form of ADMIN items, and handle status requests and reports of other nodes.
+
+        Raises PayloadError.
+        """
+        for item in items:
+            if type(item) is not list or len(item) < 2 or type(item[1]) is not int:
+                raise PayloadError("an admin item is an array of name, number and arguments")
+            name, number = item[0], item[1]
+            if name == _REQUEST:
+                self._answer(node, shard, number)
+            elif name == _REPORT:
+                if not is_valid_report(item[2:]):
+                    raise PayloadError("a status answer is a version, shard rows and group rows")
+                self._requests.answer(number, node, item[2:])
+
+    def link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        """Answer the requests that waited for a link; drop them if the link is lost."""
+        for number in sorted(self._unanswered.pop((node, shard), ())):
+            if is_up:
+                self._answer(node, shard, number)
+
+    def _answer(self, node: int, shard: int, number: int) -> None:
+        report = local_report(self._shared)
+        if self._links.post(node, shard, Channel.ADMIN, [_REPORT, number, *report]):
+            self._schedule()
+            return
+        unanswered = self._unanswered.setdefault((node, shard), set())
+        if len(unanswered) < REQUESTS_MAX:
+            unanswered.add(number)
+
+    def _finish(self, finish: Callable[[Answers], Work], reports: Answers) -> None:
+        self._slices.begin(finish({self._config.node.id: local_report(self._shared), **reports}))
+
+    def _reply(self, slot: ReplySlot, position: int, reports: dict[int, list[Any]]) -> Work:
+        reply = yield from status_reply(
+            self._config,
+            self._registry,
+            self._cluster_map,
+            self._places,
+            reports,
+            self._shared,
+        )
+        reply[b"sharding_decisions"] = [*map(str.encode, self.sharding_decisions())]
+        reply[b"settings"] = {
+            name.encode(): text.encode() for name, text in self._settings().items()
+        }
+        deliver((slot,), (position,), (dict(reply.items()),))
+        self._schedule()

@@ -1,0 +1,160 @@
+"""What SLOWLOG, LATENCY, MONITOR and CLIENT PAUSE know, for all shards of a node.
+
+Each shard watches its own clients, and is asked for what it has seen. Settings and the numbers of
+monitors are in shared memory, where a shard that was started again finds them. Lines for monitors
+of another shard go there as items of the channel ADMIN: ["monitored", 0, lines].
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from rafter_core.sessions.completion import deliver
+from rafter_kv.front_end.caching.redirect import Redirect
+from rafter_kv.front_end.front_end import ClientRegistry
+from rafter_kv.front_end.in_flight.reply_slot import PENDING, ReplySlot
+from rafter_kv.front_end.monitoring.command_watch import CommandWatch, Join, WatchSettings
+from rafter_kv.results import OK, Result
+from rafter_transport.payload import Channel
+from rafterd.library.counters import Counter
+from rafterd.library.shared import SharedState
+from rafterd.serving.node_redirects import PIN, NodeRedirects
+from rafterd.serving.shard_queries import ShardLinks, ShardQueries
+
+MONITOR_BYTES_MAX = 4 << 20
+"""Bytes that may wait for another shard; lines for its monitors that come then are left out."""
+
+_LINES = "monitored"
+_LOOK = "look"
+_TOO_MANY = "-BUSY Too many administrative requests in flight; retry later"
+
+
+class NodeWatch(CommandWatch):
+    """The `CommandWatch` of one shard of a node. Runs on the event loop of that shard."""
+
+    def __init__(
+        self,
+        *,
+        node: int,
+        shard: int,
+        shared: SharedState,
+        clients: ClientRegistry,
+        settings: WatchSettings,
+        links: ShardLinks,
+        call_later: Callable[..., Any],
+        schedule: Callable[[], None],
+    ) -> None:
+        """Begin with the configured settings. `schedule` asks for a round, which sends."""
+        self._configured = settings
+        self._node = node
+        self._shard = shard
+        self._shared = shared
+        self._words = shared.settings_words()
+        self._links = links
+        self._schedule = schedule
+        self._listening: list[int] = []  # other shards that have monitors
+        super().__init__(clients.statistics, clients.pause, settings, shard, shared.shards)
+        others = [other for other in range(shared.shards) if other != shard]
+        self._queries = ShardQueries(node, others, links, self.answer, call_later, schedule)
+        self._redirects = NodeRedirects(shard, clients, self._queries, self._post, call_later)
+        self.poll()
+
+    @property
+    def is_monitored(self) -> bool:
+        """Whether somebody on this node wants to see all commands."""
+        return bool(self.monitors or self._listening)
+
+    # Of this shard's connections --------------------------------------------------------------
+
+    def use(self, settings: WatchSettings) -> None:
+        """Go by other settings from now on, and by the present monitors."""
+        self._shared.set_counter(self._shard, Counter.MONITORS, len(self.monitors))
+        super().use(settings)
+
+    def configure(self, settings: WatchSettings, forced: list[bool]) -> None:
+        """Replace the configured settings. Those that are `forced` also replace local changes."""
+        self._configured = settings
+        for at, is_forced in enumerate(forced):
+            if is_forced:
+                self._words[at] = 0
+        self.poll()
+
+    def changed(self, slot: ReplySlot, position: int) -> Result:
+        """Go by the present settings and monitors; answer +OK when all shards of the node do."""
+        for at, (value, configured) in enumerate(zip(self.settings, self._configured, strict=True)):
+            self._words[at] = 0 if value == configured else value + 2
+        self.use(self.settings)
+        return self.ask([_LOOK], lambda _answers: OK, slot, position)
+
+    def ask(self, query: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
+        """Answer what `join` makes of the answers of all shards of the node."""
+
+        def finish(answers: list[Any]) -> None:
+            deliver((slot,), (position,), (join(answers),))
+            self._schedule()
+
+        return PENDING if self._queries.ask(query, finish) else _TOO_MANY
+
+    def answer(self, query: list[Any]) -> Any:  # noqa: ANN401 - each query has its own form
+        """Return what this shard has to say to a query."""
+        if query[0] == _LOOK:
+            self.poll()
+            return None
+        if query[0] == PIN:
+            return self._redirects.pin(query[1])
+        return super().answer(query)
+
+    def find_redirect(self, client_id: int, finish: Callable[[Redirect | None], None]) -> None:
+        """Search all shards of the node for the target of CLIENT TRACKING REDIRECT."""
+        self._redirects.find(client_id, finish)
+
+    def show(self, lines: bytes) -> None:
+        """Send lines to all monitors of the node."""
+        super().show(lines)
+        for shard in self._listening:
+            if self._links.pending_bytes(self._node, shard) < MONITOR_BYTES_MAX:
+                self._post(shard, [_LINES, 0, lines])
+
+    def _post(self, shard: int, item: list[Any]) -> bool:
+        self._schedule()
+        return self._links.post(self._node, shard, Channel.ADMIN, item)
+
+    # Of the other shards ----------------------------------------------------------------------
+
+    def poll(self) -> None:
+        """Go by the settings and the monitors of the node. Called some times a second."""
+        self._redirects.poll()
+        words = self._words[: len(self._configured)].tolist()
+        settings = WatchSettings(
+            *(
+                word - 2 if word else configured
+                for word, configured in zip(words, self._configured, strict=True)
+            )
+        )
+        shared, listening = self._shared, []
+        if shared.total(Counter.MONITORS) > len(self.monitors):
+            listening = [
+                shard
+                for shard in range(shared.shards)
+                if shard != self._shard and shared.get(shard, Counter.MONITORS)
+            ]
+        if (settings, listening) != (self.settings, self._listening):
+            self._listening = listening
+            self.use(settings)
+
+    def receive(self, node: int, shard: int, items: list[Any]) -> None:
+        """Handle items of the channel ADMIN that come from another shard of this node."""
+        if node != self._node:
+            return
+        for item in items:
+            match item:
+                case [str(name), int(), bytes(lines)] if name == _LINES:
+                    super().show(lines)
+                case _:
+                    self._queries.receive(shard, item)
+                    self._redirects.receive(shard, item)
+
+    def link_changed(self, node: int, shard: int, is_up: bool) -> None:
+        """Handle a link that has come up or gone down."""
+        if node == self._node and not is_up:
+            self._queries.link_lost(shard)
+            self._redirects.link_lost(shard)

@@ -1,0 +1,352 @@
+"""The status reports of nodes, and the reply to RAFTER.STATUS that is made of them.
+
+A report is an array of the node's version, a row for each of its shards, a row for each of its
+groups, the highest feature level that the version knows, and the node's `Condition`. It travels
+between nodes of different versions: a later version may add fields at the end of rows, and elements
+at the end of the report.
+"""
+
+from collections import Counter as Counts
+from collections.abc import Generator, Mapping, Sequence
+from typing import Any, Protocol
+
+import msgspec
+
+from rafter_core import NO_NODE
+from rafter_core.features import FEATURE_LEVEL
+from rafter_kv.replica_placement.quorum_risks import Redundancy, Replicas
+from rafter_kv.slot_table import SlotTable
+from rafter_transport.registry import NodeInfo, Registry
+from rafterd import __version__
+from rafterd.cluster_map.layout import AS_FOUNDED, LayoutRecord, Placement, Stage
+from rafterd.cluster_map.places import Places
+from rafterd.cluster_map.records import Replacement
+from rafterd.cluster_map.sharding import Sharding
+from rafterd.config.schema import Config
+from rafterd.library.condition import condition_of
+from rafterd.library.counters import Condition, Counter, GroupCounter, GroupState, ShardState
+from rafterd.library.placement import SYSTEM_GROUP, generation_of, node_of, shard_of_group
+from rafterd.library.shared import TERM_BITS, TERM_MASK, SharedState
+
+_SHARD_FIELDS = ("shard", "state", "clients", "commands", "cpu_microseconds", "memory_bytes")
+_RATE_FIELDS = ("keyed_per_second", "cross_group_per_second")
+_NEWER_SHARD_FIELDS = (
+    "disk_full",
+    "map_damaged",
+    "transactions_holding",
+    "waiting_for_keys",
+    *_RATE_FIELDS,
+    "integrity_alarms",
+)
+"""Fields that nodes of earlier versions do not report.
+
+The reply lists only the groups of clients, so the state of the cluster's map is in the row of its
+shard.
+"""
+_GROUP_FIELDS = (
+    "group", "leader", "term", "commit", "applied", "last_index", "keys", "state",
+)  # fmt: skip
+_ACTIVITY_FIELDS = ("commands", "snapshot_percent", "migration_percent")
+"""Fields of a replica that nodes of earlier versions do not report."""
+
+_LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")
+
+
+STEPS_OF_ROW = 8
+"""What it takes to look at a group, and to make a field of a row."""
+
+
+class MapView(Protocol):
+    """The part of `rafterd.shard.map.ShardMap` that the reply shows."""
+
+    @property
+    def layout(self) -> LayoutRecord:
+        """The layout of the cluster."""
+
+    @property
+    def sharding(self) -> Sharding:
+        """The slot table and the resharding in progress."""
+
+    def replacements(self) -> Sequence[Replacement]:
+        """Return the replacements in progress."""
+
+
+def local_report(shared: SharedState) -> list[Any]:
+    """Return the report of this node."""
+    map_shard = shard_of_group(SYSTEM_GROUP, shared.shards)
+    is_map_damaged = shared.get_group(SYSTEM_GROUP, GroupCounter.STATE) == GroupState.DAMAGED
+    shards = [
+        [
+            shard,
+            shared.get(shard, Counter.STATE),
+            shared.get(shard, Counter.CLIENTS),
+            shared.get(shard, Counter.COMMANDS_TOTAL),
+            shared.get(shard, Counter.CPU_MICROSECONDS_TOTAL),
+            shared.get(shard, Counter.MEMORY_BYTES),
+            shared.get(shard, Counter.WAL_IS_DISK_FULL),
+            int(is_map_damaged and shard == map_shard),
+            shared.get(shard, Counter.TRANSACTIONS_HOLDING),
+            shared.get(shard, Counter.WAITING_FOR_KEYS),
+            shared.get(shard, Counter.KEYED_PER_SECOND),
+            shared.get(shard, Counter.CROSS_GROUP_PER_SECOND),
+            shared.get(shard, Counter.INTEGRITY_ALARMS),
+        ]
+        for shard in range(shared.shards)
+    ]
+    # Word by word, since there may be thousands of groups. More may be created meanwhile.
+    words = (
+        GroupCounter.ROUTE, GroupCounter.COMMIT, GroupCounter.APPLIED, GroupCounter.LAST_INDEX,
+        GroupCounter.KEYS, GroupCounter.STATE, GroupCounter.DATA_BYTES, GroupCounter.COMMANDS_TOTAL,
+        GroupCounter.SNAPSHOT_PERCENT, GroupCounter.MIGRATION_PERCENT,
+    )  # fmt: skip
+    groups = [
+        [group, route >> TERM_BITS, route & TERM_MASK, commit, applied, last, keys, state, *more]
+        for group, (route, commit, applied, last, keys, state, *more) in enumerate(
+            zip(*map(shared.of_groups, words), strict=False)
+        )
+        if state and group != SYSTEM_GROUP
+    ]
+    condition, state_at = condition_of(shared), _GROUP_FIELDS.index("state")
+    for row in groups if condition else ():
+        if row[state_at] == GroupState.SERVING:
+            row[state_at] = int(GroupState.SICK)
+    return [__version__, shards, groups, FEATURE_LEVEL, int(condition)]
+
+
+def is_valid_report(report: list[Any]) -> bool:
+    """Whether a received report has the right types, and all fields of the earliest version."""
+    if len(report) < 3 or type(report[0]) is not str:
+        return False
+    for rows, width in ((report[1], len(_SHARD_FIELDS)), (report[2], len(_GROUP_FIELDS))):
+        try:
+            checked = msgspec.convert(rows, list[list[int]])
+        except msgspec.ValidationError:
+            return False
+        if min(map(len, checked), default=width) < width:
+            return False
+    return True
+
+
+def status_reply(
+    config: Config,
+    registry: Registry,
+    cluster_map: MapView,
+    places: Places,
+    reports: Mapping[int, list[Any]],
+    shared: SharedState,
+) -> Generator[int, None, dict[bytes, Any]]:
+    """Return the reply to RAFTER.STATUS, made in slices: see `rafter_core.slices`.
+
+    A node without a report is listed as unreachable.
+
+    The row of a node has the highest feature level that it knows, and the reply that of the
+    cluster. The loads of groups are those that this node knows.
+    """
+    layout = cluster_map.layout.layout()
+    sharding = cluster_map.sharding
+    table = sharding.slot_table(config.cluster.groups)
+    places_of_groups = yield from _count_replicas(places)
+    replacing = {item.node: item for item in cluster_map.replacements()}
+    nodes, shards = [], []
+    for node in registry.nodes():
+        report, plan = reports.get(node), layout.plan(node)
+        is_removed = shared.is_removed and node == config.node.id
+        nodes.append(
+            _node_row(registry.node_info(node), report)
+            | {
+                b"replacing": _progress_text(replacing.get(node)),
+                b"zone": plan.zone.encode(),
+                b"stage": b"removed" if is_removed else plan.stage.name.lower().encode(),
+                b"replicas": places_of_groups[node],
+            }
+        )
+        for row in report[1] if report is not None else ():
+            fields = dict(zip(_SHARD_FIELDS + _NEWER_SHARD_FIELDS, row, strict=False))
+            shards.append(_shard_row(node, fields))
+    return {
+        b"nodes": nodes,
+        b"shards": shards,
+        b"groups": (yield from _group_rows(table, places, reports, shared)),
+        b"feature_level": shared.feature_level,
+        b"replication": layout.replication or config.cluster.replication,
+        b"balanced": int(layout != AS_FOUNDED),
+        b"last_backup_ms": shared.get(0, Counter.LAST_BACKUP_MS),
+        b"slot_table": table.pack(),
+        b"sharding": sharding.mode.name.lower().encode(),
+        b"resharding": int(sharding.is_running),
+        b"resharding_error": sharding.error.encode(),
+        **{name: sum(row.get(name, 0) for row in shards) for name in map(str.encode, _RATE_FIELDS)},
+    }
+
+
+def redundancy_of(
+    registry: Registry, cluster_map: MapView, places: Places, reports: Mapping[int, list[Any]]
+) -> Generator[int, None, Redundancy]:
+    """Return which replicas are healthy, in slices. Nodes that were only invited are no members."""
+    damaged: dict[int, set[int]] = {}
+    for node, report in reports.items():
+        for row in report[1]:
+            if dict(zip(_SHARD_FIELDS + _NEWER_SHARD_FIELDS, row, strict=False)).get("map_damaged"):
+                damaged.setdefault(SYSTEM_GROUP, set()).add(node)
+        for row in report[2]:
+            if row[_GROUP_FIELDS.index("state")] == GroupState.DAMAGED:
+                damaged.setdefault(row[0], set()).add(node)
+            yield 1
+    up = {node for node, report in reports.items() if not _sickness(report)}
+    joined = {node for node in registry.nodes() if registry.node_info(node).incarnation}
+    groups = []
+    for group in range(places.count + 1):
+        members = {*reports} | joined if group == SYSTEM_GROUP else {*places.members(group)}
+        groups.append(Replicas(group, members, (members & up).difference(damaged.get(group, ()))))
+        yield STEPS_OF_ROW
+    leaving = {plan.node for plan in cluster_map.layout.plans if plan.stage is not Stage.SERVING}
+    voters = voters_of(groups, places.unsettled, cluster_map.replacements())
+    return Redundancy(groups[0], groups[1:], up - leaving, voters)
+
+
+def voters_of(
+    groups: Sequence[Replicas], unsettled: Sequence[Placement], replacements: Sequence[Replacement]
+) -> list[Replicas]:
+    """Return the groups with only their voting replicas.
+
+    A replica that is being added or rebuilt has no vote. One that moves keeps its old vote.
+    """
+    learners = {
+        item.group: {node_of(each) for each in item.replicas if generation_of(each) == item.version}
+        for item in unsettled
+        if not item.leaving
+    }
+    for replacement in replacements:
+        for group in replacement.pending:
+            learners.setdefault(group, set()).add(replacement.node)
+    return [
+        Replicas(group, nodes, healthy & nodes)
+        for group, members, healthy in groups
+        if (nodes := members.difference(learners.get(group, ())) or members)
+    ]
+
+
+def _count_replicas(places: Places) -> Generator[int, None, Counts[int]]:
+    """Return how many data groups are to have a replica on each node."""
+    counts = Counts[int]()
+    for group in range(1, places.count + 1):
+        counts.update(places.members(group))
+        yield STEPS_OF_ROW
+    return counts
+
+
+def _node_row(info: NodeInfo, report: list[Any] | None) -> dict[bytes, Any]:
+    client = f"{info.client_host}:{info.client_port}" if info.client_port else ""
+    return {
+        b"id": info.node,
+        b"address": f"{info.host}:{info.base_port}".encode(),
+        b"client": client.encode(),
+        b"state": b"unreachable" if report is None else b"up",
+        b"version": b"" if report is None else report[0].encode(),
+        b"shards": info.shards or 0,
+        b"incarnation": b"" if info.incarnation is None else b"%016x" % info.incarnation,
+        b"feature_level": b"" if report is None else _known_level(report),
+        b"sick": b"" if report is None else _sickness(report),
+    }
+
+
+def _group_rows(
+    table: SlotTable, places: Places, reports: Mapping[int, list[Any]], shared: SharedState
+) -> Generator[int, None, list[dict[bytes, Any]]]:
+    replicas: dict[int, dict[int, dict[str, int]]] = {}
+    for node, report in reports.items():
+        for row in report[2]:
+            fields = dict(zip((*_GROUP_FIELDS, "data_bytes", *_ACTIVITY_FIELDS), row, strict=False))
+            replicas.setdefault(fields["group"], {})[node] = fields
+            yield STEPS_OF_ROW
+    moving = {item.group for item in places.unsettled}
+    rows = []
+    slots: dict[int, list[str]] = {}
+    counts = Counts[int]()
+    for group, first, last in table.ranges:
+        counts[group] += last - first + 1
+        slots.setdefault(group, []).append(f"{first}-{last}")
+        yield STEPS_OF_ROW
+    for group in range(1, max(places.count, table.groups[-1]) + 1):
+        found = _group_row(places, group, ",".join(slots.get(group, ())), replicas.get(group, {}))
+        found[b"moving"] = int(group in moving)
+        found |= zip(_LOAD_FIELDS, shared.load(group), strict=True)
+        # The size in the load is some seconds old, and rounded. Older versions report no other.
+        sizes = [
+            row["data_bytes"] for row in replicas.get(group, {}).values() if "data_bytes" in row
+        ]
+        found[b"data_bytes"] = max(sizes, default=found[b"data_bytes"])
+        found[b"slot_count"] = counts[group]
+        rows.append(found)
+        yield STEPS_OF_ROW * len(found)
+    return rows
+
+
+def _known_level(report: list[Any]) -> int:
+    """Return the feature level in a report; versions of level 0 do not report it."""
+    level = report[3] if len(report) > 3 else 0
+    return level if type(level) is int else 0
+
+
+def _sickness(report: list[Any]) -> bytes:
+    """Return "slow" or "stalled"; nothing for a healthy node, or a version that does not say."""
+    return _name(Condition, report[4]) if len(report) > 4 and report[4] else b""
+
+
+def _progress_text(replacement: Replacement | None) -> bytes:
+    """Describe the progress of a replacement; empty if the node is not being replaced."""
+    if replacement is None:
+        return b""
+    groups = ", ".join(map(str, replacement.pending)) or "none"
+    return f"{replacement.phase.name.lower()}, groups left: {groups}".encode()
+
+
+def _shard_row(node: int, fields: dict[str, int]) -> dict[bytes, Any]:
+    return {
+        b"node": node,
+        b"shard": fields["shard"],
+        b"state": _name(ShardState, fields["state"]),
+        b"clients": fields["clients"],
+        b"commands": fields["commands"],
+        b"cpu_seconds": fields["cpu_microseconds"] / 1_000_000,
+        b"memory_bytes": fields["memory_bytes"],
+        **{name.encode(): fields[name] for name in _NEWER_SHARD_FIELDS if name in fields},
+    }
+
+
+def _group_row(
+    places: Places, group: int, slots: str, replicas: dict[int, dict[str, int]]
+) -> dict[bytes, Any]:
+    # Nodes may report different leaders for a moment after an election: the newest term counts.
+    leader, term = NO_NODE, 0
+    for fields in replicas.values():
+        if (fields["term"], fields["leader"]) > (term, leader):
+            leader, term = fields["leader"], fields["term"]
+    return {
+        b"group": group,
+        b"slots": slots.encode(),
+        b"members": sorted(places.members(group)),
+        b"preferred": places.preferred_leader(group),
+        b"leader": leader,
+        b"term": term,
+        b"replicas": [
+            {
+                b"node": node,
+                b"role": b"leader" if node == leader else b"follower",
+                b"commit": fields["commit"],
+                b"applied": fields["applied"],
+                b"last_index": fields["last_index"],
+                b"keys": fields["keys"],
+                b"state": _name(GroupState, fields["state"]),
+                **{name.encode(): fields[name] for name in _ACTIVITY_FIELDS if name in fields},
+            }
+            for node, fields in sorted(replicas.items())
+        ],
+    }
+
+
+def _name(kind: type[ShardState | GroupState | Condition], value: int) -> bytes:
+    try:
+        return kind(value).name.lower().encode()
+    except ValueError:
+        return b"unknown"

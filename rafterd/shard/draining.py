@@ -1,0 +1,48 @@
+"""The graceful stop of a shard."""
+
+from rafterd.boot import ShardBoot
+from rafterd.kv_service.kv_host import KvHost
+from rafterd.library.counters import Counter
+from rafterd.serving.front import ClientFront
+from rafterd.serving.listeners import ClientListeners
+
+
+class ShardDrain:
+    """Finishes the commands in flight, and transfers leaderships."""
+
+    def __init__(
+        self, boot: ShardBoot, host: KvHost, front: ClientFront, listeners: ClientListeners
+    ) -> None:
+        self._shared = boot.shared
+        self._counters = boot.shared.counter_words(boot.shard)
+        self._host = host
+        self._front = front
+        self._listeners = listeners
+
+    def begin(self) -> None:
+        """Stop accepting clients, and close each connection after its pending replies."""
+        self._listeners.close()
+        for connection in list(self._front.clients.connections.values()):
+            connection.close_after_replies()
+        self._host.leadership.begin_stop()
+        self._host.engine.schedule()
+
+    def hand_over_leadership(self) -> None:
+        """Transfer each group that this node leads to its best follower."""
+        self._host.leadership.hand_over()
+
+    def is_drained(self) -> bool:
+        """Whether no client of this node waits for a reply, and no leadership can be transferred.
+
+        Clients of the node's other shards count too: their commands may need a group of this shard.
+        """
+        busy = sum(
+            connection.unanswered_commands > 0 or connection.write_buffer_bytes > 0
+            for connection in self._front.clients.connections.values()
+        )
+        self._counters[Counter.CLIENTS] = busy  # Idle connections are being closed.
+        return (
+            not self._shared.total(Counter.CLIENTS)
+            and self._host.router.is_idle
+            and not self._host.leadership.has_successors()
+        )

@@ -1,0 +1,156 @@
+"""Measures one shard: its CPU time, its sampled commands, its groups and the space on its node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Final
+
+from rafter_kv.data_commands.table import DATA_COMMANDS
+from rafter_kv.front_end.monitoring.client_statistics import ClientStatistics
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.slot_table import SlotTable
+from rafterd.config.schema import Config
+from rafterd.library.counters import Counter
+from rafterd.library.engine.environment import Environment
+from rafterd.library.engine.replica import Replica
+from rafterd.library.engine.resources import Resources
+from rafterd.library.shared import SharedState
+from rafterd.split_policy.free_space import BUFFER_BYTES
+from rafterd.split_policy.large_slots import large_slots
+from rafterd.split_policy.reports import (
+    LARGE_SLOTS_MAX,
+    TIMES_MAX,
+    History,
+    Question,
+    Report,
+    Use,
+    newest,
+    thinned,
+)
+
+SEARCHES_MAX: Final = 2
+"""Groups that are searched for large slots per report."""
+_SECONDS_MIN: Final = 1e-3
+
+
+class Meter:
+    """Makes the reports of one shard, on its event loop."""
+
+    def __init__(
+        self,
+        *,
+        config: Config,
+        shard: int,
+        shared: SharedState,
+        environment: Environment,
+        statistics: ClientStatistics,
+        replicas: Mapping[int, Replica],
+        table: Callable[[], SlotTable],
+    ) -> None:
+        self._node = config.node
+        self._shared = shared
+        self._counters = shared.counter_words(shard)
+        self._environment = environment
+        self._statistics = statistics
+        self._replicas = replicas
+        self._table = table
+        self._taken_seconds = self._reported_seconds = environment.elapsed_seconds()
+        self._resources = Resources()
+        self.history = History()
+        self._counted: dict[bytes, tuple[int, int]] = {}
+        # By group: its size at the last search, and the large slots found.
+        self._large: dict[int, tuple[int, dict[int, int]]] = {}
+
+    def take_uses(self) -> list[Use]:
+        """Return the samples since the last call, and publish the rate of cross-group commands."""
+        now_seconds = self._environment.elapsed_seconds()
+        seconds = max(now_seconds - self._taken_seconds, _SECONDS_MIN)
+        self._taken_seconds = now_seconds
+        uses = [
+            Use(
+                sample.count * sample.commands / seconds,
+                sample.is_write,
+                tuple(sample.slots),
+                sample.is_pipeline,
+            )
+            for sampler in (self._statistics.sampler, self._statistics.command_sampler)
+            for sample in sampler.take()
+        ]
+        owners = self._table().group_by_slot
+        crossing = [use for use in uses if len({owners[slot] for slot in use.slots}) > 1]
+        self._counters[Counter.KEYED_PER_SECOND] = round(sum(use.load for use in uses))
+        self._counters[Counter.CROSS_GROUP_PER_SECOND] = round(sum(use.load for use in crossing))
+        return uses
+
+    def report(self, question: Question) -> Report:
+        """Answer a question, and keep its history if that is newer."""
+        now_seconds = self._environment.elapsed_seconds()
+        seconds = max(now_seconds - self._reported_seconds, _SECONDS_MIN)
+        before, now = self._resources, self._environment.resources()
+        self._reported_seconds, self._resources = now_seconds, now
+        self.history = newest([question.history, self.history.aged(seconds)])
+        machines = {
+            group: replica.machine
+            for group in self._table().groups
+            if (replica := self._replicas.get(group)) is not None
+            and isinstance(replica.machine, KeyValueMachine)
+        }
+        led = {group: each for group, each in machines.items() if self._replicas[group].is_leader}
+        limit = self._shared.maxmemory_bytes(self._node.maxmemory_bytes)
+        return Report(
+            cpu_cores=max(0.0, now.cpu_seconds - before.cpu_seconds) / seconds,
+            free_cores=now.free_cores(before, seconds),
+            uses=thinned(self.take_uses(), question.uses_max),
+            groups=[(group, each.used_bytes, group in led) for group, each in machines.items()],
+            large=self._large_slots(led),
+            below_maxmemory_bytes=self._below_limit(limit) if limit else None,
+            machine=now.machine,
+            machine_memory_bytes=now.memory_bytes,
+            disk_bytes=self._free_disk_bytes(),
+            history=self.history,
+            times=self._take_times(seconds),
+        )
+
+    def _take_times(self, seconds: float) -> list[tuple[str, float, float]]:
+        """Return `Report.times`. Blocking commands are left out: they wait for other clients."""
+        times = []
+        for name, count in self._statistics.commands.items():
+            spec = DATA_COMMANDS.get(name)
+            calls, microseconds = self._counted.get(name, (0, 0))
+            self._counted[name] = count.calls, count.microseconds
+            if count.calls > calls and (name == b"EXEC" or (spec and spec.blocking is None)):
+                wait_seconds = max(0, int(count.microseconds) - microseconds) / 1e6
+                rate = (int(count.calls) - calls) / seconds
+                times.append((name.decode(), rate, wait_seconds / seconds))
+        return sorted(times, key=lambda each: -each[1])[:TIMES_MAX]
+
+    def _below_limit(self, limit_bytes: int) -> int:
+        """Return the memory for moved keys. Buffers may take up to 3/4 of what is free."""
+        free_bytes = limit_bytes - self._shared.total(Counter.MEMORY_USED_BYTES)
+        buffer_bytes = min(BUFFER_BYTES * self._shared.shards, limit_bytes // 4)
+        return max(free_bytes - buffer_bytes, free_bytes // 4)
+
+    def _large_slots(self, led: Mapping[int, KeyValueMachine]) -> list[tuple[int, int]]:
+        """Search the groups whose size has changed most, and return the largest known slots."""
+        known = self._large = {group: self._large.get(group, (0, {})) for group in led}
+        changes = [(abs(each.used_bytes - known[group][0]), group) for group, each in led.items()]
+        changed = [(change, group) for change, group in changes if change > known[group][0] // 16]
+        for _, group in sorted(changed)[-SEARCHES_MAX:]:
+            known[group] = led[group].used_bytes, large_slots(led[group].databases)
+        owners = self._table().group_by_slot
+        found = [
+            (slot, size_bytes)
+            for group, (_, slots) in known.items()
+            for slot, size_bytes in slots.items()
+            if owners[slot] == group
+        ]
+        return sorted(found, key=lambda item: -item[1])[:LARGE_SLOTS_MAX]
+
+    def _free_disk_bytes(self) -> int | None:
+        if self._shared.total(Counter.WAL_IS_DISK_FULL):
+            return 0
+        try:
+            return self._environment.files.free_bytes(Path(self._node.data_dir))
+        except OSError:
+            return None

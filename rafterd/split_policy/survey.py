@@ -1,0 +1,127 @@
+"""Gathers reports from all shards on request, over the ADMIN channel. Needs feature level 2.
+
+The asking side decides when rounds happen. A shard that serves commands without being asked tells
+the leader of the system group so. An idle cluster therefore needs no messages.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from rafter_core.features import MIGRATIONS_LEVEL
+from rafter_transport.payload import Channel, PayloadError
+from rafterd.library.engine.raft_sender import PeerLinks
+from rafterd.library.placement import SYSTEM_GROUP
+from rafterd.library.shared import SharedState
+from rafterd.split_policy.meter import Meter
+from rafterd.split_policy.reports import Figures, History, Place, Question, Report
+
+ROUND_SECONDS_MAX: Final = 1.0
+"""After this time a round ends without the shards that have not answered."""
+USES_PER_ROUND: Final = 4096
+USES_PER_REPORT_MAX: Final = 128
+
+_QUESTION: Final = "sharding-question"
+_REPORT: Final = "sharding-report"
+_BUSY: Final = "sharding-busy"
+_Message = TypeVar("_Message", Question, Report)
+
+
+class Survey:
+    """Both sides of the exchange for one shard. `shards` returns the shard count of each node."""
+
+    def __init__(
+        self,
+        *,
+        place: Place,
+        meter: Meter,
+        shared: SharedState,
+        links: PeerLinks,
+        shards: Callable[[], Mapping[int, int]],
+        schedule: Callable[[], None],
+        now_seconds: Callable[[], float],
+        period_seconds: float,
+    ) -> None:
+        self.busy_seconds = -math.inf
+        """When a shard was last known to serve commands."""
+        self._place = place
+        self._meter = meter
+        self._shared = shared
+        self._links = links
+        self._shards = shards
+        self._schedule = schedule
+        self._now_seconds = now_seconds
+        self._period_seconds = period_seconds
+        self._unasked_seconds = 0.0
+        self._round = 0
+        self._ends_seconds = 0.0
+        self._question = Question(1, History())
+        self._asked: Mapping[int, int] = {}
+        self._unsent: list[Place] = []
+        self._reports: dict[Place, Report] = {}
+
+    def begin(self, history: History) -> None:
+        """Begin a round. Reports for earlier rounds are ignored from now on."""
+        self._round += 1
+        self._ends_seconds = self._now_seconds() + ROUND_SECONDS_MAX
+        self._asked, self._reports = self._shards(), {}
+        self._unsent = [(node, at) for node, count in self._asked.items() for at in range(count)]
+        uses_max = math.ceil(USES_PER_ROUND / max(1, len(self._unsent)))
+        self._question = Question(min(uses_max, USES_PER_REPORT_MAX), history)
+        self._ask()
+
+    def result(self) -> Figures | None:
+        """Return the figures of the round, or None while it lasts."""
+        is_complete = len(self._reports) == sum(self._asked.values())
+        if is_complete or self._now_seconds() >= self._ends_seconds:
+            return Figures(self._reports, self._asked)
+        self._ask()
+        return None
+
+    def _ask(self) -> None:
+        """Send the questions that are left: the first attempt may only have dialed a shard."""
+        item = [_QUESTION, self._round, msgspec.msgpack.encode(self._question)]
+        self._unsent = [place for place in self._unsent if not self._send(place, item)]
+
+    def housekeep(self) -> None:
+        """Consume the samples that nobody has asked for. Call it once a second."""
+        if self._now_seconds() >= self._unasked_seconds:
+            self._unasked_seconds = self._now_seconds() + self._period_seconds
+            leader, _ = self._shared.route(SYSTEM_GROUP)
+            is_busy = bool(self._meter.take_uses())
+            if is_busy and leader and self._shared.feature_level >= MIGRATIONS_LEVEL:
+                self._send((leader, 0), [_BUSY, 0])
+
+    def receive(self, node: int, shard: int, items: list[Any]) -> None:
+        """Handle this module's ADMIN items. `StatusGatherer` checked them. Raises PayloadError."""
+        for item in items:
+            if item[0] == _BUSY:
+                self.busy_seconds = self._now_seconds()
+            elif item[0] == _QUESTION:
+                report = self._meter.report(_decoded(item, Question))
+                self._unasked_seconds = self._now_seconds() + 2 * self._period_seconds + 2
+                self._send((node, shard), [_REPORT, item[1], msgspec.msgpack.encode(report)])
+            elif item[0] == _REPORT:
+                report = _decoded(item, Report)
+                if item[1] == self._round and shard < self._asked.get(node, 0):
+                    self._reports[node, shard] = report
+                if report.uses:
+                    self.busy_seconds = self._now_seconds()
+
+    def _send(self, place: Place, item: list[Any]) -> bool:
+        if place == self._place:
+            self.receive(*place, [item])
+            return True
+        self._schedule()
+        return self._links.post(*place, Channel.ADMIN, item)
+
+
+def _decoded(item: list[Any], kind: type[_Message]) -> _Message:
+    try:
+        return msgspec.msgpack.decode(item[-1], type=kind)
+    except (msgspec.DecodeError, TypeError, UnicodeDecodeError) as error:
+        raise PayloadError(f"malformed {item[0]}: {error}") from error

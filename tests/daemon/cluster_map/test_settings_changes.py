@@ -1,0 +1,35 @@
+from unittest.mock import Mock
+
+import msgspec
+
+from rafterd.cluster_map.distribution import MapDistribution
+from rafterd.cluster_map.machine import apply_command
+from rafterd.cluster_map.messages import MessageReader, publication_of
+from rafterd.cluster_map.records import MapState, pack_image, unpack_image
+from rafterd.cluster_map.settings_changes import ChangeSettings, Settings
+
+CHANGE = ChangeSettings(0, 7, b"users")
+STATE = MapState(feature_level=2, settings=Settings(1, (7,), b"users"))
+
+
+def test_a_change_applies_once_and_only_at_level_two() -> None:
+    assert apply_command(MapState(feature_level=1), CHANGE) == MapState(feature_level=1)
+    assert apply_command(MapState(feature_level=2), CHANGE) == STATE
+    assert apply_command(STATE, CHANGE) == STATE
+
+
+def test_snapshots_and_publications_have_the_settings() -> None:
+    assert unpack_image(pack_image(STATE)) == STATE
+    item = msgspec.msgpack.decode(msgspec.msgpack.encode(publication_of(STATE).to_wire()))
+    assert MessageReader().read(item) == publication_of(STATE)
+
+
+def test_a_replay_brings_back_no_older_users_unless_the_newest_were_discarded() -> None:
+    distribution = MapDistribution(1, 0, Mock(), Mock())
+    distribution.publish(STATE, is_committed=False)
+    distribution.publish(MapState(feature_level=2), is_committed=True)
+    committed = Settings(1, (7,), b"older")
+    distribution.publish_settings(committed)
+    assert distribution.publication.settings == STATE.settings
+    distribution.publish_settings(committed, is_log_end=True)
+    assert distribution.publication.settings == committed

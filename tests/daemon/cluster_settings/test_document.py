@@ -1,0 +1,81 @@
+from itertools import permutations
+
+import pytest
+
+from rafter_kv.front_end.acl.user import digest_of
+from rafterd.cluster_settings.document import Document
+from rafterd.cluster_settings.files import NodeFiles
+
+OPEN = NodeFiles()
+FIRST = NodeFiles(digest_of(b"first"), {b"app": b"user app on -@all"})
+OTHER = NodeFiles(digest_of(b"other"), {b"bob": b"user bob on -@all"})
+JOINED = 9
+
+
+def founded(*nodes: NodeFiles) -> Document:
+    document = Document.unpack(b"", [*range(len(nodes))])
+    for node, files in enumerate(nodes):
+        document.import_files(node, files, files.users)
+    return Document.unpack(document.pack(), [])
+
+
+def start(document: Document, node: int, files: NodeFiles) -> dict[bytes, bytes]:
+    document.import_files(node, files, files.users)
+    return document.users(node, files.users)
+
+
+def test_an_upgrade_changes_the_users_of_no_node_and_protects_those_that_join() -> None:
+    for nodes in permutations((OPEN, FIRST, OTHER, NodeFiles(acl=FIRST.acl))):
+        document = founded(*nodes)
+        for node, files in enumerate(nodes):
+            assert start(document, node, files) == files.users
+        assert start(document, JOINED, OPEN) in (FIRST.users, OTHER.users)
+
+
+def test_a_deletion_reaches_nodes_with_users_of_their_own() -> None:
+    document = founded(FIRST, OTHER)
+    document.change_users({b"bob": b""}, FIRST.users)
+    assert b"bob" not in start(document, 1, OTHER)
+
+
+def test_neither_forgotten_settings_nor_the_files_of_a_new_node_change_users() -> None:
+    document = founded(FIRST)
+    assert start(document, 0, OPEN) == start(document, JOINED, OTHER) == FIRST.users
+
+
+def test_an_edit_applies_everywhere_once_and_can_be_reverted() -> None:
+    document = founded(FIRST, FIRST, FIRST)
+    assert start(document, 0, OTHER) == start(document, 1, FIRST) == OTHER.users
+    document.change_users({b"bob": b""}, FIRST.users)
+    assert b"bob" not in start(document, 1, OTHER)
+    assert start(document, 0, FIRST) == FIRST.users
+
+
+def test_temporary_users_leave_nothing_behind() -> None:
+    document = founded(FIRST)
+    for line in (b"user eve on -@all", b""):
+        document.change_users({b"eve": line}, FIRST.users)
+    assert document == founded(FIRST)
+
+
+@pytest.mark.parametrize("acl", [None, {b"default": b"user default on ~* +@all"}])
+@pytest.mark.parametrize("accepted", [(b"old", b"new"), (b"new",)])
+def test_a_rotation_keeps_the_permissions_and_an_unused_password_resets_them(
+    acl: dict[bytes, bytes] | None, accepted: tuple[bytes, ...]
+) -> None:
+    old, new, unused = (NodeFiles(digest_of(each), acl) for each in (b"old", b"new", b"unused"))
+    document = founded(old, old)
+    restricted = b"user default on #%b ~app:* +@all -flushall"
+    document.change_users({b"default": restricted % b" #".join(map(digest_of, accepted))}, {})
+    for node in (0, 1):
+        assert start(document, node, new) == {b"default": restricted % new.password}
+    assert start(document, 0, unused) == unused.users
+
+
+def test_an_edit_of_the_default_line_applies_although_the_password_is_known() -> None:
+    document = founded(FIRST)
+    for rules in (b"~* +@all -keys", b"~* +@all -flushall"):
+        files = NodeFiles(FIRST.password, {b"default": b"user default on " + rules})
+        assert start(document, 0, files) == files.users
+    document.keep_nodes([])
+    assert document.imported.keys() == {b"app", b"default"}

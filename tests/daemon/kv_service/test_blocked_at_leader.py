@@ -1,0 +1,289 @@
+from rafter_kv.front_end.in_flight.key_waiter import AwaitedKeys
+from rafter_kv.machine.keyed_machine import KeyedMachine
+from rafter_kv.state.transactions import Hold
+from rafterd.kv_service.blocked_at_leader import WaiterId, WaitingList
+
+
+class Sizes(KeyedMachine):
+    """A machine that has only the sizes of keys."""
+
+    def __init__(self) -> None:
+        self.keys: dict[tuple[int, bytes], tuple[str, int]] = {}
+        self.watched: set[tuple[int, bytes]] = set()
+        self.touched: list[tuple[int, bytes]] = []
+        self.held: dict[int, Hold] = {}
+        self.moved: set[bytes] = set()
+        self.comparisons = 0
+        self.is_applying = False
+
+    @property
+    def is_mid_entry(self) -> bool:
+        return self.is_applying
+
+    @property
+    def epoch(self) -> int:
+        return len(self.moved)
+
+    def owns(self, key: bytes) -> bool:
+        return key not in self.moved
+
+    @property
+    def holds(self) -> dict[int, Hold]:
+        return self.held
+
+    def set(self, key: bytes, size: int, kind: str = "list") -> None:
+        self.keys[0, key] = kind, size
+        if (0, key) in self.watched:
+            self.touched.append((0, key))
+
+    def await_key(self, database: int, key: bytes) -> None:
+        self.watched.add((database, key))
+
+    def forget_key(self, database: int, key: bytes) -> None:
+        self.watched.remove((database, key))
+
+    def take_touched(self) -> list[tuple[int, bytes]]:
+        touched, self.touched = self.touched, []
+        return touched
+
+    def kind_of_key(self, database: int, key: bytes) -> tuple[str, int]:
+        kind, size = self.keys.get((database, key), ("", 0))
+        return (kind, size) if size else ("", 0)
+
+    def has_news(self, database: int, key: bytes, seen: bytes) -> bool:
+        self.comparisons += 1
+        return b"%d" % self.keys[database, key][1] > seen
+
+    def count_undelivered(self, database: int, key: bytes, group: bytes, count_max: int) -> int:
+        return self.keys[database, key][1] - 1
+
+
+class Line:
+    """A waiting list, and whom it has called."""
+
+    def __init__(self) -> None:
+        self.machine = Sizes()
+        self.called: list[int] = []
+        self.queued: list[int] = []
+        self.held_by: dict[bytes, int] = {}
+        self.list = WaitingList(self.machine, self._call, self._holder_of)
+
+    def _holder_of(self, keys: list[bytes]) -> int:
+        return max((self.held_by.get(key, 0) for key in keys), default=0)
+
+    def _call(self, waiter: WaiterId, is_called: bool) -> None:
+        (self.called if is_called else self.queued).append(waiter[2])
+
+    def begin(self, number: int, *keys: bytes, kind: str = "list", seen: bytes = b"") -> None:
+        """Let a waiter begin whose number tells when its command came."""
+        awaited = AwaitedKeys(1, 0, kind, list(keys), [seen] * len(keys) if seen else [])
+        self.list.begin((1, 0, number), awaited, number)
+
+    def end(self, number: int) -> None:
+        self.list.end((1, 0, number))
+
+    def push(self, key: bytes, size: int, kind: str = "list") -> list[int]:
+        """Let a key have so many members, and return who is called."""
+        self.machine.set(key, size, kind)
+        self.called.clear()
+        self.list.poll()
+        return self.called
+
+
+def test_as_many_are_called_as_there_are_members_first_come_first_served() -> None:
+    line = Line()
+    for number in (3, 1, 2, 4):
+        line.begin(number, b"k")
+    assert line.queued == [3, 1, 2, 4]
+    assert line.push(b"k", 2) == [1, 2]
+    assert line.push(b"k", 2) == []
+    assert line.push(b"k", 3) == [3]
+
+
+def test_a_key_that_a_command_names_twice_counts_once() -> None:
+    line = Line()
+    line.begin(1, b"k", b"k")
+    line.begin(2, b"k")
+    assert line.push(b"k", 1) == [1]
+    line.end(1)
+    assert line.called == [1, 2]
+    line.end(2)
+    assert not line.machine.watched
+
+
+def test_who_is_served_makes_room_for_the_next() -> None:
+    line = Line()
+    for number in (1, 2, 3):
+        line.begin(number, b"k")
+    assert line.push(b"k", 1) == [1]
+    line.end(1)  # its client has gone, and the member is still there
+    assert line.called == [1, 2]
+    assert line.push(b"k", 0) == []
+    line.end(2)
+    assert line.push(b"k", 1) == [3]
+
+
+def test_who_got_nothing_waits_on_in_its_old_place() -> None:
+    line = Line()
+    line.begin(1, b"k")
+    line.begin(2, b"k")
+    assert line.push(b"k", 1) == [1]
+    line.push(b"k", 0)  # somebody else has taken it
+    line.begin(1, b"k")
+    assert line.push(b"k", 1) == [1]
+
+
+def test_a_key_that_is_ready_calls_at_once_and_another_type_too() -> None:
+    line = Line()
+    line.machine.set(b"ready", 1)
+    line.machine.set(b"text", 1, "string")
+    line.begin(1, b"empty", b"ready")
+    line.begin(2, b"text")
+    assert line.called == [1, 2]
+    line.begin(3, b"ready")
+    assert line.queued == [3]
+
+
+def test_who_begins_while_transactions_hold_a_key_is_told_nothing_before_they_end() -> None:
+    line = Line()
+    line.held_by = {b"a": 7, b"b": 8}
+    line.machine.held = {number: Hold(1, 0, [], (), None) for number in (7, 8)}
+    line.begin(1, b"a", b"b")
+    line.begin(2, b"a")
+    line.begin(3, b"free")
+    line.begin(4, b"b")
+    line.end(4)
+    assert (line.called, line.queued) == ([], [3])
+    for key in (b"b", b"a"):
+        del line.machine.held[line.held_by.pop(key)]
+        line.machine.set(key, 1, "zset")  # in which they find an error
+        line.list.poll()
+        assert line.called == ([] if key == b"b" else [2, 1])
+
+
+def test_a_key_that_gets_another_type_calls_nobody() -> None:
+    line = Line()
+    line.begin(1, b"k")
+    assert line.push(b"k", 5, "hash") == []
+    assert line.push(b"k", 1) == [1]
+
+
+def test_all_who_wait_for_a_stream_are_called_when_it_has_what_they_have_not_seen() -> None:
+    line = Line()
+    line.machine.set(b"s", 3, "stream")
+    line.begin(1, b"s", kind="stream", seen=b"3")
+    line.begin(2, b"s", kind="stream", seen=b"3")
+    assert line.called == []
+    line.begin(3, b"s", kind="stream", seen=b"2")
+    assert line.called == [3]
+    assert line.push(b"s", 4, "stream") == [1, 2]
+
+
+def test_only_keys_that_somebody_waits_for_are_watched() -> None:
+    line = Line()
+    line.begin(1, b"a", b"b", b"a")
+    line.begin(2, b"b")
+    assert line.machine.watched == {(0, b"a"), (0, b"b")}
+    line.end(1)
+    assert line.machine.watched == {(0, b"b")}
+    line.list.end_all_of(1, 1)
+    assert len(line.list) == 1
+    line.list.end_all_of(1, 0)
+    assert line.machine.watched == set()
+    line.begin(3, b"a")
+    line.list.clear()
+    assert line.machine.watched == set()
+    assert len(line.list) == 0
+
+
+def test_waiters_for_a_key_that_has_moved_are_called_even_if_they_register_later() -> None:
+    line = Line()
+    line.begin(1, b"stays")
+    line.begin(2, b"stays", b"moves")
+    line.machine.moved.add(b"moves")
+    line.list.poll()
+    line.begin(3, b"moves")
+    line.begin(4, b"stays")
+    assert line.called == [2, 3]
+
+
+def test_the_work_for_the_readers_of_a_stream_is_linear() -> None:
+    line = Line()
+    line.machine.set(b"s", 1, "stream")
+    for number in range(200):
+        line.begin(number, b"s", kind="stream", seen=b"1")
+        line.push(b"s", 1, "stream")
+    assert len(line.push(b"s", 2, "stream")) == 200
+    for number in range(200):
+        line.end(number)
+    assert line.machine.comparisons <= 4 * 200
+
+
+def test_consumers_are_called_until_their_counts_cover_the_new_entries() -> None:
+    line = Line()
+    line.machine.set(b"s", 1, "stream")
+    for number, wanted in enumerate([2, 2, 0, 1]):
+        line.list.begin((1, 0, number), AwaitedKeys(1, 0, "stream", [b"s"], [], b"g", wanted), 0)
+    assert line.push(b"s", 1 + 3, "stream") == [0, 1]
+    assert line.push(b"s", 1 + 100, "stream") == [2]
+
+
+def test_calls_to_a_late_node_reserve_again_once_it_is_heard_from() -> None:
+    line = Line()
+    for number in (1, 2, 3):
+        line.begin(number, b"k")
+    line.push(b"k", 1)
+    assert (line.list.expire_calls(), line.called) == (True, [1])
+    assert (line.list.expire_calls(), line.called) == (False, [1, 2, 3])
+    line.push(b"k", 0)
+    for number in (1, 2, 3):
+        line.begin(number, b"k")
+    assert line.push(b"k", 1) == [1]
+
+
+def waiting_on(*nodes: int) -> Line:
+    """Return a list with one waiter for k on each of these nodes, numbered from 0."""
+    line = Line()
+    for number, node in enumerate(nodes):
+        line.list.begin((node, 0, number), AwaitedKeys(1, 0, "list", [b"k"], []), number)
+    return line
+
+
+def test_waiters_that_one_entry_wakes_are_called_shard_by_shard() -> None:
+    line = waiting_on(1, 1, 2, 1)
+    assert line.push(b"k", 3) == [0, 1]
+    line.end(1)  # without taking its member, which passes to the last
+    assert line.called == [0, 1]
+    line.end(0)
+    assert line.called == [0, 1, 2]
+    line.list.end((2, 0, 2))
+    assert line.called == [0, 1, 2, 3]
+
+
+def test_waiters_that_different_entries_wake_do_not_delay_each_other() -> None:
+    line = waiting_on(1, 2)
+    assert line.push(b"k", 1) == [0]
+    assert line.push(b"k", 2) == [1]
+
+
+def test_a_hung_node_delays_a_wave_only_once() -> None:
+    line = waiting_on(2, 1, 2, 1, 3)
+    assert line.push(b"k", 5) == [0]
+    line.list.expire_calls()
+    line.list.expire_calls()
+    assert sorted(line.called) == [0, 1, 2, 3]
+
+
+def test_waiters_are_not_called_while_an_entry_is_half_applied() -> None:
+    line = Line()
+    line.begin(1, b"k")
+    line.begin(2, b"k")
+    assert line.push(b"k", 1) == [1]
+    line.machine.is_applying = True
+    line.machine.set(b"transient", 1)
+    line.begin(3, b"transient")
+    line.end(1)
+    assert line.called == [1]
+    line.machine.is_applying = False
+    assert line.push(b"transient", 0) == [2]
+    assert line.queued == [1, 2, 3]

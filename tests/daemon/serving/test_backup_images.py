@@ -1,0 +1,156 @@
+"""Images for backups: of one moment, read in parts, and dropped when nobody reads."""
+
+from __future__ import annotations
+
+import gc
+import os
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from rafter_kv.data_commands.images import RELEASE_OFFSET
+from rafter_kv.machine.machine import KeyValueMachine
+from rafter_kv.state.snapshots import read_frames
+from rafterd.serving import backup_images
+from rafterd.serving.backup_images import IDLE_SECONDS, PART_BYTES, BackupImages
+from tests.kv.machine.test_machine import Log, image, read, write
+from tests.support.garbage import uncollected
+
+VALUE = b"x" * (PART_BYTES + 1000)
+
+
+class Shard:
+    """A shard that leads group 1."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.now_seconds = 100.0
+        self.calls: deque[Callable[[], object]] = deque()
+        self.lent: set[int] = set()
+        self.taken_back = 0
+        self.images = BackupImages(directory, self, lambda: self.now_seconds, self.calls.append)
+        self.machine = KeyValueMachine()
+        self.log = Log()
+        write(self.machine, self.log, 10, b"SET a 1", b"SET b %b" % VALUE)
+
+    def lend(self, group: int) -> None:
+        self.lent.add(group)
+
+    def take_back(self, group: int) -> None:
+        self.lent.remove(group)
+        self.taken_back += 1
+
+    def wait(self, is_over: Callable[[], object]) -> None:
+        """Do what threads have asked the loop for."""
+        end = time.monotonic() + 10
+        while not is_over():
+            assert time.monotonic() < end
+            if self.calls:
+                self.calls.popleft()()
+            else:
+                time.sleep(0.001)
+
+    def keep(self, name: bytes = b"name") -> None:
+        self.images.keep(1, name, self.machine, 7)
+
+    def read(self, offset: int, name: bytes = b"name") -> list[Any] | str:
+        answers: list[list[Any] | str] = []
+        self.images.read(1, name, offset, answers.append)
+        self.wait(lambda: answers)
+        return answers[0]
+
+
+@pytest.fixture
+def shard(tmp_path: Path) -> Iterator[Shard]:
+    made = Shard(tmp_path)
+    yield made
+    made.images.close()
+
+
+def test_an_image_is_read_in_parts_while_the_group_goes_on(shard: Shard) -> None:
+    before = image(shard.machine)
+    shard.keep()
+    assert shard.lent == {1}
+    write(shard.machine, shard.log, 20, b"SET a 2")
+    shard.wait(lambda: not shard.lent)
+    found = b""
+    while True:
+        part = shard.read(len(found))
+        assert isinstance(part, list)
+        data, size_bytes, is_complete, ahead_ms = part
+        assert isinstance(data, bytes)
+        assert (is_complete, ahead_ms) == (1, 7)
+        assert len(data) <= PART_BYTES
+        found += data
+        if len(found) == size_bytes:
+            break
+    other = KeyValueMachine()
+    other.recover_from_snapshot([found])
+    assert read(other, 20, b"GET a", b"GET b") == [b"1", VALUE]
+    assert len(found) < len(before), "without the sessions"
+    assert shard.read(len(found)) == [b"", len(found), 1, 7]
+    assert os.listdir(shard.directory) == [], "the file has no name"
+
+
+def test_one_backup_has_the_image_until_it_lets_go_or_does_not_read_for_long(shard: Shard) -> None:
+    shard.keep()
+    shard.keep(b"other")
+    assert str(shard.read(0, b"other")).startswith("-BUSY Another backup of this cluster")
+    assert shard.read(RELEASE_OFFSET) == [b"", 0, 1, 0]
+    assert str(shard.read(0)).startswith("-NOIMAGE ")
+    shard.keep(b"other")
+    shard.now_seconds += IDLE_SECONDS - 1
+    shard.read(0, b"other")
+    shard.now_seconds += IDLE_SECONDS - 1
+    shard.images.poll()
+    assert isinstance(shard.read(0, b"other"), list)
+    shard.now_seconds += IDLE_SECONDS + 1
+    shard.images.poll()
+    assert str(shard.read(0, b"other")).startswith("-NOIMAGE ")
+
+
+def test_a_group_stays_lent_while_the_next_backup_writes_its_image(shard: Shard) -> None:
+    for name in (b"name", b"other"):
+        shard.keep(name)
+        if name == b"name":
+            assert shard.read(RELEASE_OFFSET) == [b"", 0, 1, 0]
+    shard.wait(lambda: not shard.lent)
+    part = shard.read(0, b"other")
+    assert part[2] == 1, "snapshots began again when this image was complete"
+    assert shard.taken_back == 1
+
+
+def test_an_image_that_would_fill_the_disk_is_refused(
+    shard: Shard, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(backup_images, "FREE_BYTES_MIN", 1 << 60)
+    shard.keep()
+    shard.wait(lambda: not shard.lent)
+    assert "are free on the disk of the node" in str(shard.read(0))
+
+
+def test_a_dropped_image_leaves_no_reference_cycle(shard: Shard) -> None:
+    with uncollected():
+        shard.keep()
+        shard.wait(lambda: not shard.lent)
+        shard.images.close()
+        assert gc.collect() == 0
+
+
+@pytest.mark.parametrize(
+    ("name", "level", "version"), [(b"1f", 3, 1), (b"packed-1f", 2, 1), (b"packed-1f", 3, 4)]
+)
+def test_only_a_client_that_asks_for_packed_data_gets_it(
+    shard: Shard, name: bytes, level: int, version: int
+) -> None:
+    shard.machine.feature_level = lambda: level
+    shard.keep(name)
+    shard.wait(lambda: not shard.lent)
+    part = shard.read(0, name)
+    assert isinstance(part, list)
+    assert isinstance(part[0], bytes)
+    assert next(read_frames([part[0]]))[2] == version

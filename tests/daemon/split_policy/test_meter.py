@@ -1,0 +1,38 @@
+"""What a shard measures."""
+
+from rafter_kv.slot_table import initial_table
+from rafter_kv.slots import slot_of
+from rafterd.library.counters import Counter
+from rafterd.split_policy.reports import History
+from tests.daemon.split_policy.kit import MIB, World
+
+
+def test_a_report_has_rates_sizes_and_room() -> None:
+    world = World()
+    node = world.nodes[1]
+    node.survey.begin(History())
+    node.machine.databases.open(3).put(b"large", bytes(10_000))
+    node.serve()
+    world.nodes[2].shared.set_counter(0, Counter.WAL_IS_DISK_FULL, 1)
+    world.seconds += 4
+    node.survey.begin(History())
+    figures = node.survey.result()
+    assert figures is not None
+    report = figures.reports[1, 0]
+    assert (report.cpu_cores, report.free_cores) == (0.25, 2)
+    assert sum(use.load for use in report.uses) == 25
+    assert figures.sizes[1] >= figures.large[slot_of(b"large")] > 10_000
+    assert figures.rooms == {1: (76 * MIB, 900 * MIB), 2: (76 * MIB, 0)}, "less the buffers"
+
+
+def test_the_rate_of_cross_group_commands_is_published_without_questions() -> None:
+    world = World()
+    node = world.nodes[2]
+    node.front.table = initial_table(2)
+    node.serve()
+    node.serve(b"MGET", b"a", b"b")
+    for expected in ([200, 100], [0, 0]):
+        world.seconds += 1
+        node.survey.housekeep()
+        counters = Counter.KEYED_PER_SECOND, Counter.CROSS_GROUP_PER_SECOND
+        assert [*map(node.shared.total, counters)] == expected

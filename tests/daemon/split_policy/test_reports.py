@@ -1,0 +1,36 @@
+"""What a round of reports says."""
+
+import msgspec
+import pytest
+
+from rafterd.split_policy.reports import Figures, Report, Use, thinned
+
+
+def test_nodes_of_one_machine_share_its_memory_and_disk() -> None:
+    reports = {
+        (node, 0): Report(
+            machine=machine, machine_memory_bytes=80, disk_bytes=600, below_maxmemory_bytes=50
+        )
+        for node, machine in {1: 7, 2: 7, 3: 8}.items()
+    }
+    figures = Figures(reports, {1: 1, 2: 1, 3: 2})
+    assert figures.rooms == {1: (40, 300), 2: (40, 300), 3: (50, 600)}
+    assert figures.shards == {1: 1, 2: 1}
+
+
+def test_thinning_keeps_the_shares_of_a_periodic_load() -> None:
+    kept = thinned([Use(3, False, (1,)), Use(1, True, (2, 3))] * 500, 20)
+    assert len(kept) == 20
+    assert sum(use.load for use in kept) == pytest.approx(2000)
+    assert sum(use.load for use in kept if use.is_write) == pytest.approx(500)
+
+
+def test_thinning_keeps_a_light_queue_beside_a_busy_cache() -> None:
+    jobs = [Use(1, True, (1, slot)) for slot in range(2, 10)]
+    assert {*jobs} < {*thinned([Use(1000, False, (1,))] * 200 + jobs, 20)}
+
+
+def test_a_report_of_feature_level_2_is_understood() -> None:
+    old = [0.5, 1.0, [[2.0, True, [7]]], [], [], None, 0, None, None, [3, 0, "size", 0, 9.0]]
+    report = msgspec.convert(old, Report)
+    assert (report.uses, report.history.reason, report.times) == ([Use(2, True, (7,))], "size", [])

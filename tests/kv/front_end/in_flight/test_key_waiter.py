@@ -1,0 +1,16 @@
+import pytest
+
+from rafter_kv.front_end.in_flight.key_waiter import KeyWaiter, KeyWaits
+
+
+def test_who_waits_has_to_say_everything_itself() -> None:
+    waiter, waits = KeyWaiter(), KeyWaits()
+    assert (waiter.began_seconds, waiter.number, waiter.places) == (0.0, 0, {})
+    for use in (waiter.expire, waiter.abandon):
+        with pytest.raises(NotImplementedError):
+            use()
+    for ask in (waiter.call, waiter.queue):
+        with pytest.raises(NotImplementedError):
+            ask(1)
+    with pytest.raises(NotImplementedError):
+        waits.end(waiter)
