@@ -93,12 +93,12 @@ class Blocking:
 
 
 class Joining(Enum):
-    """What the results of the parts of a divided command become."""
+    """How the results of a divided command's parts are combined."""
 
     SUM = auto()
     """Their sum: how many members were added or removed."""
     ANY = auto()
-    """1 if one of them is."""
+    """1 if any result is 1."""
     FIRST = auto()
     """The first, since all are the same."""
     LAST = auto()
@@ -250,7 +250,7 @@ class CommandSpec:
         return arguments_count == self.arity if self.arity > 0 else arguments_count >= -self.arity
 
     def keys(self, arguments: Arguments) -> list[bytes]:
-        """Return the keys of a command whose arity was found right, in their order."""
+        """Return the keys of a command with valid arity, in order."""
         first = self.first_key
         last = self.last_key if self.last_key >= 0 else len(arguments) + self.last_key
         if first and self.find_keys is None and first == last:

@@ -1,4 +1,4 @@
-"""Tells whether the modules run that mypyc has compiled, or their sources.
+"""Reports whether the mypyc-compiled modules are in use.
 
 They are compiled together or not at all, and this module is one of them.
 """
@@ -8,7 +8,7 @@ from types import BuiltinFunctionType
 from typing import Final
 
 FINDER: Final = "_rafter_compiled"
-"""The module of an editable install that looks whether the compiled modules fit the sources."""
+"""The module of an editable install that checks compiled modules against their sources."""
 
 
 def is_compiled() -> bool:

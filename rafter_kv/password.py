@@ -21,7 +21,7 @@ class Password:
         self._digest = self._hash(password)
 
     def matches(self, attempt: bytes) -> bool:
-        """Compare in a time that does not depend on how much of the attempt is right."""
+        """Compare in constant time."""
         return len(attempt) <= PASSWORD_BYTES_MAX and compare_digest(
             self._hash(attempt), self._digest
         )

@@ -85,7 +85,7 @@ DECREMENT_OVERFLOW: Final = "-ERR decrement would overflow"
 INCREMENT_NOT_FINITE: Final = "-ERR increment would produce NaN or Infinity"
 STRING_TOO_LONG: Final = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)"
 CHANGED: Final = "-CHANGED A watched key has changed, or may have"
-"""The outcome of a transaction that was not executed for it. Clients are told null."""
+"""The outcome of a transaction whose watched key has changed. Clients get a null reply."""
 OUT_OF_MEMORY: Final = "-OOM command not allowed when used memory > 'maxmemory'."
 EXPIRE_NX_CONFLICT: Final = "-ERR NX and XX, GT or LT options at the same time are not compatible"
 EXPIRE_GT_LT_CONFLICT: Final = "-ERR GT and LT options at the same time are not compatible"
@@ -134,7 +134,6 @@ class PagedArray(LongResult):
         return self._lazy is None and all(each.is_stored for each in self._nested)
 
     def size_bytes(self) -> int:
-        """See `LongResult`."""
         return self._bytes + sum([each.size_bytes() for each in self._nested])
 
     def add_page(self, page: list[Any]) -> None:
@@ -151,7 +150,6 @@ class PagedArray(LongResult):
             self._bytes += kept_bytes(page)
 
     def append(self, value: object) -> None:
-        """Append a value."""
         # The wire format has each key and each value of BY_KEY in a page of its own.
         if isinstance(value, PagedArray) or self.mark == BY_KEY:
             self.add_page([value])
@@ -196,7 +194,6 @@ class PagedArray(LongResult):
         return array
 
     def in_slices(self) -> Generator[int, None, Result]:
-        """See `LongResult`."""
         plain: list[Result] = [self.mark] if self.mark else []
         for page in self.pages():
             if page and isinstance(page[0], PagedArray):
@@ -344,9 +341,9 @@ def joining(chunks: list[bytes]) -> Generator[int, None, bytes]:
 
 
 def finish(work: Generator[int, None, Value], between: Callable[[], None] | None = None) -> Value:
-    """Do in one go what would be done in slices, and return what it returns.
+    """Run incremental work to completion, and return its result.
 
-    `between` is called after each slice: a thread beside the event loop gives way there.
+    `between` is called after each step, so that a background thread can release the GIL.
     """
     while True:
         try:

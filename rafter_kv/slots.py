@@ -51,7 +51,7 @@ def slot_of(key: bytes) -> int:
 
 
 def slot_of_pattern(pattern: bytes) -> int | None:
-    """Return the slot of all keys that a pattern can stand for, None if it does not tell.
+    """Return the slot of all keys that match a pattern; None if they can differ.
 
     It does if a hash tag comes before the first star.
 
@@ -90,7 +90,7 @@ def group_by_slot(groups: int) -> list[int]:
 
 
 def owned_slots(group: int, groups: int) -> Callable[[int], bool] | None:
-    """Return what tells whether a slot belongs to one of so many groups; None if all do."""
+    """Return a predicate for the slots of one of `groups` groups; None if it owns all."""
     if groups == 1:
         return None
     _, first, last = _slot_range(group, groups)

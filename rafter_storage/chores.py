@@ -1,8 +1,8 @@
-"""Chores: prewriting spare files, dumping indexes, retiring segments.
+"""Maintenance tasks: prewriting spare files, dumping indexes, retiring segments.
 
-The owner thread makes a chore. The flusher thread runs it between two jobs, in steps of about a
-millisecond. Then the owner thread completes it. No data depends on a chore: after a crash in the
-middle, the next start removes what is unfinished.
+The owner thread creates a task (`Chore`). The flusher runs it between jobs, in steps of about a
+millisecond, and the owner completes it. No data depends on it: after a crash, the next start
+removes what is unfinished.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Segment cleaning: copying what is needed of the oldest segment, so that it can be removed.
 
 Segments leave a log oldest first, because a younger segment may hold the record that voids a record
-in an older one. So one idle group could keep every segment behind its last record. To prevent that,
+in an older one. So one idle group could keep every segment after its last record. To prevent that,
 once a log takes about twice the bytes that are needed, the needed records of its oldest segment are
 written again at the end of the log.
 

@@ -2,9 +2,9 @@
 
 It has `lock`, `identity`, `snapshots/` and the logs: `shards-<layout>/<shard>/wal/<sequence>.log`;
 `replicas/`, if groups have moved (`replica_marks`); and `recovery`, a report, if the node was made
-the only one of its cluster; `damaged/`, after a repair (`quarantine`).
-A *layout* is the tree of logs for one number of shards. The identity names the valid layout.
-`resharding` makes the next one, and removes all others.
+the only one of its cluster; `damaged/`, after a repair (`quarantine`). A *layout* is the tree of
+logs for one number of shards. The identity names the valid layout. `shard_count` makes the next
+one, and removes all others.
 
 All of these belong to the user that runs the node, and no other user may read or write them
 (`privacy`). Other files in the directory are left alone.

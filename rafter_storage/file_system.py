@@ -117,19 +117,15 @@ class RealFileSystem:
         return os.open(path, flags | os.O_NOFOLLOW | os.O_CLOEXEC, FILE_MODE)
 
     def close(self, descriptor: int) -> None:
-        """System call: close."""
         os.close(descriptor)
 
     def size(self, descriptor: int) -> int:
-        """System call: fstat."""
         return os.fstat(descriptor).st_size
 
     def pread(self, descriptor: int, length: int, offset: int) -> bytes:
-        """System call: pread."""
         return os.pread(descriptor, length, offset)
 
     def pwritev(self, descriptor: int, buffers: Sequence[Buffer], offset: int) -> int:
-        """System call: pwritev."""
         return os.pwritev(descriptor, buffers, offset)
 
     def write_synced(self, descriptor: int, buffers: Sequence[Buffer], offset: int) -> int:
@@ -160,11 +156,9 @@ class RealFileSystem:
             os.close(descriptor)
 
     def make_directory(self, path: Path) -> None:
-        """System call: mkdir."""
         path.mkdir(mode=DIRECTORY_MODE)
 
     def remove_directory(self, path: Path) -> None:
-        """System call: rmdir."""
         path.rmdir()
 
     def names(self, path: Path) -> list[str]:
@@ -172,7 +166,6 @@ class RealFileSystem:
         return sorted(os.listdir(path))
 
     def status(self, path: Path) -> FileStatus | None:
-        """System call: lstat."""
         try:
             found = path.lstat()
         except (FileNotFoundError, NotADirectoryError):
@@ -194,15 +187,12 @@ class RealFileSystem:
             os.close(descriptor)
 
     def rename(self, source: Path, target: Path) -> None:
-        """System call: rename."""
         source.rename(target)
 
     def link(self, source: Path, target: Path) -> None:
-        """System call: link."""
         target.hardlink_to(source)
 
     def unlink(self, path: Path) -> None:
-        """System call: unlink."""
         path.unlink()
 
     def lock(self, descriptor: int) -> bool:

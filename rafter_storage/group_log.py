@@ -45,7 +45,6 @@ class GroupLog:
 
     @property
     def group(self) -> int:
-        """The group's id."""
         return self._state.group
 
     def initial_state(self) -> tuple[HardState, Membership]:

@@ -22,7 +22,7 @@ _ITEMS = 6
 class GroupMetadata(NamedTuple):
     """The metadata of one group's log.
 
-    The log begins behind `base_index`, which has the term `base_term`. `memberships` are pairs
+    The log begins after `base_index`, which has the term `base_term`. `memberships` are pairs
     (index, configuration), ascending. Each configuration is in force from the entry at its index
     on, and the first one covers the base. There is none while the group has its first
     configuration. The index is that of the entry which changed the configuration, never that of a
@@ -51,7 +51,7 @@ class GroupMetadata(NamedTuple):
         return self._replace(memberships=(*kept, (index, membership)))
 
     def with_base(self, index: int, term: int) -> GroupMetadata:
-        """Return the metadata of a log that begins behind `index`, without older configurations."""
+        """Return the metadata of a log that begins after `index`, without older configurations."""
         memberships = self.memberships
         while len(memberships) > 1 and memberships[1][0] <= index:
             memberships = memberships[1:]

@@ -35,7 +35,7 @@ class GroupWrite(NamedTuple):
 
     `hard_state` is None if it did not change. `entries` are contiguous, and replace all entries of
     the log at `entries[0].index` and above. A `snapshot` replaces the whole log, which then begins
-    behind the snapshot, with `entries`. The snapshot itself must be durable already.
+    after the snapshot, with `entries`. The snapshot itself must be durable already.
     """
 
     group: int

@@ -5,7 +5,7 @@ when the directory is made. So a node that lost its disk gets another incarnatio
 again in terms in which it has voted.
 
 The identity also names the valid layout of logs. So the number of shards changes at the moment when
-this one file is replaced (`resharding`). The first start does the same: it writes an identity with
+this one file is replaced (`shard_count`). The first start does the same: it writes an identity with
 layout 0 and no shards, makes the logs durably, and replaces the identity. So if logs exist without
 an identity, or if a log that the identity names is missing or empty, data was lost. It is never
 taken for a first start.

@@ -126,7 +126,7 @@ class GroupIndex:
         counts[sequence] = counts.get(sequence, 0) + 1
 
     def extend(self, sequence: int, added: SlotColumns) -> None:
-        """Append the slots of one segment, all of them behind the last index."""
+        """Append the slots of one segment, all of them after the last index."""
         if not added:
             return
         self._first_indexes.extend(added.first_indexes)
@@ -168,7 +168,7 @@ class GroupIndex:
         self.last_index = max(self.last_index, last_index)
 
     def compact(self, index: int) -> None:
-        """Remove all entries at `index` and below; the log then begins behind it."""
+        """Remove all entries at `index` and below; the log then begins after it."""
         self._drop(0, bisect_right(self._last_indexes, index))
         if self._first_indexes and self._first_indexes[0] <= index:
             self._first_indexes[0] = index + 1

@@ -142,7 +142,7 @@ class SegmentWalk:
     iteration goes on at the next valid prefix.
 
     After a whole iteration `end` is where the records end, and `torn_bytes` how far records that
-    were never synced reach behind that. The log begins at the segment `first_sequence`. Raises
+    were never synced extend past that. The log begins at the segment `first_sequence`. Raises
     `StorageError` if the file cannot be read.
     """
 
@@ -230,7 +230,7 @@ class SegmentWalk:
         return self._proof
 
     def _prefixes(self, window: _Window, start: int) -> Iterator[tuple[int, RecordPrefix]]:
-        """Yield every valid prefix at `start` or behind it, with any bytes between them."""
+        """Yield every valid prefix at or after `start`, skipping any bytes between them."""
         magic = magic_bytes(self._seed)
         for block_offset in range(start, self._offset_end, _WINDOW_BYTES):
             block = window.read(block_offset, _WINDOW_BYTES)

@@ -22,9 +22,9 @@ from rafter_storage.writer import SegmentWriter
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class LogAppender:
-    """Makes write jobs, one behind the other. Owner thread.
+    """Makes write jobs in sequence. Owner thread.
 
-    `position` is where the next record goes, behind all jobs that were begun. A new segment has
+    `position` is where the next record goes, after all jobs that were begun. A new segment has
     `segment_bytes`, or more if one job needs more; `draw` draws its seed, and the `keeper` has a
     spare file for it, perhaps.
     """
@@ -86,7 +86,7 @@ class LogAppender:
         return job
 
     def next_header(self, bytes_total: int) -> SegmentHeader:
-        """Return the header of the segment behind the last one, with space for these bytes."""
+        """Return the header of the next segment, with space for these bytes."""
         segment_bytes = max(self._segment_bytes, HEADER_BYTES + align(bytes_total))
         if segment_bytes > SEGMENT_BYTES_MAX:
             raise InvalidWrite(f"a job of {bytes_total} bytes does not fit any segment")

@@ -21,7 +21,7 @@ def open_tail(files: FileSystem, directory: Path, tail: Tail, first_sequence: in
 
     The last records of a killed process may be in the page cache alone, and after a failed sync the
     kernel may take them for clean. So they are written once more, and synced, before anything
-    relies on them. `tail.position` moves behind the mark.
+    relies on them. `tail.position` moves past the mark.
     """
     path = segment_path(directory, tail.position.header.sequence)
     descriptor = files.open(path, os.O_RDWR)
@@ -38,7 +38,7 @@ def open_tail(files: FileSystem, directory: Path, tail: Tail, first_sequence: in
 def reopen_direct(
     files: FileSystem, directory: Path, position: AppendPosition, writer: SegmentWriter
 ) -> tuple[SegmentWriter, AppendPosition]:
-    """Go on past the page cache: return another writer, and the position at the next block.
+    """Switch to direct I/O: return a new writer, and the position of the next block.
 
     The given writer is closed.
     """

@@ -51,7 +51,6 @@ class LogReport:
         self.record_bytes = 0
 
     def damage(self, path: Path, offset: int, reason: str) -> None:
-        """Add damage."""
         self.damages.append(Damage(path, offset, reason))
 
 
@@ -99,7 +98,6 @@ class _Verification:
         self._void: set[Damage] = set()
 
     def run(self) -> None:
-        """Verify the log, and fill the report."""
         report = self._report
         first_sequence = report.first_sequence = self._find_first_sequence()
         for segment in self._listing.segments:

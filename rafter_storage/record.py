@@ -51,7 +51,8 @@ class RecordKind(IntEnum):
     ENTRIES = 1
     """A group's hard state, and zero or more entries of one term."""
     MARK = 2
-    """Of no group: this segment is synced up to here, and the log begins at segment first_index."""
+    """Belongs to no group: the segment is synced up to here, and the log begins at segment
+    first_index."""
     GROUP = 3
     """All metadata of a group: the newest record counts."""
     RESET = 4
@@ -61,7 +62,7 @@ class RecordKind(IntEnum):
     REMOVED = 6
     """The group was removed, and its records before are void."""
     PADDING = 7
-    """No content: fills a block if the log is written past the page cache."""
+    """No content: fills a block under direct I/O."""
 
 
 class RecordPrefix(NamedTuple):

@@ -25,7 +25,7 @@ _NO_MEMBERSHIP = Membership(())
 
 
 class EditedLog:
-    """The entries of a log up to an index, and new ones behind them. Implements `CopiedLog`."""
+    """The entries of a log up to an index, and new ones after them. Implements `CopiedLog`."""
 
     def __init__(
         self, log: CopiedLog | None, first_index: int, kept_to: int, added: Sequence[Entry] = ()
@@ -56,7 +56,7 @@ class EditedLog:
         return self._log.entries(low, min(high, self._kept_to + 1), bytes_max)
 
     def with_entries(self, added: Sequence[Entry]) -> EditedLog:
-        """Return a log with these entries behind the ones that it has."""
+        """Return a log with these entries appended."""
         return EditedLog(self._log, self._first_index, self._kept_to, [*self._added, *added])
 
 
@@ -81,7 +81,7 @@ class Salvaged(NamedTuple):
         return self.log.last_index() == 0
 
     def with_entries(self, hard_state: HardState, added: Sequence[Entry]) -> GroupCopy:
-        """Return what a new layout is to have of the group, with entries behind its last one."""
+        """Return the group for a new layout, with entries appended."""
         return GroupCopy(self.group, self.log.with_entries(added), hard_state, self.metadata)
 
 
@@ -125,13 +125,13 @@ def _newest_whole(manager: SegmentManager, store: SnapshotStore, group: int) -> 
 
 
 def absent(group: int, damages: Sequence[Damage] = ()) -> Salvaged:
-    """Return a group of which there is nothing."""
+    """Return a group without any data."""
     log = EditedLog(None, 1, 0)
     return Salvaged(group, log, HardState(), GroupMetadata(), 0, None, [*damages])
 
 
 def _readable_end(log: CopiedLog, damages: list[Damage]) -> int:
-    """Return the last index up to which all entries can be read; add what ends them."""
+    """Return the last index up to which entries are readable, and record the damage after it."""
     index, end, page_bytes = log.first_index(), log.last_index() + 1, PAGE_BYTES
     while index < end:
         try:
@@ -145,7 +145,7 @@ def _readable_end(log: CopiedLog, damages: list[Damage]) -> int:
 
 
 def _snapshot_alone(info: SnapshotInfo, known: HardState, damages: list[Damage]) -> Salvaged:
-    """Return a group whose log begins behind a snapshot, and has nothing yet."""
+    """Return a group with only a snapshot, and an empty log after it."""
     index, term = info.index, info.term
     metadata = GroupMetadata(index, term, ((info.membership_index, info.membership),), index, term)
     hard_state = HardState(max(known.term, term), known.vote if known.term >= term else 0, index)

@@ -59,9 +59,9 @@ class TailScan(NamedTuple):
 
     The next record belongs at `end`, with this `chain`. The log begins at the segment
     `first_sequence`, by the newest MARK. `is_marked`: the last record is a MARK. `torn_bytes`: how
-    far records that were never synced reach behind `end`, 0 if there are none. `maybe_unsynced`:
-    the bytes before `end` that no record proves to have been synced. Nothing may be written to the
-    log if a fault has no group.
+    far records that were never synced extend past `end`, 0 if there are none. `maybe_unsynced`: the
+    bytes before `end` that no record proves to have been synced. Nothing may be written to the log
+    if a fault has no group.
     """
 
     end: int
@@ -219,7 +219,7 @@ def _verified_body(
 
 
 def _prefixes(seed: int, segment: LoadedSegment, start: int) -> Iterator[tuple[int, RecordPrefix]]:
-    """Yield every valid prefix at `start` or behind it, with any bytes between them."""
+    """Yield every valid prefix at or after `start`, skipping any bytes between them."""
     data, used = segment
     magic = magic_bytes(seed)
     for block_offset in range(start, used, _SEARCH_BYTES):

@@ -58,7 +58,7 @@ class SegmentManager:
 
     `segment_bytes` is the size of a segment, `tail_bytes_max` bounds the newest entries of each
     group that stay in memory, `spares_max` is the number of files that wait to become segments.
-    With `is_direct` the log is written past the page cache. `draw` draws the seed of a segment.
+    With `is_direct` the log is written with direct I/O. `draw` draws the seed of a segment.
 
     `truncation` is set if the last segment is too short: any group may have lost votes and entries.
     With `refuses_truncated` that is shard damage; otherwise the rest of the log is used.
@@ -409,7 +409,7 @@ class SegmentManager:
         self._reader.add_segment(header.sequence, path, header.seed)
 
     def _complete_roll(self, header: SegmentHeader) -> None:
-        """Go on in the segment that a job has made; the index of the one before can be dumped."""
+        """Switch to the segment that a job has created; the previous index can now be dumped."""
         sealed = self._appender.take_sealed()
         self._keeper.seal(SealedIndex(sealed.header, sealed.offset, self._index))
         self._keeper.note_space()

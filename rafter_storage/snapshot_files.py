@@ -71,7 +71,7 @@ class ChunkWriter:
         self._pending += view[position:]
 
     def adopt_chunk(self, length: int, checksum: int) -> bool:
-        """Go on behind the next chunk if an existing file has it; tell whether it does.
+        """Keep the next chunk if the existing file has it; return whether it does.
 
         The chunk is written once more. The earlier process may have ended before a sync, or after a
         failed one, and then the chunk is in the page cache alone.

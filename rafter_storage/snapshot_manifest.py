@@ -169,7 +169,7 @@ def _files_fault(files: tuple[SnapshotFile, ...]) -> str | None:
 
 
 def encode_manifest(manifest: Manifest) -> bytes:
-    """Return the bytes of a manifest's file. Raises `InvariantError` for an unsound manifest."""
+    """Return the bytes of a manifest's file. Raises `InvariantError` for an invalid manifest."""
     fault = manifest_fault(manifest)
     if fault is not None:
         raise InvariantError(f"the manifest to write is not valid: {fault}")

@@ -28,7 +28,6 @@ class SnapshotInfo:
 
     @property
     def group(self) -> int:
-        """The group whose state the snapshot has."""
         return self.manifest.group
 
     @property

@@ -180,7 +180,7 @@ class SnapshotReceiver(SnapshotDraft):
         return bytes_left <= 0
 
     def _remove_behind(self) -> None:
-        """Remove all files behind the current one. They are written again."""
+        """Remove all files after the current one. They are written again."""
         first = self._file_number + (self._current is not None)
         for file in self._manifest.files[first:]:
             path = self.paths.temporary / file.name

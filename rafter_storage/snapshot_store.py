@@ -140,7 +140,7 @@ class SnapshotStore:
     def oldest_read_index(self, group: int) -> int | None:
         """Return the index of the oldest snapshot with an open reader, None if there is none.
 
-        A node that receives this snapshot needs the log behind it.
+        A node that receives this snapshot needs the log after it.
         """
         return min(
             (each.info.index for each in self._open_readers() if each.info.group == group),

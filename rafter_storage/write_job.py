@@ -167,8 +167,8 @@ class AppendPosition:
     The segment is known to be synced up to `synced_offset`. `chain` is the checksum of the last
     record's prefix. `is_marked`: the last record is a MARK, or the segment has no record.
 
-    A log that is written past the page cache has a `pool`. Its jobs consist of whole blocks, so up
-    to `padding_bytes_max` of padding follow the records of a job. Owner thread.
+    A log that is written with direct I/O has a `pool`. Its jobs consist of whole blocks, so up to
+    `padding_bytes_max` of padding follow the records of a job. Owner thread.
     """
 
     __slots__ = (

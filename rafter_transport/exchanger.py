@@ -170,7 +170,7 @@ class Exchanger:
         return outbox is not None and outbox.pending_bytes > 0
 
     def post(self, node: int, shard: int, channel: Channel, item: object) -> bool:
-        """Queue one item for a shard; it leaves with the next `flush`, or behind long strings.
+        """Queue one item for a shard; it leaves with the next `flush`, or after long strings.
 
         Returns False if it was refused: the link is down (a first post to a shard begins to dial
         it), more than `pending_bytes_max` wait for that shard or `node_bytes_max` for its node, or
@@ -289,7 +289,7 @@ class Exchanger:
         return self._remote_links.nodes_refusing_us("unknown-node")
 
     def nodes_giving_us_up(self) -> set[int]:
-        """Return the nodes whose last answer was that the data of this one count no more."""
+        """Return the nodes whose last answer was that this incarnation has been replaced."""
         return self._remote_links.nodes_refusing_us(GIVEN_UP)
 
     def disowning(self) -> set[int]:

@@ -31,7 +31,7 @@ logger = logging.getLogger(f"rafter.{__name__}")
 Receive = Callable[[SocketLink, int, int, bytes], None]
 
 _ACCEPT_TURNS = 5
-"""Of asyncio's own loop, from the moment when it accepts a connection until it is made here."""
+"""The iterations that asyncio's own loop takes from accepting a connection to delivering it."""
 
 
 class AcceptedLaneHandler(Protocol):
@@ -360,9 +360,9 @@ class AcceptedConnection:
 
 
 async def _stop_accepting(server: asyncio.Server) -> None:
-    """Let no connection be on its way here when the server closes: asyncio would lose its socket.
+    """Drain accepted connections before the server closes, or asyncio would leak their sockets.
 
-    uvloop makes a connection at once.
+    uvloop delivers a connection at once.
     """
     loop = server.get_loop()
     if isinstance(loop, asyncio.SelectorEventLoop):

@@ -1,7 +1,7 @@
 """Byte strings of megabytes travel ahead of their item, in chunks: neither end copies them whole.
 
 Each chunk is a frame with one item `[length of the string, chunk]` on the channel PIECES. The item
-that the strings belong to has a frame of its own behind them, and in the place of each string the
+that the strings belong to has a frame of its own after them, and in the place of each string the
 empty extension type 1.
 """
 
@@ -40,7 +40,7 @@ def has_long_strings(item: object) -> bool:
 
 
 def without_long_strings(item: object, strings: list[LongBytes]) -> object:
-    """Return an item with places for its long strings, and add these to `strings` in order."""
+    """Return an item with placeholders for its long strings, which are appended to `strings`."""
     if not has_long_strings(item):
         return item
     if isinstance(item, list):

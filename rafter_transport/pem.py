@@ -31,9 +31,9 @@ def explain_bad_pem(files: TlsFiles) -> Iterator[None]:
 
 
 def pem_fault(paths: Iterable[str | Path]) -> str | None:
-    """Name the first file that is no PEM as it is saved, and what helps; None if all look well.
+    """Name the first file that is not valid PEM, with advice; None if all look valid.
 
-    A file that cannot be read is left out: its reader has said so.
+    Unreadable files are skipped, since their reader has reported them.
     """
     for path in paths:
         try:

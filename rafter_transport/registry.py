@@ -12,7 +12,7 @@ from typing import NamedTuple
 from rafter_transport.handshake import NODE_ID_MAX, PORT_MAX, SHARDS_MAX, Hello, Refusal
 
 GIVEN_UP = "given-up"
-"""The code of the refusal of a node whose data count no more."""
+"""The refusal code for a node whose incarnation has been replaced."""
 
 
 class UnknownNodeError(LookupError):

@@ -101,11 +101,9 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
         return bool(self._protocol.eof_received())
 
     def pause_writing(self) -> None:
-        """Pass it on."""
         self._protocol.pause_writing()
 
     def resume_writing(self) -> None:
-        """Pass it on."""
         self._protocol.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -125,7 +123,6 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
             self._write_outgoing()
 
     def can_write_eof(self) -> bool:
-        """Return True: TLS can end one direction, like TCP."""
         return True
 
     def write_eof(self) -> None:
@@ -152,7 +149,6 @@ class TlsStream(asyncio.Protocol, asyncio.Transport):
         self._plain.pause_reading()
 
     def resume_reading(self) -> None:
-        """Read again."""
         self._plain.resume_reading()
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:

@@ -1,6 +1,6 @@
 """What programs import from `rafterd`; docs/guides/library.md explains it.
 
-`X as X` tells type checkers that a name is to be seen.
+`X as X` marks a name as exported for type checkers.
 """
 
 # ruff: noqa: PLC0414

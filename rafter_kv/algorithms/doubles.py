@@ -1,4 +1,4 @@
-"""Doubles in arguments, read as Redis reads them: with C's `strtod`, in two manners."""
+"""Parses floating-point arguments as Redis does, with C's `strtod`."""
 
 import re
 from math import isinf
@@ -12,15 +12,12 @@ _HEXADECIMAL: Final = re.compile(
 _NAMED: Final = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
 _NOT_ZERO: Final = re.compile(rb"[+-]?(?:0[xX][0.]*+[1-9a-fA-F]|[0.]*+[1-9])")
 DIGITS_MAX: Final = 300
-"""No number of so many digits is too large, or too small."""
+"""A number with at most this many digits cannot overflow or underflow."""
 _SPACES: Final = b" \t\n\v\f\r"
 
 
 def parse_double(text: bytes) -> float | None:
-    """Return the double that all of `text` spells, None if there is none.
-
-    Numbers that are too large, or so small that zero would be left, are none either; nor is NaN.
-    """
+    """Parse all of `text` as a double. Return None if it is invalid, NaN, or out of range."""
     if len(text) <= DIGITS_MAX and text.isdigit():
         return float(text)
     value = _read(text)
@@ -34,9 +31,9 @@ def parse_double(text: bytes) -> float | None:
 
 
 def parse_bound(text: bytes) -> float | None:
-    """Return a bound of a range of scores, None for what is none.
+    """Parse a bound of a score range; return None if it is invalid.
 
-    Here Redis is generous: nothing is 0, spaces may lead, what is too large is infinite, and a
+    As in Redis, an empty string is 0, leading spaces are allowed, overflow gives infinity, and a
     zero byte ends the text.
     """
     if text.isdigit():

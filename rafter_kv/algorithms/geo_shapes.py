@@ -1,7 +1,7 @@
-"""Circles and boxes on the Earth: what is in them, and which cells of the map to look through.
+"""Circles and boxes on the Earth, and the geohash cells that cover them.
 
-The Earth is a sphere here, as in Redis, and the formulas are Redis's too: so the same points are
-found, in the same order.
+The Earth is a sphere and the formulas are those of Redis, so searches return the same points in the
+same order.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ _MAP_HALF: Final = 20037726.37
 """Half the width of the map, in metres at the equator."""
 _DEGREE: Final = math.pi / 180.0
 _SURELY_MORE: Final = 1.000001
-"""What quick functions find to be this many times the limit is beyond it on all machines."""
+"""An approximate distance of this many times the limit exceeds the limit on every machine."""
 _SMALL_DEGREES: Final = 10.0
 """Up to this angle, an arc of a parallel is under 1 % longer than the distance of its ends."""
 _QUICK: Final = QUICK
 """Compiled code looks an imported name up at each use, but not a constant."""
 
 _AROUND: Final = ((0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
-"""The neighbours of a cell, east and north, in the order in which they are looked through."""
+"""The (east, north) offsets of a cell's neighbours, in search order."""
 
 
 def distance(one: Place, other: Place, functions: Trigonometry) -> float:
@@ -76,7 +76,7 @@ class Shape:
         self.center = center
         self.functions = functions
         self.is_rough = False
-        """Whether it is enough to tell what is inside: quicker, if the functions are not."""
+        """Whether only containment matters, which allows faster approximations."""
 
     def distance_up_to(self, one: Place, other: Place, limit: float) -> float:
         """Return the distance between two points, or nearly that if it is over the limit.
@@ -143,7 +143,7 @@ class Shape:
         )
 
     def _steps(self) -> int:
-        """Return how fine cells may be, so that nine of them cover the shape nearly always."""
+        """Return the finest precision at which nine cells nearly always cover the shape."""
         if not self.reach:
             return STEPS_MAX
         steps, length = -1, self.reach
@@ -204,21 +204,17 @@ class Circle(Shape):
 
     @property
     def half_width(self) -> float:
-        """See `Shape`."""
         return self._radius
 
     @property
     def half_height(self) -> float:
-        """See `Shape`."""
         return self._radius
 
     @property
     def reach(self) -> float:
-        """See `Shape`."""
         return self._radius
 
     def distance_inside(self, place: Place) -> float | None:
-        """See `Shape`."""
         if _distance_north(place, self.center) > self._radius * _SURELY_MORE:
             return None
         length = self.distance_up_to(self.center, place, self._radius)
@@ -237,21 +233,17 @@ class Rectangle(Shape):
 
     @property
     def half_width(self) -> float:
-        """See `Shape`."""
         return self._width / 2
 
     @property
     def half_height(self) -> float:
-        """See `Shape`."""
         return self._height / 2
 
     @property
     def reach(self) -> float:
-        """See `Shape`."""
         return math.sqrt(self.half_width * self.half_width + self.half_height * self.half_height)
 
     def distance_inside(self, place: Place) -> float | None:
-        """See `Shape`."""
         if _distance_north(place, self.center) > self.half_height:
             return None
         beside = Place(self.center.longitude, place.latitude)

@@ -10,7 +10,7 @@ from mypy_extensions import i64
 
 LONGITUDE_MAX: Final = 180.0
 LATITUDE_MAX: Final = 85.05112878
-"""The map of web browsers, which is a square, ends here."""
+"""The limit of the Web Mercator projection."""
 STEPS_MAX: Final = 26
 """Bits of a latitude, and of a longitude."""
 
@@ -51,7 +51,7 @@ class Cell:
         self.steps = steps
 
     def neighbor(self, east: int, north: int) -> "Cell":
-        """Return the cell one step away; behind an edge the opposite one follows."""
+        """Return the adjacent cell, wrapping around at the edges."""
         mask = (1 << self.steps) - 1
         return Cell(
             self.longitude + east & mask if east else self.longitude,
@@ -60,11 +60,10 @@ class Cell:
         )
 
     def box(self) -> Box:
-        """Return where it is."""
         return Box(self._corner(0), self._corner(1))
 
     def scores(self) -> tuple[int, int]:
-        """Return the lowest score in it, and the first one behind it."""
+        """Return the cell's half-open range of scores."""
         bits = _interleaved(self.latitude, self.longitude)
         shift = 2 * (STEPS_MAX - self.steps)
         return bits << shift, bits + 1 << shift
@@ -105,7 +104,7 @@ def score_of(place: Place) -> float:
 
 
 def place_of(score: float) -> Place:
-    """Return the middle of what a score stands for. Any score is some point."""
+    """Return the centre of a score's cell. Every score is valid."""
     bits = _bits(score)
     if bits >> 63:
         bits -= 1 << 64  # the same bits in a signed integer
@@ -146,7 +145,7 @@ def _spread(bits: i64) -> i64:
 
 
 def _bits(score: float) -> int:
-    """Return a score as an unsigned integer of 64 bits, as x86 does even where C does not say."""
+    """Convert a score to an unsigned 64-bit integer as x86 does, even where C is undefined."""
     if 0.0 <= score < 2.0**64:
         return int(score)
     if -(2.0**63) <= score < 0.0:

@@ -1,7 +1,7 @@
 """The smallest of some numbers, with equal ones in the order in which Redis returns them.
 
-For a COUNT Redis uses the quicksort of Bentley and McIlroy, and leaves out the ranges behind the
-count. That sort is not stable, so each exchange here decides which members a client gets.
+For COUNT, Redis uses the Bentley-McIlroy quicksort and skips the ranges past the count. That sort
+is not stable, so every swap affects which members a client gets.
 """
 
 from collections.abc import Generator

@@ -213,7 +213,7 @@ def _backtrack(tokens: list[bytes], key: bytes) -> bool:
 
 
 def _parse_set(pattern: bytes, at: int) -> Generator[int, None, tuple[bytes, int]]:
-    """Read a set from behind its `[`; return its members and where the pattern goes on."""
+    """Parse a character class after its `[`; return its members and the next position."""
     negated = pattern[at : at + 1] == b"^"
     if negated:
         at += 1

@@ -1,8 +1,7 @@
-"""Sine, cosine and arc sine: quick ones for reads, and others that are equal on all machines.
+"""Sine, cosine and arc sine: fast versions for reads, and deterministic ones for writes.
 
-What C's library returns differs in the last digit between its versions and between processors. A
-write may not depend on that: replicas would store other distances, or other members at the edge of
-a circle. So writes compute in integers, with far more digits than a double has, and round once.
+The C library's results differ in the last digit between versions and processors, which would make
+replicas diverge. So writes compute with high-precision integers and round once.
 """
 
 import math
@@ -11,7 +10,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 _BITS: Final = 128
-"""Binary digits behind the point: as many as small angles need."""
+"""Fractional bits; small angles need this many."""
 _ONE: Final = 1 << _BITS
 
 
@@ -62,7 +61,7 @@ def _exact_sin(angle: float) -> float:
 
 @lru_cache(16)
 def _exact_cos(angle: float) -> float:
-    """Return the cosine; every other one that a search needs is that of its centre."""
+    """Return the cosine. Half of a search's calls are for its centre."""
     return _rounded(_cosine(_fixed(angle)))
 
 
@@ -76,7 +75,7 @@ def _exact_asin(value: float) -> float:
 
 
 QUICK: Final = Trigonometry(math.sin, math.cos, math.asin)
-"""Those of this machine, for reads that one replica executes."""
+"""The platform's functions, for reads that only one replica executes."""
 
 SAME_EVERYWHERE: Final = Trigonometry(_exact_sin, _exact_cos, _exact_asin)
-"""The nearest doubles to the true values, on any machine, for the log. Angles up to a circle."""
+"""Correctly rounded on every machine, for logged commands. Angles may be up to 2π."""

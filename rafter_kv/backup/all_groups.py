@@ -1,4 +1,4 @@
-"""Have all groups of a cluster do something at one point in time, for backups and archives."""
+"""Runs commands in all groups at one point in time, for backups and archives."""
 
 from __future__ import annotations
 
@@ -48,5 +48,5 @@ def check_count(asked: int, groups: int) -> None:
 
 
 def milliseconds(seconds: bytes, microseconds: bytes) -> int:
-    """Return the Unix time in milliseconds that TIME has answered."""
+    """Convert a TIME reply to Unix milliseconds."""
     return int(seconds) * 1000 + int(microseconds) // 1000

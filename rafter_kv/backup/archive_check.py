@@ -26,9 +26,9 @@ class Stretch(NamedTuple):
     last_ms: int
     moments: int
     longest_ms: int
-    """The longest time between two of them: nothing had changed, or nobody archived."""
+    """The longest gap between restore points: nothing changed, or no archiver ran."""
     is_lost: bool
-    """Whether something that leads there is damaged or missing."""
+    """Whether a file that is needed to restore them is damaged or missing."""
 
 
 class Flush(NamedTuple):

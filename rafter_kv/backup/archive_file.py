@@ -31,18 +31,17 @@ class Position(NamedTuple):
 
 
 class CopyHeader(msgspec.Struct, frozen=True, tag="copy"):
-    """What a full copy is: the state of a group right behind the entry at `position`."""
+    """The header of a full copy: a group's state just after the entry at `position`."""
 
     moment_ms: int
     """Unix time at which the copies of all groups began."""
     history: str
-    """The same in all files whose logs belong together: not in those of another cluster."""
+    """Identifies the files whose logs belong together."""
     nodes: list[str]
     """The incarnations of the cluster's nodes."""
     group: int
     position: Position
     version: str
-    """That of rafter."""
     format: int = FORMAT
     groups: int = 0
     """How many groups owned slots; 0 in older files."""
@@ -82,7 +81,7 @@ Header = TypeVar("Header", CopyHeader, ChunkHeader)
 
 
 class _Form(msgspec.Struct, frozen=True):
-    """The part of every header that no format changes."""
+    """The header fields that are the same in every format version."""
 
     format: int
     version: str
@@ -104,23 +103,23 @@ class ArchiveWriter(BlockWriter):
         super().__init__(file, MAGIC, header)
 
     def begin(self, group: int, position: Position) -> None:
-        """Begin with the entries of a group behind a position."""
+        """Start a group's section, with the entries after a position."""
         self.start_group(group, _Start(position))
 
     def add(self, chunk: bytes) -> None:
-        """Append some of a copy, or of the entries."""
+        """Append a chunk of the copy or of the entries."""
         for begin in range(0, len(chunk), _PART_BYTES):
             super().add(chunk[begin : begin + _PART_BYTES])
 
     def finish(self, ends: dict[int, GroupEnd]) -> None:
-        """Write the end, without which no file counts as whole."""
+        """Write the trailer, which marks the file as complete."""
         self.end(_Ends(ends))
 
 
 class Section(NamedTuple):
-    """What a file has of a group: its copy, or its entries behind `since`.
+    """One group's section of a file: its copy, or its entries after `since`.
 
-    `parts` are to be taken before the next group, and to be unpacked.
+    Consume and unpack `parts` before reading the next section.
     """
 
     group: int
@@ -140,7 +139,7 @@ class ArchiveReader(Generic[Header]):
         """By group, when all sections were read."""
 
     def sections(self) -> Iterator[Section]:
-        """Yield what there is of each group, and read to the end of the file."""
+        """Yield each group's section, and read to the end of the file."""
         block = self._blocks.next()
         while block.kind == Kind.GROUP:
             parts = self._blocks.parts()
@@ -152,7 +151,7 @@ class ArchiveReader(Generic[Header]):
 
 
 def read_entries(since: Position, chunks: Iterable[bytes]) -> Iterator[tuple[Position, bytes]]:
-    """Yield the entries behind a position, each with its payload. Raises BackupError."""
+    """Yield the entries after a position, with their payloads. Raises BackupError."""
     unpacker = msgpack.Unpacker(max_buffer_size=0)
     index = since.index
     term: int | None = None

@@ -1,11 +1,11 @@
-"""What an archive has, by the names of its files.
+"""The contents of an archive, derived from its file names.
 
 `rafter-20261220T143000.123Z.log` is the log chunk that leads to that restore point. The full copy
 of group 12 that began then is `rafter-20261220T143000.123Z-12.copy`. Each restore point is later
-than all before, also when clocks are set, and a log chunk is written only when the copies before it
-are there of all its groups. So a restore point is restored from the newest copies before it, and
-from the log chunks between. The copy of a group that receives its first slots is added to the
-newest copies, under their time.
+than all before, even if the clock is set back, and a log chunk is written only once all its groups
+have an earlier copy. So a restore point is restored from the newest copies before it, and from the
+log chunks between. The copy of a group that receives its first slots is added to the newest copies,
+under their time.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ from rafter_kv.slots import owned_slots
 from rafter_kv.state.snapshots import PreparedSnapshot
 
 _ENTRIES_TOGETHER: Final = 64
-"""So many are given to the state machine at once."""
+"""The number of entries per call of the state machine."""
 
 
 class _Stretch(NamedTuple):
@@ -47,7 +47,7 @@ class _Stretch(NamedTuple):
 
 @contextmanager
 def _naming(name: str) -> Iterator[None]:
-    """Put the name of a file in front of what is wrong with it."""
+    """Prefix errors with the file name."""
     try:
         yield
     except BackupError as error:
@@ -60,10 +60,10 @@ class RestorePoint:
     """A restore point of an archive, as a context manager. Raises BackupError and OSError."""
 
     def __init__(self, folder: ArchiveFolder, copies_ms: int, moment_ms: int) -> None:
-        """Read and check all that leads from full copies to the restore point of a log chunk."""
+        """Read and verify the full copies and log chunks that a restore point needs."""
         self.moment_ms = moment_ms
         self.offset = 0
-        """Nothing: there is no file to compare it with."""
+        """Always 0: there is no single file to report progress for."""
         self.settings: dict[str, str] | None = None
         self.users: list[bytes] | None = None
         """See `backup_users`. None if the archive does not include them."""
@@ -174,7 +174,7 @@ class RestorePoint:
         yield from machine.save_snapshot(images[-1])
 
     def _replay(self, group: int, machine: KeyValueMachine, position: Position) -> None:
-        """Apply all entries behind a position. Raises BackupError."""
+        """Apply all entries after a position. Raises BackupError."""
         updates: list[Update] = []
         for found, payload in self._entries(group):
             if found.index < position.index:

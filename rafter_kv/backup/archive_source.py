@@ -29,7 +29,7 @@ from rafter_kv.client.connection import (
 )
 
 PATIENCE_SECONDS: Final = 30.0
-"""How long a cluster may not answer, or a group may have no leader."""
+"""How long to retry while the cluster is unreachable or a group has no leader."""
 SNAPSHOT_SECONDS: Final = 3600.0
 """How long a node may take to make the snapshot of a group."""
 _PAUSE_SECONDS: Final = 0.2
@@ -39,7 +39,7 @@ Value = TypeVar("Value")
 
 
 class LogGone(Exception):
-    """The cluster does not have the log of a group behind a position any more."""
+    """The requested log entries have been compacted."""
 
     def __init__(self, group: int) -> None:
         super().__init__(f"the log of group {group} was compacted beyond the archived position")
@@ -109,7 +109,6 @@ class ArchiveSource:
                 raise _unexpected(reply)
 
     def users(self, warn: Callable[[str], None]) -> list[bytes] | None:
-        """See `users_for_backup`."""
         return _patiently(partial(users_for_backup, self._client, warn))
 
     def mark(self, groups: int) -> Mark:
@@ -126,7 +125,7 @@ class ArchiveSource:
                 raise _unexpected(reply)
 
     def entries(self, group: int, since: Position, last: int) -> Generator[bytes, None, GroupEnd]:
-        """Yield the entries of a group behind a position up to the index `last`, in chunks.
+        """Yield the entries of a group after a position up to the index `last`, in chunks.
 
         Returns where they end. Raises LogGone.
         """
@@ -142,12 +141,12 @@ class ArchiveSource:
                 return end
 
     def first_entries(self, group: int, since: Position) -> tuple[bytes, int]:
-        """Return the first entries behind a position, or none, and the index where they end."""
+        """Return the first entries after a position, if any, and their last index."""
         data, end = _patiently(partial(self._part, group, since, _ALL))
         return data, end.position.index
 
     def snapshot(self, group: int, least: int) -> Snapshot:
-        """Return a snapshot that has the entry `least`; the cluster takes one if need be."""
+        """Return a snapshot that includes the entry `least`, taking one if necessary."""
         end = time.monotonic() + SNAPSHOT_SECONDS
         while True:
             node = _patiently(partial(self._leader, group))
@@ -206,9 +205,9 @@ class ArchiveSource:
         return data, end
 
     def _part(self, group: int, since: Position, last: int) -> tuple[bytes, GroupEnd]:
-        """Return some of the entries behind a position, at most up to `last`.
+        """Return some entries after a position, up to `last`.
 
-        The leader may have begun with a snapshot lately; then another member has the log before.
+        If the leader has recently installed a snapshot, another member may still have them.
         """
         if group not in self._members:
             self._leader(group)
@@ -230,7 +229,7 @@ class ArchiveSource:
     def _ask(
         self, group: int, node: int, since: Position, last: int
     ) -> tuple[bytes, GroupEnd] | None:
-        """Ask one node for entries; None if its log does not go on behind the position."""
+        """Request entries from one node; None if its log does not continue from the position."""
         words = group, node, since.index, since.term, last
         try:
             match self._client.call(b"RAFTER.LOGPART", *words, read_only=True):
@@ -244,7 +243,7 @@ class ArchiveSource:
             raise
 
     def _chunk(self, group: int, node: int, least: int, number: int) -> tuple[bytes, Position, int]:
-        """Return a chunk of a snapshot, of which one it is, and how many it has."""
+        """Return a snapshot chunk, the snapshot's identity, and its number of chunks."""
         words = group, node, least, number
         match self._client.call(b"RAFTER.SNAPSHOTPART", *words, read_only=True):
             case [bytes(data), int(index), int(term), int(count)]:
@@ -272,7 +271,7 @@ def _mark_indexes(marks: list[object], founding: int) -> dict[int, int]:
 
 
 def _patiently(ask: Callable[[], Value]) -> Value:
-    """Ask again while the cluster cannot answer. For what can be repeated."""
+    """Retry an idempotent request while the cluster is unavailable."""
     end = time.monotonic() + PATIENCE_SECONDS
     while True:
         try:

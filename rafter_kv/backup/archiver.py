@@ -1,6 +1,6 @@
 """Keeps an archive of a cluster up to date, one log chunk after the other.
 
-It remembers nothing that the archive does not have, so it may be killed at any time.
+All its state is in the archive, so it may be killed at any time.
 """
 
 from __future__ import annotations
@@ -36,10 +36,10 @@ from rafter_kv.machine.steps import DECIDE, FINISH, FORGET, step_of
 from rafter_kv.version import RAFTER_VERSION
 
 _BATCH_FIELDS: Final = 4
-"""Of each batch in an entry."""
+"""The number of fields per batch in an entry."""
 _MARK: Final = b"RAFTER.MARK"
 _TRIES: Final = 3
-"""How often a snapshot or a log may go before it was read."""
+"""Attempts to read a snapshot or log that is removed meanwhile."""
 _MARKS_MAX: Final = 16
 """How often, for one log chunk, a barrier may reach groups that have no copy yet."""
 
@@ -62,9 +62,9 @@ class Archiver:
         copy_milliseconds: int,
         tell: Callable[[str], None],
     ) -> None:
-        """Go on where the archive ends. Full copies are made when the last are that old.
+        """Resume at the end of the archive, and take full copies at the given interval.
 
-        `tell` takes what people may want to know.
+        `tell` receives messages for the operator.
         """
         self._source = source
         self._folder = folder
@@ -111,7 +111,7 @@ class Archiver:
     # Where the archive ends -------------------------------------------------------------------
 
     def _take_up(self) -> None:
-        """Read where the newest files end. What is damaged makes full copies begin again."""
+        """Find where the newest files end. If one is damaged, start new full copies."""
         folder = self._folder
         newest = [(name, self._take_chunk) for name in [*folder.chunks.values()][-1:]]
         if self._is_copying:
@@ -183,7 +183,7 @@ class Archiver:
     # Full copies ------------------------------------------------------------------------------
 
     def _copy_groups(self, view: ClusterView) -> None:
-        """Make the full copies that are due, or go on with them."""
+        """Start or resume the full copies that are due."""
         folder = self._folder
         moment_ms = folder.newest_copies_ms
         now_ms = self._source.now_ms()

@@ -122,7 +122,7 @@ def _valid_frames(chunks: Iterable[bytes]) -> Iterator[list[Any]]:
 def _values(
     number: int, part: list[Any], is_last: bool, frames: Iterator[list[Any]], ahead_ms: int
 ) -> Iterator[Value]:
-    """Yield a value by its parts, whose further ones are in the next frames."""
+    """Yield the chunks of a value, which continue in the following frames."""
     stream = Stream()
     while True:
         value = KINDS[number]()
@@ -137,7 +137,7 @@ def _values(
 
 
 def _part_of_stream(part: list[Any], is_last: bool, stream: Stream) -> Value:
-    """Return the entries of a part, and with the last of them all else, which `stream` gathers."""
+    """Return a chunk's entries. The last chunk also has the metadata collected in `stream`."""
     entries: list[StreamEntry] = []
     for kind, *items in part:
         if kind == ENTRIES:

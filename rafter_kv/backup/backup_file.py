@@ -23,13 +23,12 @@ FORMAT: Final = 2
 
 
 class Header(msgspec.Struct, frozen=True):
-    """What is known before the keys."""
+    """The metadata at the start of a backup."""
 
     moment_ms: int
     """Unix time of the restore point that the backup is of."""
     groups: int
     version: str
-    """That of rafter."""
     format: int = 1
     nodes: list[str] = []
     """The incarnations of the nodes, which identify the cluster. Older files have none."""
@@ -53,7 +52,7 @@ class Totals(msgspec.Struct, frozen=True):
 
 
 class GroupSnapshot(NamedTuple):
-    """A group of a backup. `chunks` are to be taken before the next group."""
+    """One group of a backup. Consume `chunks` before reading the next group."""
 
     group: int
     ahead_ms: int
@@ -71,7 +70,7 @@ class BackupWriter(BlockWriter):
         self.start_group(group, GroupStart(ahead_ms))
 
     def finish(self, totals: Totals) -> None:
-        """Write the end, without which no file counts as whole."""
+        """Write the trailer, which marks the file as complete."""
         self.end(totals)
 
 

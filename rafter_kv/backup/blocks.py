@@ -1,10 +1,10 @@
-"""Files of checksummed blocks, one behind the other: backups and archives.
+"""Files of checksummed blocks: backups and archives.
 
 See docs/internals/backup-formats.md.
 
 A block is `kind u8 · group u32 · length u32 · checksum u64 · body`, little endian. The checksum is
 xxh3_64 of all else in the block, seeded with the number of the block, so that blocks cannot be
-lost, repeated or swapped. The first one begins behind the line that names the kind of file.
+lost, repeated or swapped. The first one begins after the line that names the kind of file.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _PREFIX: Final = struct.Struct("<BIIQ")
 _CHECKED: Final = _PREFIX.size - 8
 _CUT_SHORT: Final = "is truncated"
 _LEVEL: Final = 1
-"""That of zlib: a third of the time of its default, for a tenth more bytes."""
+"""The zlib level: three times as fast as the default, and 10% larger."""
 
 Record = TypeVar("Record")
 
@@ -39,7 +39,7 @@ class Kind(IntEnum):
 
 
 class BackupError(Exception):
-    """A file is no backup or archive, or not a whole and valid one."""
+    """A file is not a complete and valid backup or archive."""
 
 
 class Damage(NamedTuple):
@@ -84,7 +84,6 @@ class BlockWriter:
         self._write(Kind.HEADER, msgspec.msgpack.encode(header))
 
     def start_group(self, group: int, start: msgspec.Struct) -> None:
-        """Begin with what belongs to a group."""
         self._group = group
         self._write(Kind.GROUP, msgspec.msgpack.encode(start))
 
@@ -96,7 +95,7 @@ class BlockWriter:
         self._write(Kind.PART, body)
 
     def end(self, totals: msgspec.Struct) -> None:
-        """Write the end, without which no file counts as whole."""
+        """Write the trailer, which marks the file as complete."""
         self._group = 0
         self._write(Kind.END, msgspec.msgpack.encode(totals))
 
@@ -116,12 +115,11 @@ class BlockReader:
         self.offset = 0
         """How many bytes were read."""
         self.block = self.next()
-        """The last one that was read."""
         if self.block.kind != Kind.HEADER:
             raise BackupError("it does not begin with a header")
 
     def next(self) -> Block:
-        """Read the next block, which there must be."""
+        """Read the next block, which must exist."""
         block = next(self._blocks, None)
         if block is None:
             raise BackupError(f"unexpected end at byte {self.offset:,}: it is truncated")
@@ -132,13 +130,13 @@ class BlockReader:
         return block
 
     def parts(self) -> Iterator[bytes]:
-        """Yield the parts that follow, as they are, and read the block behind them."""
+        """Yield the following chunks, still compressed, and read the block after them."""
         group = self.block.group
         while (block := self.next()).kind == Kind.PART and block.group == group:
             yield block.body
 
     def finish(self, kind: type[Record]) -> Record:
-        """Return what the last block, the end, has to say; nothing may follow."""
+        """Return the content of the trailer, which must be the last block."""
         if self.block.kind != Kind.END:
             raise BackupError(f"there is a block of an unknown kind at byte {self.block.begin:,}")
         totals = self.block.decoded(kind)
@@ -148,7 +146,7 @@ class BlockReader:
 
 
 def unpacked(parts: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield what was added as parts. Raises BackupError."""
+    """Yield the decompressed chunks. Raises BackupError."""
     for part in parts:
         try:
             yield zlib.decompress(part)
@@ -166,9 +164,9 @@ def check_format(found: int, known: int, version: str) -> None:
 
 
 def damage_in(file: BinaryIO, magic: bytes) -> Iterator[Damage]:
-    """Look at each block, and yield what is damaged. Raises BackupError for another kind of file.
+    """Check each block and yield the damage. Raises BackupError for another kind of file.
 
-    Behind damage the file is read on for as long as blocks can be found where they should be.
+    Reading continues past damage as long as blocks are at their expected offsets.
     """
     damage: Damage | None = None
     block: Block | None = None
@@ -187,7 +185,7 @@ def damage_in(file: BinaryIO, magic: bytes) -> Iterator[Damage]:
 
 
 def damage_of(block: Block) -> Damage:
-    """Return what is said of a block that has a fault."""
+    """Describe a damaged block."""
     what = f"a block of group {block.group}" if block.group else "a block"
     return Damage(block.begin, block.end, f"{what} {block.fault}")
 
@@ -217,7 +215,7 @@ def read_blocks(file: BinaryIO, magic: bytes) -> Iterator[Block]:
 
 
 def _read(file: BinaryIO, count: int) -> bytes:
-    """Read so many bytes, fewer at the end alone; a pipe hands out what it has."""
+    """Read exactly this many bytes unless the file ends; a pipe may return short reads."""
     chunks: list[bytes] = []
     try:
         while count and (chunk := file.read(count)):

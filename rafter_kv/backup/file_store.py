@@ -1,4 +1,4 @@
-"""Folders for backups, wherever they are."""
+"""Local and remote folders for backups."""
 
 from __future__ import annotations
 
@@ -29,25 +29,24 @@ class StoredFile(NamedTuple):
 class FileStore(ABC):
     """A folder.
 
-    A name may have folders in front (`first/second/file`), which are made when they are needed; the
-    folder of the store itself has to be there. All methods, and the files that they open, raise
-    OSError, whose `strerror` says what is wrong. They block as long as the disk or the network
-    takes.
+    Names may contain subfolders (`first/second/file`), which are created as needed. The store's own
+    folder must exist. Methods and opened files block, and raise OSError with the cause in
+    `strerror`.
     """
 
     @abstractmethod
     def names(self, prefix: str = "") -> list[StoredFile]:
-        """Return the whole files whose names begin with `prefix`, sorted by name.
+        """Return the complete files whose names begin with `prefix`, sorted by name.
 
-        Only those directly in one folder: `first/` is for all in `first`, without its folders.
+        It does not recurse: `first/` lists the files directly in `first`.
         """
 
     @abstractmethod
     def write(self, name: str) -> AbstractContextManager[BinaryIO]:
-        """Open a file to be written from its beginning to its end.
+        """Open a file for sequential writing.
 
-        It takes the place of an older one when the block ends, and is durable then; if the block
-        fails, nothing changes. A process that is killed may leave an unfinished file.
+        When the block ends, it durably replaces any older file. If the block raises, nothing
+        changes. A killed process may leave an unfinished file.
         """
 
     @abstractmethod
@@ -67,7 +66,7 @@ class FileStore(ABC):
 
     @abstractmethod
     def remove_unfinished(self, name: str) -> None:
-        """Remove what is there of a file that nobody writes any more; the whole one stays."""
+        """Remove an abandoned unfinished file. A complete file of that name stays."""
 
 
 class LocalFolder(FileStore):
@@ -77,7 +76,6 @@ class LocalFolder(FileStore):
         self._path = path
 
     def names(self, prefix: str = "") -> list[StoredFile]:
-        """See `FileStore`."""
         return [found for found in self._list(prefix) if not found.name.endswith(_PARTIAL)]
 
     @contextmanager
@@ -89,20 +87,16 @@ class LocalFolder(FileStore):
             yield file
 
     def read(self, name: str) -> BinaryIO:
-        """See `FileStore`."""
         return open(self._path_of(name), "rb")
 
     def remove(self, name: str) -> None:
-        """See `FileStore`."""
         os.unlink(self._path_of(name))
 
     def unfinished(self, prefix: str = "") -> list[str]:
-        """See `FileStore`."""
         names = (found.name for found in self._list(prefix))
         return [name.removesuffix(_PARTIAL) for name in names if name.endswith(_PARTIAL)]
 
     def remove_unfinished(self, name: str) -> None:
-        """See `FileStore`."""
         os.unlink(self._path_of(name) + _PARTIAL)
 
     def _path_of(self, name: str) -> str:
@@ -123,7 +117,7 @@ class LocalFolder(FileStore):
         return sorted(found)
 
     def _make_folders(self, name: str) -> None:
-        """Make those in front of a name. All are durable, also after a crash in between."""
+        """Durably create the parent folders of a name."""
         path = self._path
         for folder in name.split("/")[:-1]:
             above, path = path, os.path.join(path, folder)
@@ -143,16 +137,15 @@ class S3Folder(FileStore):
         self._prefix = prefix.rstrip("/") + "/" if prefix else ""
 
     def names(self, prefix: str = "") -> list[StoredFile]:
-        """See `FileStore`."""
         return sorted(
             StoredFile(key.removeprefix(self._prefix), size_bytes)
             for key, size_bytes in self._bucket.objects(self._prefix + prefix)
         )
 
     def has_folder(self, name: str) -> bool:
-        """Return whether there is something in a folder, and no object has its name.
+        """Return whether a name is a non-empty folder and not an object.
 
-        Who may only read objects cannot know of folders.
+        This needs permission to list objects.
         """
         key = self._prefix + name
         try:
@@ -162,24 +155,20 @@ class S3Folder(FileStore):
             return False
 
     def write(self, name: str) -> AbstractContextManager[BinaryIO]:
-        """See `FileStore`."""
         return self._bucket.upload(self._prefix + name)
 
     def read(self, name: str) -> BinaryIO:
-        """See `FileStore`."""
         return self._bucket.download(self._prefix + name)
 
     def remove(self, name: str) -> None:
-        """See `FileStore`. That there is none is no error."""
+        """See `FileStore`. A missing file is not an error."""
         self._bucket.remove(self._prefix + name)
 
     def unfinished(self, prefix: str = "") -> list[str]:
-        """See `FileStore`."""
         keys = {key for key, _ in self._bucket.unfinished(self._prefix + prefix)}
         return sorted(key.removeprefix(self._prefix) for key in keys)
 
     def remove_unfinished(self, name: str) -> None:
-        """See `FileStore`."""
         for key, upload in self._bucket.unfinished(self._prefix + name):
             if key == self._prefix + name:
                 self._bucket.abort(key, upload)
@@ -204,7 +193,7 @@ def _s3_folder(address: str) -> S3Folder:
 
 
 def is_remote(location: str) -> bool:
-    """Return whether a file or folder is not in the file system, but has an address."""
+    """Return whether a location is a URL and not a local path."""
     return location[: len(_S3)].lower() == _S3
 
 

@@ -1,4 +1,4 @@
-"""The commands that make keys of what is read from a file."""
+"""The commands that recreate the keys read from a file."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _CHUNK_BYTES: Final = 1 << 20
 
 
 def whole_key(key: bytes, value: Value, expires_ms: int | None, replace: bool) -> Command:
-    """Return the one command that makes a key, which must not be there unless it is replaced."""
+    """Return one command that creates a key. It fails if the key exists, unless replacing."""
     if isinstance(value, bytes):
         condition: _Arguments = [] if replace else [b"NX"]
         expiry: _Arguments = [] if expires_ms is None else [b"PXAT", expires_ms]
@@ -144,7 +144,7 @@ def _text(entry_id: StreamId) -> str:
 
 
 def name_beside(key: bytes) -> bytes:
-    """Return the name under which a large value is built until it is whole, always the same.
+    """Return the deterministic temporary key under which a large value is built.
 
     It has the slot of `key`, so that it can be renamed.
     """

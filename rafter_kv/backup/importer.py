@@ -1,8 +1,7 @@
-"""Sending the keys of a file to a cluster: in pipelines, over several connections at once.
+"""Sends the keys of a file to a cluster, in pipelines over several connections.
 
-Each key is made by one command, and can be sent again: so a cluster may change its leaders
-meanwhile, and an import that was interrupted can be begun again. A large value is built beside its
-key, and has its name when it is whole.
+Each key is created by one idempotent command, so an import survives leader changes and can be
+restarted. A large value is built under a temporary key and then renamed.
 """
 
 from __future__ import annotations
@@ -42,17 +41,17 @@ CONNECTIONS: Final = 4
 ARGUMENT_BYTES_MAX: Final = 4 << 20
 """Longer strings and payloads are sent in parts: servers take arguments of 8 MiB by default."""
 PATIENCE_SECONDS: Final = 60.0
-"""How long nothing may go on before the import ends. An election takes a few seconds."""
+"""How long an import may make no progress. An election takes a few seconds."""
 _PAUSE_SECONDS: Final = 0.2
 
 FOR_ALL_KEYS: Final = frozenset({"MISCONF", "NOAUTH", "NOPERM", "OOM", "READONLY"})
-"""Errors that any further key would meet."""
+"""Errors that every further key would also get."""
 _FAILURES_MAX: Final = 10
 
 
 @dataclass
 class Outcome:
-    """How many keys ended in which way."""
+    """The number of keys by outcome."""
 
     imported: int = 0
     existing: int = 0
@@ -62,13 +61,11 @@ class Outcome:
     """The first keys that failed, and why."""
 
     def fail(self, key: bytes, reason: str) -> None:
-        """Count a key that the server refused."""
         self.failed += 1
         if len(self.failures) < _FAILURES_MAX:
             self.failures.append((key, reason))
 
     def add(self, other: Outcome) -> None:
-        """Add what became of other keys."""
         self.imported += other.imported
         self.existing += other.existing
         self.failed += other.failed
@@ -92,20 +89,18 @@ class _Sender:
         self._clients: dict[int, Client] = {}
 
     def client(self, database: int) -> Client:
-        """Return the client of a database."""
         if database not in self._clients:
             self._clients[database] = self._connect(database)
         return self._clients[database]
 
     def close(self) -> None:
-        """Close the connections."""
         for client in self._clients.values():
             client.close()
 
     def send(self, batch: _Batch) -> Outcome:
-        """Make the keys of a batch; commands whose outcome is unknown are sent again.
+        """Create the keys of a batch, retrying commands whose outcome is unknown.
 
-        Raises RafterError if nothing goes on for PATIENCE_SECONDS, and for FOR_ALL_KEYS.
+        Raises RafterError after PATIENCE_SECONDS without progress, and for FOR_ALL_KEYS.
         """
         outcome = Outcome()
         client = self.client(batch.database)
@@ -190,7 +185,7 @@ class Importer:
             sender.close()
 
     def add(self, entry: Entry, database: int) -> None:
-        """Import an entry, sooner or later; takes all of its parts."""
+        """Queue an entry, consuming all its chunks."""
         second = next(entry.more, None)
         if second is not None:
             self._import_parts(entry, database, chain((entry.value, second), entry.more))
@@ -251,7 +246,7 @@ class Importer:
 
 
 def _build(client: Client, entry: Entry, parts: Iterator[Value], replace: bool) -> object:
-    """Build a large value beside its key, and then give it its name; return the last reply."""
+    """Build a large value under a temporary key and rename it; return the last reply."""
     key = entry.key
     if not replace and client.call(b"EXISTS", key):
         return None

@@ -1,7 +1,7 @@
-"""Buckets in storage with the protocol of Amazon S3, such as MinIO, Ceph or Cloudflare R2.
+"""Buckets in Amazon S3 or compatible storage, such as MinIO, Ceph or Cloudflare R2.
 
-Where it is, and who asks, is set as for other programs (boto3 reads it): by variables such as
-AWS_ENDPOINT_URL and AWS_ACCESS_KEY_ID, by profiles, or by the role of a machine.
+boto3 finds the endpoint and credentials: in variables such as AWS_ENDPOINT_URL and
+AWS_ACCESS_KEY_ID, in profiles, or in the machine's role.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ if TYPE_CHECKING:
     from _typeshed import ReadableBuffer, WriteableBuffer
 
 PART_BYTES: Final = 32 << 20
-"""Of an upload. All but the last have the same length, as R2 wants it."""
+"""The size of upload parts. R2 requires that all but the last are equal."""
 _PARTS_MAX: Final = 10_000
 _READ_BYTES: Final = 1 << 18
 _TRIES: Final = 5
-"""To go on with a download, without a byte in between; each request has tries of its own."""
+"""Attempts to resume a download without progress. Each request also retries by itself."""
 _CONNECT_SECONDS: Final = 10
 
 _CAUSES: Final = {
@@ -51,7 +51,7 @@ _CAUSES: Final = {
     "PreconditionFailed": (errno.EIO, "the object was replaced during the read: try again"),
     "RequestTimeTooSkewed": (errno.EACCES, "the clock of this machine differs from {host}'s"),
 }
-"""What is wrong, by the code of an error, in words that also say what helps."""
+"""The cause and remedy for each error code."""
 _NO_CREDENTIALS: Final = (
     "there are no credentials for {host}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or "
     "AWS_PROFILE"
@@ -64,10 +64,7 @@ _UNREACHABLE: Final = "{host} cannot be reached, or does not answer: check AWS_E
 
 
 class Bucket:
-    """What is in a bucket, by key. Raises OSError, which says what is wrong.
-
-    Any thread may use it.
-    """
+    """The objects of a bucket. Thread-safe. Methods raise OSError with the cause."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -93,7 +90,7 @@ class Bucket:
             return getattr(self._client, operation)(Bucket=self._name, **arguments)
 
     def objects(self, prefix: str) -> Iterator[tuple[str, int]]:
-        """Yield the keys that begin so, but for those in a folder, and the sizes in bytes."""
+        """Yield the key and size of each object with a prefix, excluding subfolders."""
         for found in self._list("list_objects_v2", "Contents", prefix):
             yield found["Key"], found["Size"]
 
@@ -115,9 +112,9 @@ class Bucket:
 
     @contextmanager
     def upload(self, key: str) -> Iterator[BinaryIO]:
-        """Open an object that is there when the block ends; if it fails, nothing changes.
+        """Open an object that appears when the block ends. If the block raises, nothing changes.
 
-        Takes memory for two parts, one of which is on its way.
+        Buffers two parts, one of which is in flight.
         """
         upload = _Upload(self, key)
         try:
@@ -132,7 +129,6 @@ class Bucket:
         return io.BufferedReader(_Download(self, key), _READ_BYTES)
 
     def remove(self, key: str) -> None:
-        """Remove an object, if there is one."""
         self.ask("delete_object", Key=key)
 
     def abort(self, key: str, upload: str) -> None:
@@ -141,7 +137,7 @@ class Bucket:
 
     @contextmanager
     def _explained(self, operation: str) -> Iterator[None]:
-        """Raise the errors of boto3 as OSError, in words that say what helps."""
+        """Translate boto3 errors into OSError with advice."""
         try:
             yield
         except exceptions.ClientError as error:
@@ -167,7 +163,7 @@ class Bucket:
 
 
 class _Upload(io.BufferedIOBase):
-    """An object on its way into a bucket. Small ones are sent at once, others in parts."""
+    """An upload: one request for a small object, otherwise multipart."""
 
     def __init__(self, bucket: Bucket, key: str) -> None:
         self._bucket = bucket
@@ -178,11 +174,10 @@ class _Upload(io.BufferedIOBase):
         self._thread = ThreadPoolExecutor(1)
 
     def writable(self) -> bool:
-        """Return True."""
         return True
 
     def write(self, data: ReadableBuffer) -> int:
-        """Take all of the data; waits while the part before is on its way."""
+        """Buffer all the data, waiting while the previous part is in flight."""
         self._gathered += data
         while len(self._gathered) >= PART_BYTES:
             self._send_part()
@@ -250,11 +245,9 @@ class _Download(io.RawIOBase):
         self._body_offset = 0
 
     def readable(self) -> bool:
-        """Return True."""
         return True
 
     def seekable(self) -> bool:
-        """Return True."""
         return True
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
@@ -284,7 +277,6 @@ class _Download(io.RawIOBase):
         raise OSError(errno.EIO, "the connection failed repeatedly")
 
     def close(self) -> None:
-        """Let the connection go."""
         self._drop_body()
         super().close()
 

@@ -30,7 +30,6 @@ class Timestamp(_TimestampType):
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> int:
-        """Take the text of an option."""
         if isinstance(value, int):
             return value
         text = str(value).strip()

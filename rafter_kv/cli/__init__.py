@@ -1,4 +1,4 @@
-"""rafter-cli: the commands a person or a script types. `main` runs them, `cli` describes them."""
+"""rafter-cli. `main` is the entry point, and `cli` its click group."""
 
 from rafter_kv.cli.commands import cli, main
 

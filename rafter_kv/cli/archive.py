@@ -1,6 +1,6 @@
-"""`rafter-cli archive`: what changes in a cluster, kept for point-in-time recovery.
+"""`rafter-cli archive`: continuous archiving for point-in-time recovery.
 
-What only this command needs is imported when it runs: it is slow.
+Slow imports are deferred until the command runs.
 """
 
 from __future__ import annotations
@@ -118,7 +118,7 @@ def _work(
     every_seconds: float,
     prune: Callable[[], None],
 ) -> NoReturn:
-    """Write a piece now and then, for ever."""
+    """Write a log chunk at each interval, forever."""
     fault = ""
     pause_seconds = every_seconds
     while True:

@@ -1,7 +1,7 @@
-"""Keys and values that begin with a '-', told from options.
+"""Distinguishes options from keys and values that begin with '-'.
 
-Only what is written as an option can be one: `-5`, `- item` and `-----BEGIN` are text, wherever
-they stand. Text that looks like an option goes behind `--`, as with other programs.
+`-5`, `- item` and `-----BEGIN` are text in any position. Text that looks like an option must follow
+`--`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ class TextCommand(click.Command):
     """A command whose arguments may be any text."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Put the arguments behind a `--` of our own, so that none is taken for an option."""
+        """Move the arguments after a `--`, so that none is parsed as an option."""
         options: list[str] = []
         arguments: list[str] = []
         with_value = self._options_with_value(ctx)
@@ -51,7 +51,7 @@ class TextCommand(click.Command):
 
 
 def _awaits_value(argument: str, with_value: frozenset[str]) -> bool:
-    """Whether the value of an option is the argument behind it, as in `--ttl 5` and `-xo json`."""
+    """Whether an option's value is the next argument, as in `--ttl 5` and `-xo json`."""
     if argument.startswith("--"):
         return argument in with_value
     for place, letter in enumerate(argument[1:], start=2):

@@ -1,6 +1,6 @@
-"""`rafter-cli backup`: the whole cluster in a file, and whether such a file is valid.
+"""`rafter-cli backup`: takes and verifies backups.
 
-What only these commands need is imported when they run: it is slow.
+Slow imports are deferred until a command runs.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ _DAMAGES_SHOWN: Final = 10
 
 
 class _BackupGroup(PrintingGroup):
-    """Takes `backup FILE` for `backup take FILE`."""
+    """Treats `backup FILE` as `backup take FILE`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Put the name of the command in front of what is none."""
+        """Insert the default subcommand if none is given."""
         if args and args[0] not in (*self.commands, *self.get_help_option_names(ctx)):
             args = [_TAKE, *args]
         return super().parse_args(ctx, args)
@@ -119,7 +119,7 @@ def print_summary(
 
 
 def _may_be_folder(name: str, expected: bool) -> bool:
-    """Return whether there is a folder; any address may be one."""
+    """Return whether a location is a folder or a URL, which may be one."""
     return (expected or not split_location(name)[1]) if is_remote(name) else os.path.isdir(name)
 
 

@@ -1,4 +1,4 @@
-"""`rafter-cli balance`: what the cluster is going to move, what that costs, and what it is for."""
+"""`rafter-cli balance`: the planned replica moves, with their cost and benefit."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def _load(group: Record) -> Load:
 
 
 def _move_rows(move: Move, groups: Mapping[int, Record]) -> list[Record]:
-    """Return a row for each replica that comes or goes, and for a leader that changes alone."""
+    """Return a row for each added or removed replica, and for each leader-only change."""
     group, before, after = move.group, move.before, move.nodes
     came: list[int | None] = [node for node in after if node not in before]
     went: list[int | None] = [node for node in before if node not in after]
@@ -112,7 +112,7 @@ def _move_rows(move: Move, groups: Mapping[int, Record]) -> list[Record]:
 def _node_rows(
     nodes: Iterable[int], places: Mapping[int, list[int]], loads: Mapping[int, Load], when: str
 ) -> list[Record]:
-    """Return what each node has to bear with these places of replicas."""
+    """Return the load of each node under a placement."""
     sums = {node: [0.0, 0.0, 0.0, 0.0, 0.0] for node in nodes}
     for group, members in places.items():
         data_bytes, writes, commands = loads[group]

@@ -1,4 +1,4 @@
-"""rafter-cli: the commands a person or a script types.
+"""The click group of rafter-cli, and its key commands.
 
 Exit codes are part of the interface: 0 done, 1 error, 2 wrong usage, 3 key not found (get),
 4 condition not met (put --nx/--xx), 5 unavailable or no leader, 6 timeout or unknown outcome.
@@ -79,7 +79,6 @@ class _RafterGroup(PrintingGroup):
     command_class = TextCommand
 
     def invoke(self, ctx: click.Context) -> object:
-        """Run the command."""
         try:
             return super().invoke(ctx)
         except ServerError as error:

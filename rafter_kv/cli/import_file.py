@@ -238,7 +238,7 @@ def _open_append_only(name: str, choice: _Choice, files: ExitStack) -> Dump:
 
 @dataclass
 class _Report:
-    """What became of a file."""
+    """The outcome of importing a file."""
 
     name: str
     outcome: Outcome
@@ -249,7 +249,7 @@ class _Report:
     """Why the file could not be read to its end."""
 
     def write(self, output: Output, seconds: float, dry_run: bool) -> None:
-        """Print the summary, and end the process with an error if not all is well."""
+        """Print the summary, and exit with an error if anything failed."""
         outcome = self.outcome
         done = "can be imported" if dry_run else "imported"
         speed = outcome.imported / max(seconds, 1e-9)
@@ -290,7 +290,7 @@ def _read(
     progress: Progress,
     report: _Report,
 ) -> None:
-    """Give the keys of a file to the receiver; a fault of the file ends it, and is reported."""
+    """Pass a file's keys to the receiver. A corrupt file stops the import and is reported."""
     now_ms = time.time() * 1000
     try:
         report.passed_over = file.passed_over

@@ -1,4 +1,4 @@
-"""How far an import has come: a bar on a terminal, and now and then a line anywhere else."""
+"""Import progress: a bar on a terminal, otherwise periodic lines."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ _KEYS_BETWEEN_LOOKS: Final = 100
 
 
 class Progress(Protocol):
-    """Is told after each key how much of the file was read."""
+    """Receives the number of bytes read after each key."""
 
     def show(self, keys: int, offset: int) -> None:
         """Take the number of keys and of bytes."""
 
 
 class _Lines:
-    """A line every LINE_SECONDS, of the speed since the line before."""
+    """Prints a line with the current speed every LINE_SECONDS."""
 
     def __init__(self, size_bytes: int | None) -> None:
         self._size_bytes = size_bytes

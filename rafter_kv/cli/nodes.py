@@ -1,4 +1,4 @@
-"""`rafter-cli node` and `replicas`: nodes that come and go."""
+"""`rafter-cli node` and `replicas`: adding and removing nodes."""
 
 from __future__ import annotations
 
@@ -212,7 +212,7 @@ def _change(client: Client, *command: bytes | str | int, force: bool) -> None:
 
 
 def _groups_left(status: ClusterStatus, number: int, *, is_removed: bool = False) -> str:
-    """Say how many groups a node has to leave yet; nothing if it has left all."""
+    """Describe how many groups a node must still leave; empty if none."""
     if is_removed and all(each.get("id") != number for each in status.nodes):
         return ""
     left = [
@@ -232,7 +232,7 @@ def _has_replica(group: Record, number: int) -> bool:
 
 
 def _wait(client: Client, progress: Callable[[ClusterStatus], str]) -> None:
-    """Show what is left to do until that is nothing. A node that does not answer is asked again."""
+    """Print the remaining work until there is none, retrying if the node does not answer."""
     shown = ""
     while True:
         try:

@@ -27,7 +27,7 @@ class Location(FileName):
         param: click.Parameter | None,
         ctx: click.Context | None,
     ) -> Any:  # noqa: ANN401 - its type is that of `path_type`, as in click
-        """Take an address as it is: whether something is there shows when it is opened."""
+        """Accept a URL unchecked; it is checked when opened."""
         if is_remote(os.fspath(value)):
             return os.fspath(value)
         return super().convert(value, param, ctx)
@@ -49,7 +49,7 @@ def is_archive(name: str) -> bool:
 
 @contextmanager
 def opened_input(name: str) -> Iterator[tuple[BinaryIO, int | None]]:
-    """Open a file, and tell its length if it has one: then it can be read again, by `seek`."""
+    """Open a file, and yield its length too if it is seekable."""
     if name == "-" and sys.stdin is None:
         fail("standard input is closed")
     try:
@@ -77,7 +77,7 @@ def _open_input(name: str) -> BinaryIO:
 
 @contextmanager
 def opened_output(name: str) -> Iterator[BinaryIO]:
-    """Open a file that has its name when the block has ended well, and is durable then."""
+    """Open a file that durably gets its name when the block ends without an error."""
     if name == "-":
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()

@@ -1,8 +1,7 @@
-"""What every command of rafter-cli takes: where the servers are, how to reach them, what to print.
+"""The options common to all rafter-cli commands: endpoints, TLS, login and output.
 
-Each option may stand before the command or behind it, and the innermost place wins. With --tls, or
-with any of the files of TLS, connections are encrypted and the server's certificate must hold the
-name, or the address, that its endpoint was given as.
+An option may come before or after the subcommand; the innermost one wins. --tls or any TLS file
+enables encryption, and the server's certificate must then match the endpoint's host.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ _SECONDS_MAX: Final = 1e9
 
 
 class Settings:
-    """What the options common to all commands say; the innermost place that names one wins."""
+    """The values of the common options."""
 
     def __init__(self) -> None:
         self.endpoints: list[Endpoint] = []
@@ -60,9 +59,9 @@ class Settings:
         return self.connector()(0)
 
     def connector(self) -> Callable[[int], Client]:
-        """Return what makes clients, each for the database that it is given; see `client`.
+        """Return a thread-safe factory of clients, by database.
 
-        Any thread may call it. A password is asked for once, now.
+        Any password prompt happens once, now.
         """
         has_files = self.tls_cacert or self.tls_cert or self.tls_key
         tls = self._tls_context() if self.tls or has_files or self.url_tls else None
@@ -178,7 +177,7 @@ def _keep_password(ctx: click.Context, param: click.Parameter, value: bytes | No
 
 
 def common_options(top: bool) -> Callable[[Any], Any]:
-    """Add the options of every command; defaults and environment belong to the `top` alone."""
+    """Add the common options. Only the `top` command has defaults and reads the environment."""
 
     def option(
         names: str,

@@ -205,8 +205,6 @@ def _refuse_keys(connect: Callable[[int], Client]) -> None:
 
 
 class _Restoring:
-    """One restore."""
-
     def __init__(
         self,
         connect: Callable[[int], Client],

@@ -1,7 +1,7 @@
 """What `rafter-cli status` shows: nodes, shards and groups, from the reply to RAFTER.STATUS.
 
-A node may run another version than this program, so the reply is taken as it comes: a field that
-is missing leaves its cell empty, and one that is new appears in the JSON form.
+A node may run another version. Missing fields leave their cells empty, and unknown fields appear in
+the JSON output.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ def _sharding(fields: Record) -> Iterator[str]:
 
 
 def _held_keys(status: ClusterStatus) -> Iterator[str]:
-    """Yield a line for each shard in whose groups transactions hold keys."""
+    """Yield a line for each shard that has keys locked by transactions."""
     for row in status.shards:
         if row.get("transactions_holding"):
             node, shard, holding, waiting = _cells(
@@ -102,7 +102,7 @@ def _held_keys(status: ClusterStatus) -> Iterator[str]:
 
 
 def _troubles(status: ClusterStatus) -> Iterator[str]:
-    """Yield what an operator has to do something about, and what."""
+    """Yield the problems that need an operator, with advice."""
     if any(row.get("integrity_alarms") for row in status.shards):
         yield (
             "Integrity alarm: replicas differ or are damaged, and have no healthy majority. "

@@ -1,6 +1,6 @@
 """A small blocking client: one command at a time, over the first endpoint that works.
 
-What it promises about failures is its reason to exist. A command ends in exactly one way:
+A command ends in exactly one way:
 
 * its reply is returned;
 * `ServerError`: the server refused it;
@@ -71,11 +71,11 @@ _REMOVED: Final = "CLUSTERDOWN This node was removed"
 class Client:
     """A connection to a cluster through any of `endpoints`, opened by the first command.
 
-    `timeout_seconds` bounds each call as a whole: connecting, trying further endpoints, waiting
-    for the reply. Only the resolver of the operating system can take longer. `reply_bytes_max`
-    bounds what is buffered of one reply. With `tls` connections are encrypted, and the host of an
-    endpoint is the name that is asked for. `password`, that of `user`, is said to each server.
-    Commands go to the keys of `database`.
+    `timeout_seconds` bounds each call as a whole: connecting, trying further endpoints, waiting for
+    the reply. Only the resolver of the operating system can take longer. `reply_bytes_max` bounds
+    what is buffered of one reply. With `tls` connections are encrypted, and the host of an endpoint
+    must match the certificate. Each connection logs in with `user` and `password`. Commands go to
+    the keys of `database`.
     """
 
     def __init__(
@@ -327,7 +327,7 @@ class Client:
     def scan(self, pattern: bytes | None = None, count: int | None = None) -> Iterator[list[bytes]]:
         """Yield the keys page by page; pages may be empty.
 
-        One that comes or goes meanwhile may be missing.
+        Keys that are added or removed meanwhile may be missing.
         """
         options: list[bytes | int] = []
         if pattern is not None:

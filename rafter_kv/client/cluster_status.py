@@ -26,7 +26,7 @@ class ClusterStatus(NamedTuple):
 
 
 class NodeRemoved(Unavailable):
-    """The node that was asked has left the cluster for good, and knows no more of it."""
+    """The node has been permanently removed from the cluster."""
 
     def __init__(self, node: object) -> None:
         super().__init__(f"node {node} was removed from the cluster: ask another, and stop it")

@@ -24,7 +24,7 @@ DEFAULT_USER: Final = b"default"
 
 _RECEIVE_BYTES: Final = 1 << 18
 _PARTING_SECONDS: Final = 0.05
-"""How long to look for the reason of a closed connection; it came before the closing did."""
+"""How long to wait for the error that a server sent before closing."""
 
 _LIBRARY_POSITION: Final = re.compile(r"^\[[A-Z0-9]+\] | \(_ssl\.c:\d+\)$")
 """What `ssl` puts around some of OpenSSL's texts."""
@@ -73,7 +73,6 @@ class Endpoint(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        """Return the form that `parse_endpoints` reads."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
@@ -105,11 +104,11 @@ def _parse_endpoint(item: str) -> Endpoint:
 
 
 class NotSentError(Exception):
-    """The command did not leave this host whole, so it cannot have been executed."""
+    """The command was not sent completely, so it was not executed."""
 
 
 class BrokenError(Exception):
-    """The command left, and no whole reply came back: closed, reset, or not RESP."""
+    """The command was sent, but the connection closed or the reply was invalid."""
 
 
 class DeadlineError(Exception):
@@ -138,7 +137,6 @@ class Connection:
             self._socket = _secured(self._socket, endpoint, deadline, tls)
 
     def close(self) -> None:
-        """Close the socket; closing twice is allowed."""
         self._socket.close()
 
     def is_stale(self) -> bool:
@@ -306,7 +304,7 @@ def _open_socket(endpoint: Endpoint, deadline: float) -> socket.socket:
 def _secured(
     plain: socket.socket, endpoint: Endpoint, deadline: float, tls: ssl.SSLContext
 ) -> socket.socket:
-    """Shake hands over a connected socket, which belongs to the result, or is closed on errors."""
+    """Do the TLS handshake. The result owns the socket, which is closed on errors."""
     try:
         plain.settimeout(_seconds_until(deadline))
         return tls.wrap_socket(plain, server_hostname=endpoint.host)
@@ -335,6 +333,6 @@ def reason_of(error: BaseException) -> str:
 
 
 def _tls_reason(error: BaseException) -> str:
-    """Say what OpenSSL found, without where in the library it did."""
+    """Return OpenSSL's error text without its source location."""
     text = getattr(error, "verify_message", None) or getattr(error, "reason", None) or str(error)
     return _LIBRARY_POSITION.sub("", str(text)).replace("_", " ").lower()

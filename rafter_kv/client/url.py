@@ -14,7 +14,7 @@ _SCHEMES: Final = {"redis": False, "rediss": True}
 
 
 class Servers(NamedTuple):
-    """Endpoints, and what else a URL says of them."""
+    """The endpoints and the other parts of a URL."""
 
     endpoints: list[Endpoint]
     password: bytes | None = None

@@ -19,7 +19,7 @@ client that blocks often gives up after 5 s."""
 _CHECKS: Final = 4
 """How often to check within that time."""
 _TCP_INFO: Final = struct.Struct("=24xI92xQ16xI")
-"""Segments without acknowledgement, bytes acknowledged, bytes not sent: of `struct tcp_info`."""
+"""From `struct tcp_info`: unacknowledged segments, acknowledged bytes and unsent bytes."""
 
 
 class ClientWatch:
@@ -59,7 +59,6 @@ class ClientWatch:
             self.watch_for_idleness()
 
     def end(self) -> None:
-        """Stop the timer."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -53,10 +53,9 @@ _BYTES_BEFORE_LOGIN_MAX: Final = 16 * 1024
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class RespConnection(ClientConnection):
-    """The protocol object of one accepted client.
+    """The asyncio protocol of one client connection.
 
-    Hand a factory of these to `loop.create_server`: they do what `asyncio.Protocol` says, but do
-    not inherit from it, which would make the compiled ones slow.
+    It does not inherit from `asyncio.Protocol`, which would make the compiled class slow.
     """
 
     __slots__ = (
@@ -101,22 +100,18 @@ class RespConnection(ClientConnection):
 
     @property
     def retained_bytes(self) -> int:
-        """See `ClientConnection`."""
         return self._parser.retained_bytes
 
     @property
     def write_buffer_bytes(self) -> int:
-        """See `ClientConnection`."""
         return self._flow.unsent_bytes
 
     @property
     def unanswered_commands(self) -> int:
-        """See `ClientConnection`."""
         return self._replies.commands
 
     @property
     def is_reading_paused(self) -> bool:
-        """See `ClientConnection`."""
         return self._flow.is_paused
 
     # Events of the loop -----------------------------------------------------------------------
@@ -245,20 +240,17 @@ class RespConnection(ClientConnection):
     # Input that waits -------------------------------------------------------------------------
 
     def hold(self) -> None:
-        """See `CommandSource`."""
         self.state.process(Event.HOLD)
         if self.state.is_stranger:
             self._flow.pause()  # others mostly send nothing before the reply: see `_keep_input`
 
     def pause_commands(self) -> None:
-        """See `ClientConnection`."""
         slot = self.own_slot()
         if slot is self._replies.slots[-1] and len(slot.replies) > self.current_position + 1:
             self.hold()
             self.call_later(0.0, self.release)
 
     def when_first(self, action: Callable[[], None]) -> None:
-        """See `ClientConnection`."""
         if not self._replies.slots:
             action()  # the connection is lost, so nobody waits for replies
             return
@@ -266,7 +258,6 @@ class RespConnection(ClientConnection):
         self._dispatcher.take_turn()
 
     def release(self) -> None:
-        """See `CommandSource`."""
         state, dispatcher = self.state, self._dispatcher
         self._end_blocking()
         state.process(Event.RELEASE)
@@ -327,7 +318,6 @@ class RespConnection(ClientConnection):
     # Blocking commands ------------------------------------------------------------------------
 
     def block(self, waiter: KeyWaiter, timeout_seconds: float | None) -> None:
-        """See `CommandSource`."""
         state = self.state
         show_waiting(self, self._replies.slots[-1])
         state.process(Event.BLOCK)
@@ -341,7 +331,6 @@ class RespConnection(ClientConnection):
         self.when_first(partial(self._begin_blocking, waiter, timeout_seconds))
 
     def refuse_if_revoked(self, command: list[bytes], attempt: Replies) -> bool:
-        """See `CommandSource`."""
         forbidden = recheck(self, command)
         if forbidden is not None:
             self.call_later(0.0, partial(deliver, [attempt], [0], [f"-NOPERM {forbidden.text}"]))
@@ -376,7 +365,6 @@ class RespConnection(ClientConnection):
     # Replies and pushes -----------------------------------------------------------------------
 
     def slot_completed(self, slot: ReplySlot) -> None:
-        """See `CommandSource`."""
         if self._dispatcher.reopens(self, slot):
             return
         replies = self._replies
@@ -393,7 +381,6 @@ class RespConnection(ClientConnection):
         self._dispatcher.advance(self)
 
     def flush_replies(self) -> None:
-        """See `ClientConnection`."""
         self._is_flush_scheduled = False
         flow, slots, pushes = self._flow, self._replies.slots, self._replies.pushes
         transport = flow.transport
@@ -419,7 +406,6 @@ class RespConnection(ClientConnection):
             self.front_end.schedule_flush(self)
 
     def push(self, data: bytes) -> None:
-        """See `Subscriber`."""
         if self.state.is_open:
             self._replies.push_queue().add(data)
             self.check_pushes()
@@ -428,7 +414,6 @@ class RespConnection(ClientConnection):
                 self.front_end.schedule_push(self)
 
     def flush_pushes(self) -> None:
-        """See `ClientConnection`."""
         self._is_push_scheduled = False
         self.flush_replies()
 
@@ -438,7 +423,6 @@ class RespConnection(ClientConnection):
             self._replies.push_queue().wait_for(self._replies.slots[-1])
 
     def check_pushes(self) -> None:
-        """See `ClientConnection`."""
         pushes, unsent_bytes = self._replies.pushes, self._flow.unsent_bytes
         if pushes is None or not (self.state.is_open and pushes.is_much(unsent_bytes)):
             return
@@ -467,20 +451,16 @@ class RespConnection(ClientConnection):
     # Requests of commands ---------------------------------------------------------------------
 
     def select(self, database: int) -> None:
-        """See `ClientConnection`."""
         self.database = database
         self.groups = OtherDatabase(self.front_end, database) if database else self.front_end
 
     def can_execute_alone(self) -> bool:
-        """See `CommandSource`."""
         return self.front_end.feature_level >= TRANSACTIONS_LEVEL
 
     def execute_alone(self, slot: ReplySlot, position: int, command: list[bytes]) -> None:
-        """See `CommandSource`."""
         execute_alone(self, command, slot, position)
 
     def watch_keys(self, keys: list[bytes]) -> Result:
-        """See `ClientConnection`."""
         return watch_keys(self, keys)
 
     def execute_queued(self) -> Result:
@@ -491,7 +471,6 @@ class RespConnection(ClientConnection):
         return execute_queued(self, self._dispatcher.order)
 
     def call_later(self, seconds: float, action: Callable[[], None]) -> None:
-        """See `ClientConnection`."""
         self._event_loop().call_later(seconds, action)
 
     def _event_loop(self) -> asyncio.AbstractEventLoop:
@@ -499,19 +478,16 @@ class RespConnection(ClientConnection):
         return self._loop
 
     def limits_changed(self) -> None:
-        """See `ClientConnection`."""
         if self._flow.watch is not None:
             self._flow.watch.limits_changed()
 
     # Login ------------------------------------------------------------------------------------
 
     def require_login(self) -> None:
-        """See `ClientConnection`."""
         self.state.process(Event.LOG_OUT)
         self.choose_commands()
 
     def accept_login(self, user: User) -> None:
-        """See `ClientConnection`."""
         transport = self._flow.transport
         if self.state.is_stranger and transport is not None:
             transport.set_write_buffer_limits(high=self.front_end.limits.write_buffer_bytes_max)
@@ -523,11 +499,9 @@ class RespConnection(ClientConnection):
         self.choose_commands()
 
     def may_listen(self) -> bool:
-        """See `ClientConnection`."""
         return may_listen(self)
 
     def choose_commands(self) -> None:
-        """See `ClientConnection`."""
         if self.state.must_log_in:
             self._dispatcher.get_route = find_route_before_login
         elif self.protocol == 2 and self.is_subscribed:

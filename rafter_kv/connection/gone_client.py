@@ -34,11 +34,9 @@ class GoneClient(asyncio.Transport):
         return False
 
     def is_closing(self) -> bool:
-        """See `asyncio.Transport`."""
         return self._is_closing
 
     def close(self) -> None:
-        """See `asyncio.Transport`."""
         if not self._is_closing:
             self._is_closing = True
             asyncio.get_running_loop().call_soon(self._on_close, None)

@@ -1,4 +1,4 @@
-"""Pushes that wait for their turn on one connection."""
+"""The pending push messages of one connection."""
 
 from __future__ import annotations
 
@@ -45,18 +45,16 @@ class PushQueue:
         return bool(self._items) and isinstance(self._items[0], bytes)
 
     def add(self, push: bytes) -> None:
-        """Queue an encoded push."""
         self._items.append(push)
         self.waiting_bytes += len(push)
 
     def wait_for(self, slot: ReplySlot) -> None:
-        """Let what is added from now on wait until `slot_sent(slot)`."""
+        """Hold later pushes until `slot_sent(slot)`."""
         if not (self._barriers and self._barriers[-1] is slot):
             self._items.append(slot)
             self._barriers.append(slot)
 
     def slot_sent(self, slot: ReplySlot, parts: list[bytes]) -> None:
-        """Take note that the replies of a slot leave; append the pushes that waited for it."""
         barriers = self._barriers
         while barriers and barriers[0] is slot:
             barriers.popleft()
@@ -81,16 +79,16 @@ class PushQueue:
         return False
 
     def is_much(self, unsent_bytes: int) -> bool:
-        """Tell whether it is more than a quarter of the limit that a client has yet to take."""
+        """Return whether the unsent bytes exceed a quarter of the limit."""
         if unsent_bytes > self._bytes_max // SLOW_PART:
             return True
         self._slow_seconds = 0.0
         return False
 
     def is_too_slow(self, unsent_bytes: int) -> bool:
-        """Tell whether a client is to be cut off, for which `is_much` is true.
+        """Return whether to disconnect a client for which `is_much` is true.
 
-        That is so above the limit, and if it is much for `SLOW_SECONDS_MAX`.
+        That happens above the limit, or after `SLOW_SECONDS_MAX` in that state.
         """
         now_seconds = monotonic()
         if not self._slow_seconds:

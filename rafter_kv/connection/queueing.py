@@ -1,4 +1,4 @@
-"""What a connection does with commands between MULTI and EXEC: it checks and queues them."""
+"""Checks and queues the commands between MULTI and EXEC."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _NOT_INSIDE: Final = {
     b"MULTI": RefusedCommand("-ERR MULTI calls can not be nested"),
     b"WATCH": RefusedCommand("-ERR WATCH inside MULTI is not allowed"),
 }
-"""What is refused without harm to the transaction."""
+"""Errors that do not abort the transaction."""
 
 
 def queue_commands(connection: ClientConnection, commands: list[list[bytes]], first: int) -> None:
@@ -73,7 +73,7 @@ def queue_commands(connection: ClientConnection, commands: list[list[bytes]], fi
 
 
 def _check(front_end: FrontEnd, spec: CommandSpec, command: list[bytes]) -> str | None:
-    """Return why a command cannot be queued, whose number of arguments is right."""
+    """Return why a command with valid arity cannot be queued."""
     found = find_subcommand(spec, command)
     if isinstance(found, str):
         return found

@@ -42,10 +42,10 @@ _REPLICATED: Final = commands_with(Trait.MAY_REPLICATE)
 
 
 def answer_unroutable(command: list[bytes]) -> str | None:
-    """Return the error for a command that is in no table.
+    """Return the error for an unknown command.
 
-    None means HTTP, which browsers send here if a web page tells them to: the connection has to
-    end, and nothing behind it may run. Redis goes by the same two names.
+    None means an HTTP request, possibly forged by a web page: the connection must close without
+    running anything more. Redis checks for the same two names.
     """
     if type(command) is RefusedCommand:
         return command.reason or None
@@ -81,8 +81,8 @@ def refuse_above_level(
     """Refuse the commands that need a higher feature level than the cluster has.
 
     If the cluster is about to have the level, and the client `may_wait`, the first of them and all
-    commands behind it are removed and returned instead: they have to wait. MULTI is never refused,
-    or what follows would be executed: the commands of the transaction are.
+    later commands are removed and returned instead: they have to wait. MULTI is never refused, or
+    what follows would be executed: the commands of the transaction are.
 
     Commands wait in the same way while the node does not know the cluster's users.
     """
@@ -138,8 +138,8 @@ def refuse_forbidden(
 ) -> int:
     """Refuse the commands that the user may not execute, from `commands[first]` on.
 
-    Returns where the check has ended: commands behind a login may be those of another user.
-    In a transaction it cannot log in: it could try many passwords at once.
+    Returns where the check stopped, since commands after a login may belong to another user. Logins
+    inside a transaction are refused, because they could try many passwords at once.
     """
     user = connection.user
     if not user.is_restricted:

@@ -1,4 +1,4 @@
-"""The table of commands in the form that a connection looks them up in."""
+"""The command table, in a form for fast lookup by connections."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ _ROUTES_WHILE_SUBSCRIBED: Final[dict[bytes, Route]] = {
 
 
 def find_route_while_subscribed(name: bytes) -> Route | None:
-    """Return the route of a name in any case for a client of version 2 with subscriptions."""
+    """Return the route of a name, in any case, for a subscribed RESP2 client."""
     return _ROUTES_WHILE_SUBSCRIBED.get(name.upper())
 
 

@@ -1,7 +1,7 @@
-"""Shows the commands of a connection to who watches: the slow log, the latency history, MONITOR.
+"""Reports a connection's commands to the slow log, the latency history and MONITOR.
 
-The arguments of commands are not kept for this. So a slot is shown when its replies leave, or when
-it is complete and has to wait for others.
+Arguments are not retained for this, so a reply slot is reported when it is sent, or when it is
+complete but must wait.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _ESCAPED: Final = [
 
 
 def show_commands(connection: ClientConnection, slot: ReplySlot, now_seconds: float) -> None:
-    """Show the commands of a slot to those who watch commands that took as long. Once for each."""
+    """Report a slot's commands, once, to the observers whose threshold they exceed."""
     requests, slot.requests = slot.requests, []
     watch = connection.front_end.clients.watch
     microseconds = int((now_seconds - slot.began_seconds) * 1_000_000)
@@ -62,7 +62,7 @@ def show_commands(connection: ClientConnection, slot: ReplySlot, now_seconds: fl
 
 
 def show_waiting(connection: ClientConnection, slot: ReplySlot) -> None:
-    """Show the command of a slot that begins to wait to monitors. Its time tells nothing."""
+    """Report a command to monitors when it blocks. Its duration is not recorded."""
     requests, slot.requests = slot.requests, []
     watch = connection.front_end.clients.watch
     if requests and watch.is_monitored:

@@ -52,9 +52,10 @@ def is_small(queued: QueuedCommands) -> bool:
 def needs_own_slot(
     groups: Groups, spec: CommandSpec, command: list[bytes], unanswered: int
 ) -> bool:
-    """Tell whether replies before a command must not wait for it, nor be in its new protocol.
+    """Return whether a command must start a new reply slot.
 
-    `unanswered` commands are before it in its slot. A transaction may have to wait for them.
+    Earlier replies must not wait for it or use its new protocol, and a transaction may have to wait
+    for the `unanswered` commands before it.
     """
     if spec.blocking is not None or spec.name in _PROTOCOL_CHANGERS:
         return True

@@ -1,9 +1,8 @@
-"""What the operations on keys have in common: numbers and expiry options, parsed as Redis does.
+"""Parses integers and expiry options as Redis does.
 
-An operation is what executes a command: those of strings, counters, keys and expiry have a module
-each. It is a function (keyspace, arguments, now_ms) -> result, with the canonical name at
-arguments[0] and an arity that was checked. A user's mistake is a result, never an exception; an
-exception out of an operation is a bug and stops the shard.
+An operation executes a command. It is a function (keyspace, arguments, now_ms) -> result, with the
+canonical name at arguments[0] and valid arity. User errors are results or CommandError; any other
+exception is a bug and stops the shard.
 """
 
 from collections.abc import Iterator
@@ -22,7 +21,7 @@ _UNIT_MILLISECONDS: Final = {b"EX": 1000, b"EXAT": 1000, b"PX": 1, b"PXAT": 1}
 
 
 def parse_integer(text: bytes) -> int | None:
-    """Return a signed 64-bit integer in its only spelling, None for anything else.
+    """Parse a signed 64-bit integer in canonical form; return None for anything else.
 
     No sign "+", no leading zeros, no spaces, no "-0" (Redis's string2ll).
     """
@@ -44,7 +43,7 @@ def parse_integer(text: bytes) -> int | None:
 
 
 VALUE_CONDITIONS: Final = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
-"""Options that want a value, or its digest, to equal an argument or to differ from it."""
+"""Options that compare a value, or its digest, with an argument."""
 
 
 class SetOptions:

@@ -88,7 +88,7 @@ def _fit(value: int, step: _Step) -> int | None:
 
 
 def _window(value: Text, step: _Step) -> tuple[int, int, int]:
-    """Return the bytes around a field: the first one, their number as one integer, bits below."""
+    """Return the offset of the bytes around a field, their integer value, and the field's shift."""
     begin, end = step.offset >> 3, (step.offset + step.width + 7) >> 3
     number = int.from_bytes(part_of(value, begin, end).ljust(end - begin, b"\0"), "big")
     return begin, number, 8 * end - step.offset - step.width
@@ -152,10 +152,10 @@ def bitfield(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _given(step: _Step) -> int:
-    """Return the value of a SET as Redis takes it, which computes in 64 bits.
+    """Return the value of a SET as Redis's 64-bit arithmetic sees it.
 
-    A negative one is a very large one for a field without a sign, and for a narrow field with a
-    sign if its distance to the field's largest value does not fit.
+    A negative value wraps to a large one for an unsigned field, and for a narrow signed field if
+    its distance from the maximum overflows.
     """
     if step.is_signed:
         wraps = step.width < 64 and (1 << step.width - 1) - 1 - step.amount > INTEGER_MAX

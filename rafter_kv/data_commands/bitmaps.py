@@ -21,7 +21,7 @@ from rafter_kv.state.keyspace import VALUE_BYTES_MAX, KeySpace, Text
 from rafter_kv.values.long_string import BLOCK_BYTES
 
 _STEP_BYTES: Final = 8192
-"""Bytes that are made one integer: longer integers are no faster."""
+"""Bytes converted to one integer at a time; more would not be faster."""
 _ZEROS: Final = bytes(_STEP_BYTES)
 _ZERO_BLOCK: Final = bytes(BLOCK_BYTES)
 _BIT_COUNTS: Final = bytes([byte.bit_count() for byte in range(256)])
@@ -37,7 +37,7 @@ command: Final = data_commands(group="bitmap")
 def parse_bit_offset(text: bytes, width: int = 0) -> int:
     """Return an offset in bits; with a width, `#n` is the offset of the n-th field of that width.
 
-    Raises CommandError for what is none, or lies behind the longest string.
+    Raises CommandError if it is invalid or beyond the maximum string length.
     """
     is_counted = width > 0 and text.startswith(b"#")
     offset = parse_integer(text[1:] if is_counted else text)
@@ -121,7 +121,7 @@ def _count_bits(block: bytes) -> int:
 def bitpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
     """BITPOS key bit [start [end [BYTE | BIT]]].
 
-    Without an end the string goes on with zeros: a clear bit is always found.
+    Without an end, the string is padded with zeros, so a clear bit is always found.
     """
     bit = parse_integer(arguments[2])
     if bit is None:
@@ -156,7 +156,7 @@ def bitpos(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental
          stores=Stores.LARGEST)  # fmt: skip
 @incremental
 def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
-    """BITOP AND | OR | XOR | NOT destination key [key ...]. Short strings go on with zeros."""
+    """BITOP AND | OR | XOR | NOT destination key [key ...]. Short strings are zero-padded."""
     operation, destination, keys = arguments[1].upper(), arguments[2], arguments[3:]
     if operation not in (b"AND", b"OR", b"XOR", b"NOT"):
         return SYNTAX_ERROR
@@ -177,7 +177,7 @@ def bitop(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[
 
 
 def _combined(operation: bytes, parts: list[bytes]) -> bytes:
-    """Combine the parts of all strings at one place, of which any may be short."""
+    """Combine the chunks of all strings at one offset. Any of them may be short."""
     length = max(map(len, parts))
     total = _number(parts[0].ljust(length, b"\0"))
     if operation == b"NOT":
@@ -194,7 +194,7 @@ def _combined(operation: bytes, parts: list[bytes]) -> bytes:
 
 
 def _unit(arguments: Arguments, at: int) -> int:
-    """Return how many bits one is counted as: 8, or 1 with BIT at a position of the command."""
+    """Return the bits per index: 8, or 1 if the command has the BIT option."""
     if len(arguments) <= at or arguments[at].upper() == b"BYTE":
         return 8
     if arguments[at].upper() == b"BIT":
@@ -203,7 +203,7 @@ def _unit(arguments: Arguments, at: int) -> int:
 
 
 def _bits_between(length: int, first: int, last: int, unit: int) -> tuple[int, int]:
-    """Return the first bit of a range, and the one behind its last.
+    """Return a half-open range of bits.
 
     `first` and `last` are in the range, counted in units of bits, from the end if negative.
     """

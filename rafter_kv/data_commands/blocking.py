@@ -25,7 +25,7 @@ from rafter_kv.state.keyspace import KeySpace
 
 _SECONDS_MAX: Final = (1 << 63) // 1000
 _LONGEST_SECONDS: Final = 10 * 365 * 86_400.0
-"""An event loop counts no longer; nobody will see the difference."""
+"""Longer timeouts overflow the event loop's timers."""
 _WAITING: Final = ("write", "noscript", "blocking")
 _PER_KEY: Final = "O(N) where N is the number of keys given."
 _ALL_BUT_LAST: Final = (1, -2, 1)

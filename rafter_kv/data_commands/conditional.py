@@ -1,7 +1,7 @@
 """Conditions on the value of a string, and commands about them: DELIFEQ, DELEX, DIGEST.
 
-They do by themselves what scripts are mostly used for, such as the release of a lock. IFEQ and
-DELIFEQ are those of Valkey 9, the others those of Redis 8.4.
+They replace common scripts, such as releasing a lock. IFEQ and DELIFEQ come from Valkey 9, the
+others from Redis 8.4.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ command: Final = data_commands(group="string")
 
 
 def is_met(condition: bytes, expected: bytes, value: bytes | None) -> bool:
-    """Tell whether a value, None without one, is as a condition wants it.
+    """Return whether a value, None if missing, meets a condition.
 
-    Raises CommandError for a digest that is none.
+    Raises CommandError for an invalid digest.
     """
     if condition in (b"IFDEQ", b"IFDNE"):
         if len(expected) != _DIGEST_CHARACTERS:

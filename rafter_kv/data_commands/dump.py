@@ -53,7 +53,7 @@ from rafter_kv.values.stream import Stream
 
 EXACT_DUMP: Final = b"RAFTER.DUMP"
 _CONVERTED: Final = b"RAFTER.CONVERTED"
-"""Stands before the payload of a sorted set that `is_converted`: Redis's format cannot say that."""
+"""Prefixes the payload of a sorted set that `is_converted`, which Redis's format cannot express."""
 
 _BUSY_KEY: Final = "-BUSYKEY Target key name already exists."
 _INVALID_TTL: Final = "-ERR Invalid TTL value, must be >= 0"

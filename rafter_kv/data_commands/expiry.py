@@ -1,4 +1,4 @@
-"""Operations on deadlines: the EXPIRE family sets them, the TTL family tells them.
+"""The EXPIRE and TTL command families.
 
 A deadline is absolute, in milliseconds of log time. A key is gone when the log's time reaches it.
 """
@@ -101,7 +101,7 @@ def persist(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 
 
 def _allows(options: set[bytes], current_ms: int | None, deadline_ms: int) -> bool:
-    """Judge the options against the present deadline; none at all is later than any."""
+    """Check the options against the current deadline. No deadline counts as infinite."""
     return not (
         (b"NX" in options and current_ms is not None)
         or (b"XX" in options and current_ms is None)

@@ -124,13 +124,13 @@ def _parse_length(text: bytes, name: str) -> float:
 
 
 def _length_text(metres: float, unit: float) -> bytes:
-    """Return a length in a unit, with four digits behind the point."""
+    """Format a length in a unit, with four decimals."""
     digits: int = round(metres / unit * 10_000)
     return b"%d.%b" % (digits // 10_000, (b"%d" % (10_000 + digits % 10_000))[1:])
 
 
 def _coordinates(place: Place) -> Result:
-    """Return a place in the digits that Redis writes: those of the double, to the 17th decimal."""
+    """Format a point as Redis does, with 17 decimals."""
     return [_degrees(place.longitude), _degrees(place.latitude)]
 
 
@@ -139,7 +139,7 @@ def _degrees(value: float) -> Result:
 
 
 def _first_place(arguments: Arguments) -> int:
-    """Return where the first member of a GEOADD begins, behind the options."""
+    """Return the position of GEOADD's first member, after the options."""
     first = 2
     while first < len(arguments) and arguments[first].upper() in (b"NX", b"XX", b"CH"):
         first += 1
@@ -209,7 +209,7 @@ def _for_reads(keyspace: KeySpace) -> Trigonometry:
 class _Search:
     """What a command of the GEORADIUS and GEOSEARCH families asks for.
 
-    Parsed in the order in which Redis does it, so that of several errors the same one is told.
+    Arguments are parsed in the same order as in Redis, so the same error is reported first.
     """
 
     def __init__(self, name: bytes, members: SortedSet | None, functions: Trigonometry) -> None:
@@ -366,7 +366,7 @@ class _Search:
         return Circle(center, functions, self._radius)
 
     def reply(self, found: _Found, page: Sequence[int]) -> list[Result]:
-        """Return what a command that stores nothing says of places."""
+        """Return the reply of a search without STORE."""
         flags = self._flags - {b"ANY"}
         members: list[Result] = [found.members.get(at) for at in page]
         if not flags:

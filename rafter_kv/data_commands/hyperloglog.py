@@ -1,4 +1,4 @@
-"""The commands of HyperLogLog. What they keep is a string, also for GET, SET and DUMP."""
+"""The HyperLogLog commands. The value is a string, which GET, SET and DUMP can use."""
 
 from typing import Final
 
@@ -37,7 +37,7 @@ def _checked(value: bytes | None) -> bytes | None:
 
 
 def _union(values: list[bytes]) -> Incremental[bytes]:
-    """Return the registers of what all of them hold. Raises CorruptError."""
+    """Return the merged registers. Raises CorruptError."""
     union = bytes(REGISTERS)
     for at, value in enumerate(values):
         union = larger(union, registers_of(value)) if at else registers_of(value)

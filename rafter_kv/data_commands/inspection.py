@@ -28,7 +28,7 @@ _PACKED_LIST_BYTES_MAX: Final = 8192
 _PACKED_FIELDS_MAX: Final = 512
 _INTEGERS_MAX: Final = 512
 _LISTPACK_BYTES: Final = 7
-"""Of an empty one."""
+"""The size of an empty listpack."""
 
 _NO_FREQUENCY: Final = (
     "-ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that "

@@ -41,7 +41,7 @@ from rafter_kv.state.table.hashing import BUCKET_COUNT
 
 SCAN_COUNT_DEFAULT = 10
 SCAN_COUNT_MAX = 10_000
-"""Keys one SCAN looks at in a group, whatever its COUNT says: it may not hold the shard up."""
+"""The most keys that one SCAN examines per group, regardless of COUNT, to bound its pause."""
 _PER_KEY_HELD: Final = "O(N) where N is the number of keys in the key space."
 
 command: Final = data_commands(group="generic")
@@ -109,7 +109,7 @@ class ScanOptions(NamedTuple):
 
 
 def scan_options(arguments: Arguments) -> ScanOptions | str:
-    """Return the options of a SCAN, the last of each kind, or the error that they are."""
+    """Return the options of a SCAN, or an error. The last of a repeated option wins."""
     if len(arguments) % 2:
         return SYNTAX_ERROR
     count, pattern, kind = SCAN_COUNT_DEFAULT, b"*", ""

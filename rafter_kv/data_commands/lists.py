@@ -77,7 +77,7 @@ def _is_left(word: bytes) -> bool:
 
 
 def _number(text: bytes, lowest: int, message: str) -> int:
-    """Return an integer of an option. Raises CommandError if it is none or below the lowest."""
+    """Parse an integer option. Raises CommandError if it is invalid or below the minimum."""
     number = parse_integer(text)
     if number is None or number < lowest:
         raise CommandError(message)

@@ -20,11 +20,11 @@ Show: TypeAlias = Callable[[Table, list[bytes]], list[Result]]
 
 COUNT_DEFAULT: Final = 10
 COUNT_MAX: Final = 500
-"""Members that one call looks at, whatever its COUNT says: it may not hold the shard up."""
+"""The most members that one call examines, regardless of COUNT, to bound its pause."""
 
 
 def parse_cursor(text: bytes) -> int:
-    """Return the cursor of a scan. Raises CommandError for what is none."""
+    """Parse a scan cursor. Raises CommandError if it is invalid."""
     if not text.isdigit() or len(text) > 20 or int(text) >= 1 << 64:
         raise CommandError(INVALID_CURSOR)
     return int(text)

@@ -24,9 +24,9 @@ from rafter_kv.values.stream import Stream, unpack_fields
 
 
 def plain_parts_of_stream(stream: Stream) -> Iterator[StreamData]:
-    """Yield copies of some hundred entries each; the last part has all that is known besides.
+    """Yield copies of a few hundred entries each. The last chunk also has the metadata.
 
-    The stream must not change meanwhile, nor before the pending entries were gone through.
+    The stream must not change until its pending entries have been iterated.
     """
     for entries in pages_of(stream.entries.items(), CHANGE_COST):
         yield StreamData([StreamEntry(_plain_id(at), unpack_fields(text)) for at, text in entries])
@@ -92,7 +92,7 @@ def keep_stream(parts: Iterator[StreamData]) -> Incremental[Stream]:
 
 
 class _PendingEntries:
-    """The pending entries of a group as plain data, made while they are gone through."""
+    """The pending entries of a consumer group as plain data, produced lazily."""
 
     __slots__ = ("_pending",)
 

@@ -56,7 +56,7 @@ def rename(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 @command(b"MOVE", 3, WRITE_FAST, "1.0.0", "Moves a key to another database.",
          traits=Trait.TAKES_VALUE)  # fmt: skip
 def move(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
-    """MOVE key db: 1 if it was moved, 0 without the key or with one of its name there."""
+    """MOVE key db: 1 if moved, 0 if the key is missing or exists in the target database."""
     key = arguments[1]
     target = keyspace.databases.open(parse_database(arguments[2]))
     if target is keyspace:
@@ -124,7 +124,7 @@ def swapdb(keyspace: KeySpace, arguments: Arguments, _now_ms: int) -> Result:
 
 
 def parse_database(text: bytes) -> int:
-    """Return the number of a database. Raises CommandError for what is none."""
+    """Parse a database number. Raises CommandError if it is invalid."""
     number = parse_integer(text)
     if number is None:
         raise CommandError(NOT_AN_INTEGER)
@@ -138,7 +138,7 @@ def parse_database(text: bytes) -> int:
 def _move(
     keyspace: KeySpace, key: bytes, value: Value, target: KeySpace, destination: bytes
 ) -> None:
-    """Take a value with its deadline to another place, whatever is there."""
+    """Move a value with its deadline, overwriting the destination."""
     deadline_ms = keyspace.deadline_ms(key)
     keyspace.remove(key, b"rename_from" if target is keyspace else b"move_from")
     target.put(destination, value, b"rename_to" if target is keyspace else b"move_to")

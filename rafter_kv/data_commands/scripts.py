@@ -39,8 +39,8 @@ LOW_MEMORY: Final = {
     b"RAFTER.LOW.EVALSHA": b"EVALSHA",
     b"RAFTER.LOW.FCALL": b"FCALL",
 }
-"""What a leader puts in place of commands while a node has no memory left; no client can send it.
-Such a script may not begin with a write that needs more."""
+"""The names that a leader substitutes while a node is out of memory; clients cannot send them.
+Such a script may not start with a write that needs memory."""
 
 LOGGED_SCRIPTS: Final = frozenset((*LOW_MEMORY, *LOW_MEMORY.values()))
 """The commands that run a script at all replicas, at feature level 1."""

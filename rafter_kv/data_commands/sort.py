@@ -70,7 +70,7 @@ class _Pattern:
         self._field = field
 
     def look_up(self, keyspace: KeySpace, element: bytes, now_ms: int) -> bytes | None:
-        """Return what the pattern leads to, None if nothing or another type is there."""
+        """Return the value that the pattern refers to; None if missing or of another type."""
         if self._is_element:
             return element
         if not self._has_star:
@@ -149,7 +149,7 @@ class _Options:
 
 
 def has_valid_options(arguments: Arguments) -> bool:
-    """Tell whether a SORT or SORT_RO gets as far as to look at its key."""
+    """Return whether the options of a SORT or SORT_RO parse."""
     try:
         _Options(arguments[0], arguments[2:])
     except CommandError:
@@ -390,7 +390,7 @@ def _scores(weights: list[Any], longest: int) -> Incremental[list[float]]:
 
 
 def _score(text: bytes) -> float:
-    """Read a number as C's `strtod` does, for which no text is 0. Raises CommandError."""
+    """Parse a number as `strtod` does; an empty string is 0. Raises CommandError."""
     text = text.partition(b"\0")[0]
     score = parse_double(text.lstrip(_SPACES)) if text else 0.0
     if score is None:
@@ -399,7 +399,7 @@ def _score(text: bytes) -> float:
 
 
 def _positions(arguments: Arguments, *names: bytes) -> list[int]:
-    """Return where the first words behind options are, as far as the options can be read."""
+    """Return the position after each of the given options, as far as the options parse."""
     found = []
     at = 2
     while at < len(arguments) - 1:

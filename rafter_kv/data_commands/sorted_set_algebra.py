@@ -64,7 +64,6 @@ class _Source:
             raise CommandError(WRONG_TYPE)
 
     def items(self) -> Iterator[tuple[bytes, float]]:
-        """Iterate over members and scores."""
         if self._has_scores:
             yield from self.table.items()
         else:
@@ -80,7 +79,7 @@ class _Source:
         return score
 
     def weighted(self, score: float) -> float:
-        """Return what a score counts; 0 times infinity is 0."""
+        """Return the weighted score; 0 times infinity is 0."""
         score *= self.weight
         return 0.0 if isnan(score) else score
 

@@ -1,4 +1,4 @@
-"""How the commands of sorted sets find and keep their values, and form their replies."""
+"""Key access and reply helpers for the sorted set commands."""
 
 from collections.abc import Iterable, Iterator
 from itertools import chain
@@ -36,7 +36,7 @@ def take_sorted_set(keyspace: KeySpace, key: bytes, now_ms: int) -> SortedSet | 
 
 
 def as_added(entries: Iterable[Entry], expected: int) -> Iterator[Entry]:
-    """Yield entries as a set keeps them that is made for `expected` members and filled in order.
+    """Yield entries as a set sized for `expected` members stores them when filled in order.
 
     A score of -0 is 0 as long as the set is compact.
     """

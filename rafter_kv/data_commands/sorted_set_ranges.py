@@ -33,7 +33,7 @@ from rafter_kv.values.entry_order import EntryOrder
 from rafter_kv.values.sorted_set import SortedSet
 
 Span: TypeAlias = tuple[int, int]
-"""The first position, and the one behind the last: at least the first."""
+"""A half-open range of positions, possibly empty."""
 
 _RANK, _SCORE, _LEX = b"RANK", b"BYSCORE", b"BYLEX"
 
@@ -49,7 +49,7 @@ _KINDS: Final = {
     b"ZCOUNT": (_SCORE, False),
     b"ZLEXCOUNT": (_LEX, False),
 }
-"""Command -> what its range is named by, and whether it begins at the end."""
+"""By command: the kind of its range, and whether it is reversed."""
 _LOG_AND_RANGE: Final = (
     "O(log(N)+M) where N is the size of the sorted set and M the number of members in the range."
 )
@@ -102,7 +102,7 @@ class ScoreRange(Range):
 
     @staticmethod
     def _bound(text: bytes, is_behind: bool) -> float | None:
-        """Return the lowest score from a bound on, or behind it; None if there is none."""
+        """Return the lowest score at or after a bound; None if there is none."""
         value = parse_bound(text[1:] if text[:1] == b"(" else text)
         if value is None:
             raise CommandError("-ERR min or max is not a float")
@@ -111,7 +111,6 @@ class ScoreRange(Range):
         return None if value == inf else nextafter(value, inf)
 
     def span(self, order: EntryOrder, is_reverse: bool) -> Span:  # noqa: ARG002 - see `Range`
-        """See `Range`."""
         above, below = self._above, self._below
         first = len(order) if above is None else order.position((above, b""))
         end = len(order) if below is None else order.position((below, b""))
@@ -121,7 +120,7 @@ class ScoreRange(Range):
 class LexRange(Range):
     """From one member to another. It has a meaning only if all members have the same score.
 
-    "[" includes a bound, "(" excludes it, "-" is before all members, and "+" behind them.
+    "[" includes a bound, "(" excludes it, "-" is before all members, and "+" after them.
     """
 
     __slots__ = ("_above", "_below")
@@ -132,9 +131,9 @@ class LexRange(Range):
 
     @staticmethod
     def _bound(text: bytes, is_behind: bool) -> tuple[int, bytes]:
-        """Return where members begin to be behind a bound: 0 and a member, or before or behind all.
+        """Return where the members after a bound begin: at a member, or before or after all.
 
-        No member lies between one and the same with a zero byte added.
+        A member's immediate successor is itself with a zero byte appended.
         """
         sign = text[:1]
         if sign in (b"-", b"+") and text[1:2] in (b"", b"\0"):
@@ -144,7 +143,6 @@ class LexRange(Range):
         return 0, text[1:] + b"\0" if is_behind else text[1:]
 
     def span(self, order: EntryOrder, is_reverse: bool) -> Span:  # noqa: ARG002 - see `Range`
-        """See `Range`."""
         if self._above >= self._below:
             return 0, 0
         first = self._position(order, self._above, order.at(0)[0])

@@ -1,4 +1,4 @@
-"""The commands of sorted sets that name members, take the first or last ones, or any."""
+"""Sorted set commands on individual members, and pops."""
 
 from collections.abc import Sequence
 from math import isnan
@@ -62,7 +62,7 @@ command: Final = data_commands(group="sorted-set")
 
 
 def _first_score(arguments: Arguments) -> int:
-    """Return where the first score of a ZADD is, behind the options."""
+    """Return the position of ZADD's first score, after the options."""
     first = 2
     while first < len(arguments) and arguments[first].upper() in _ADD_OPTIONS:
         first += 1
@@ -70,7 +70,7 @@ def _first_score(arguments: Arguments) -> int:
 
 
 def _first_divisible(arguments: Arguments) -> int:
-    """Do so for a ZADD of many members, 0 with INCR: that refuses more than one."""
+    """Do as `_first_score`, but return 0 with INCR, which allows only one member."""
     first = _first_score(arguments)
     return 0 if any(option.upper() == b"INCR" for option in arguments[2:first]) else first
 

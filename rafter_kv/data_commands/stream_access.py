@@ -1,4 +1,4 @@
-"""What the commands of streams have in common: to find a stream or a group, to show an entry."""
+"""Key access and reply helpers for the stream commands."""
 
 from collections.abc import Iterator
 from itertools import islice

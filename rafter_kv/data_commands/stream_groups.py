@@ -48,7 +48,7 @@ _KEY_NEEDED: Final = (
 )
 _CLAIMED_DEFAULT: Final = 100
 _LOOKED_AT: Final = 10
-"""Pending entries that XAUTOCLAIM looks at for each that it may claim."""
+"""Pending entries that XAUTOCLAIM examines per entry that it may claim."""
 _SHARED_BYTES_MIN: Final = 256
 _COUNT_MAX: Final = INTEGER_MAX // 16
 _COUNT_TOO_LOW: Final = "-ERR COUNT must be > 0"

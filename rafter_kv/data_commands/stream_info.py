@@ -139,7 +139,7 @@ def _progress(stream: Stream, group: ConsumerGroup) -> list[Result]:
 
 
 def _list(marked: list[Result]) -> Result:
-    """Return a list with a mark, "" for an array, behind which some values may be long arrays."""
+    """Return a list with a type tag ("" for an array), whose values may be long arrays."""
     mark, *values = marked
     assert isinstance(mark, str)
     return array_of(mark, values)

@@ -1,7 +1,7 @@
-"""XREAD and XREADGROUP: entries behind an ID, of several streams.
+"""XREAD and XREADGROUP.
 
-With BLOCK they are tried again and again until there is an entry: see
-`rafter_kv.dispatch.blocking`. An empty answer tells for each key the last ID that was there.
+With BLOCK they are retried until there is an entry: see `rafter_kv.dispatch.blocking`. An empty
+result carries each key's last ID.
 """
 
 from collections.abc import Sequence
@@ -137,7 +137,7 @@ def _timeout_seconds(arguments: Arguments) -> float | None:
 
 
 def _after_seen(arguments: list[bytes], seen: list[bytes]) -> list[bytes]:
-    """Name the IDs that were there, since `$` would mean others later."""
+    """Substitute the last seen IDs, since `$` would resolve differently on a retry."""
     return [*arguments[: -len(seen)], *seen]
 
 

@@ -194,7 +194,7 @@ def getex(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
          traits=Trait.PLAIN_READ)  # fmt: skip
 @incremental
 def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
-    """MGET key [key ...]. Values that are no strings are answered as if they were not there."""
+    """MGET key [key ...]. Values of other types are returned as nil."""
     values: list[Result] = []
     for key in arguments[1:]:
         value = keyspace.read(key, now_ms)
@@ -215,7 +215,7 @@ def mget(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[R
          access=Access.WRITE)  # fmt: skip
 @incremental
 def mset(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Incremental[Result]:
-    """MSET key value [key value ...], and MSETNX, which sets all or, if one is there, none."""
+    """MSET key value [key value ...], and MSETNX, which sets nothing if any key exists."""
     if len(arguments) % 2 == 0:
         return wrong_arity(arguments[0])
     only_new = arguments[0] == b"MSETNX"
@@ -291,7 +291,7 @@ def setrange(keyspace: KeySpace, arguments: Arguments, now_ms: int) -> Result:
 def _put_until(
     keyspace: KeySpace, key: bytes, value: bytes, deadline_ms: int | None, now_ms: int
 ) -> None:
-    """Set a value that goes at `deadline_ms`; if that has passed, the key is gone at once."""
+    """Set a value that expires at `deadline_ms`, or delete the key if that has passed."""
     if deadline_ms is None:
         keyspace.put(key, value, b"set")
     elif deadline_ms <= now_ms:

@@ -1,20 +1,19 @@
-"""Commands that wait for keys: BLPOP and its like.
+"""Blocking commands, such as BLPOP.
 
-Such a command first tells the leaders of its keys that it waits. The leader calls it when a key is
-ready, at once or later, and it then tries: it sends the command itself to the group, where it does
-what it can at that time and never waits. An empty answer lets it wait on. So a command that waits
-costs no entry in the log, and one that was called and goes away leaves the keys as they are.
+A command registers with the leaders of its keys. A leader wakes it when a key is ready, and it then
+retries without blocking. After an empty result it keeps waiting. So waiting costs no log entry, and
+a woken client that disconnects changes nothing.
 
-A try does not time out while it may have taken something (`Replies.needs_outcome`). If the client
-has gone when the answer comes, what was taken is put back.
+A retry does not time out while it may have popped something (`Replies.needs_outcome`). If the
+client has disconnected meanwhile, the element is pushed back.
 
-Keys may be in several groups. BLPOP and its like then try the group with the earliest ready key. If
-other groups have earlier keys, they are asked again, and the try is a transaction with those that
-answer. For other commands each try is a transaction. At feature level 1, where that would copy
-whole values, pops and stream reads go group by group.
+With keys in several groups, a pop tries the group with the earliest ready key. Groups with earlier
+keys are queried again, and the retry is a transaction with those that answer. For other commands
+every retry is a transaction. At feature level 1, where that would copy whole values, pops and
+stream reads go group by group.
 
-When slots move, the command is divided again and registers with the new owners; it keeps its
-timeout, its age and the stream IDs that `$` stood for.
+When slots move, the command registers with the new owners. It keeps its timeout, its age and the
+stream IDs that `$` resolved to.
 """
 
 from __future__ import annotations
@@ -190,19 +189,16 @@ class BlockedCommand(KeyWaiter):
     # Called by `KeyWaits` ---------------------------------------------------------------------
 
     def call(self, group: int, index: int = ANY_KEY) -> None:
-        """See `KeyWaiter`."""
         self._states[group], self._called[group] = _CALLED, index
         self._try()
 
     def queue(self, group: int) -> None:
-        """See `KeyWaiter`."""
         self._states[group] = _QUEUED
         if self._called.pop(group, None) is not None:
             self._confirmed = 0
         self._try()
 
     def hurry(self) -> None:
-        """See `KeyWaiter`."""
         for group, state in self._states.items():
             if state == _ASKED:
                 self._states[group] = _OVERDUE
@@ -216,7 +212,6 @@ class BlockedCommand(KeyWaiter):
     # Called by the connection -----------------------------------------------------------------
 
     def begin(self) -> None:
-        """See `KeyWaiter`."""
         self._follow_keys()
         if self._blocking.resume is None:
             self._ask()
@@ -224,7 +219,7 @@ class BlockedCommand(KeyWaiter):
             self._try_unless_queued()
 
     def expire(self) -> None:
-        """Answer with nothing, since the time is over; but for a group that has not answered."""
+        """Time out with a null reply, after trying any group that has not answered."""
         self._is_expired = True
         if self._is_trying or self._is_ended:
             return
@@ -233,14 +228,12 @@ class BlockedCommand(KeyWaiter):
             self._end([NO_ARRAY])
 
     def stop(self, give_up: Callable[[], None]) -> None:
-        """See `KeyWaiter`."""
         if self._is_trying:
             self._give_up = give_up
         else:
             give_up()
 
     def unblock(self, result: Result) -> bool:
-        """See `KeyWaiter`."""
         if self._is_trying or self._is_ended:
             return False
         self._end(result)
@@ -421,11 +414,9 @@ class _Attempt(Replies):
         self._blocked = blocked
 
     def reads_values(self) -> bool:
-        """See `Replies`."""
         return self._blocked is not None and self._blocked.reads_values
 
     def needs_outcome(self) -> bool:
-        """See `Replies`."""
         return self._blocked is not None and self._blocked.is_write
 
     def replans(self) -> bool:
@@ -433,7 +424,6 @@ class _Attempt(Replies):
         return self._blocked is not None
 
     def complete(self) -> None:
-        """Hand the result on."""
         if self._blocked is not None:
             self._blocked.take_result(self.replies[0])
 

@@ -1,4 +1,4 @@
-"""Commands that name no key: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHALL. Which groups they go to.
+"""Routes the commands without keys: SCAN, KEYS, DBSIZE, RANDOMKEY and FLUSHALL.
 
 On the port that all shards share they go to all groups. On a shard's own port they go to the groups
 that the shard stands for: cluster clients ask every shard and join the replies. Such a client would

@@ -1,4 +1,4 @@
-"""The groups as a connection sees them that has selected another database than 0."""
+"""The groups as seen by a connection that has selected a database other than 0."""
 
 from __future__ import annotations
 
@@ -22,14 +22,12 @@ class OtherDatabase(RelayedGroups):
     def submit(
         self, group: int, command: list[bytes], is_write: bool, slot: Replies, position: int
     ) -> None:
-        """See `Groups`."""
         command.insert(0, self._mark)
         self._groups.submit(group, command, is_write, slot, position)
 
     def submit_together(
         self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
     ) -> None:
-        """See `Groups`."""
         for command in commands:
             command.insert(0, self._mark)
         self._groups.submit_together(group, commands, is_write, slot, first)

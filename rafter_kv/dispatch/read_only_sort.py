@@ -1,7 +1,7 @@
-"""SORT_RO within one group: a read, which converts a compact sorted set as that of Redis does.
+"""SORT_RO within one group: a read that, as in Redis, converts a compact sorted set.
 
-No read may change a replica. So the group is also asked whether the key has such a set, and only
-then the conversion is written to the log: once in the life of the set.
+Reads must not change a replica. So the conversion is logged separately, once, if the group reports
+that the set is compact.
 """
 
 from __future__ import annotations
@@ -46,7 +46,6 @@ class _Conversion(Replies):
         return self._groups.group_by_slot[slot_of(self._key)]
 
     def begin(self) -> None:
-        """Ask the group."""
         self._slot.waiting += 1
         self.connection.hold()
         self._groups.submit(self._group, [IS_COMPACT, self._key], False, self, 0)

@@ -1,4 +1,4 @@
-"""What stands between commands and the groups, and hands on what the groups know."""
+"""A base for wrappers of `Groups`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class RelayedGroups:
-    """Implements `rafter_kv.front_end.front_end.Groups`, but for what submits commands."""
+    """Delegates all of `Groups` except the methods that submit commands."""
 
     def __init__(self, groups: Groups, database: int) -> None:
         self._groups = groups
@@ -30,24 +30,19 @@ class RelayedGroups:
 
     @property
     def table(self) -> SlotTable:
-        """See `Groups`."""
         return self._groups.table
 
     @property
     def group_by_slot(self) -> Sequence[int]:
-        """See `Groups`."""
         return self._groups.group_by_slot
 
     @property
     def groups(self) -> Sequence[int]:
-        """See `Groups`."""
         return self._groups.groups
 
     @property
     def feature_level(self) -> int:
-        """See `Groups`."""
         return self._groups.feature_level
 
     def cluster_view(self) -> ClusterView:
-        """See `Groups`."""
         return self._groups.cluster_view()

@@ -1,1 +1,1 @@
-"""What commands know of the server around them: its interface, and where replies go."""
+"""The interface between commands and the server, and the per-shard state behind it."""

@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from rafter_kv.front_end.in_flight.reply_slot import CommandSource
 
 _RELEASED_AT_ONCE: Final = 64
-"""Connections that go on in one turn of the event loop; each may have many commands."""
+"""Connections resumed per loop iteration; each may have many commands."""
 
 
 class ClientPause:
-    """Keeps connections from the first command that has to wait until the pause is over.
+    """Holds each connection at its first paused command until the pause ends.
 
     With `holds_all` every command has to wait, otherwise those that write.
     """
@@ -51,11 +51,11 @@ class ClientPause:
             connection.is_checked = True
 
     def wait(self, go_on: Callable[[], None]) -> None:
-        """Call `go_on`, which lets a connection go on, when the pause ends."""
+        """Call `go_on` when the pause ends."""
         self._held.append(go_on)
 
     def end(self) -> None:
-        """Let all go on, one after the other."""
+        """Resume all connections, incrementally."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -1,4 +1,4 @@
-"""What commands see: the client that sent them, and the server around its connection.
+"""The interfaces that commands use: the client's connection, and the server around it.
 
 `rafterd` implements `FrontEnd` once per shard; tests implement it over a plain state machine.
 `rafter_kv.connection` implements `ClientConnection`.
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 ALL_COMMANDS: Final = 1 << 30
 """More commands than one read holds."""
 SLOW_PART: Final = 4
-"""A subscriber may be behind by this part of its limit, and for `SLOW_SECONDS_MAX` by more."""
+"""A subscriber may lag by this fraction of its limit, and by more for `SLOW_SECONDS_MAX`."""
 SLOW_SECONDS_MAX: Final = 60
 
 
@@ -77,11 +77,11 @@ class ClientLimits(NamedTuple):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ClientConnection(Subscriber):
-    """A client's connection, as commands and the front end know it.
+    """A client connection, as seen by commands and the front end.
 
-    Commands read its attributes, and set those that they are about: HELLO `protocol` and `name`,
-    MULTI `queued`. While a handler runs, `current_slot` and `current_position` say where
-    its reply goes. Times are those of `time.monotonic`.
+    Commands read and set its attributes: HELLO sets `protocol` and `name`, MULTI `queued`. While a
+    handler runs, `current_slot` and `current_position` locate its reply. Times come from
+    `time.monotonic`.
     """
 
     __slots__ = (
@@ -115,7 +115,7 @@ class ClientConnection(Subscriber):
         super().__init__(answers_for_shard)
         self.front_end = front_end
         self.groups: Groups = front_end
-        """The groups as they are in the database that the client has selected."""
+        """The groups, bound to the selected database."""
         self.client_id = 0
         self.file_number = -1
         self.peer_address = self.local_address = ""
@@ -127,7 +127,7 @@ class ClientConnection(Subscriber):
         self.current_position = 0
         self.database = 0
         self.blocked: KeyWaiter | None = None
-        """The command that waits for its keys."""
+        """The blocking command in progress."""
         self.readonly = False
         self.user = EVERYTHING
         self.silent_count = 0
@@ -180,7 +180,7 @@ class ClientConnection(Subscriber):
         raise NotImplementedError
 
     def require_login(self) -> None:
-        """Take nothing but AUTH, HELLO, QUIT and RESET, from the next command on."""
+        """Accept only AUTH, HELLO, QUIT and RESET, from the next command on."""
         raise NotImplementedError
 
     def limits_changed(self) -> None:
@@ -188,7 +188,7 @@ class ClientConnection(Subscriber):
         raise NotImplementedError
 
     def accept_login(self, user: User) -> None:
-        """Take the commands that a user may execute, from the next one on."""
+        """Accept the commands that a user may execute, from the next one on."""
         raise NotImplementedError
 
     def may_listen(self) -> bool:
@@ -196,11 +196,11 @@ class ClientConnection(Subscriber):
         raise NotImplementedError
 
     def select(self, database: int) -> None:
-        """Execute the commands on keys from the next one on in another database."""
+        """Select another database, from the next command on."""
         raise NotImplementedError
 
     def choose_commands(self) -> None:
-        """Take the commands that the login, the protocol and the subscriptions allow now."""
+        """Update the allowed commands after a change of login, protocol or subscriptions."""
         raise NotImplementedError
 
     def flush_pushes(self) -> None:
@@ -208,7 +208,7 @@ class ClientConnection(Subscriber):
         raise NotImplementedError
 
     def pause_commands(self) -> None:
-        """Execute the commands behind the present one later, as if they came in another read."""
+        """Defer the commands after the current one, as if they arrived in a later read."""
         raise NotImplementedError
 
     def hold_pushes(self) -> None:
@@ -228,7 +228,7 @@ class ClientConnection(Subscriber):
         raise NotImplementedError
 
     def refuse_requests(self) -> None:
-        """Read requests again, but execute none, for the client sends and does not read."""
+        """Resume reading but refuse all requests, because the client does not read its replies."""
         raise NotImplementedError
 
     def own_slot(self) -> ReplySlot:
@@ -260,7 +260,7 @@ class ClientConnection(Subscriber):
         self.close_after_replies()
 
     def quit(self) -> None:
-        """Take no further request and close behind the current reply (QUIT)."""
+        """Accept no more requests, and close after the current reply (QUIT)."""
         self.state.process(Event.QUIT)
 
     def close_after_replies(self) -> None:
@@ -323,7 +323,7 @@ class ClientRegistry:
         self.watch = CommandWatch(self.statistics, self.pause, WatchSettings())
 
     def add(self, client_id: int, connection: ClientConnection) -> bool:
-        """Enter a new connection; False if there are as many as there may be."""
+        """Register a connection; return False at the connection limit."""
         self.connections_total += 1
         if len(self.connections) >= self.connections_max:
             self.rejected_total += 1
@@ -367,7 +367,7 @@ class ClientRegistry:
 
 
 class Groups(Protocol):
-    """The groups of the cluster, as commands on keys know them: one database of all."""
+    """The cluster's groups as data commands see them, bound to one database."""
 
     @property
     def table(self) -> SlotTable:
@@ -386,7 +386,7 @@ class Groups(Protocol):
 
     @property
     def scan_walks(self) -> ScanWalks:
-        """The walks over the keys of this shard alone."""
+        """The SCAN iterations that cover only this shard's keys."""
 
     @property
     def database(self) -> int:
@@ -398,7 +398,7 @@ class Groups(Protocol):
 
     @property
     def key_waits(self) -> KeyWaits:
-        """Where commands wait for keys."""
+        """The registry of blocking commands."""
 
     @property
     def slices(self) -> Slices:
@@ -406,7 +406,7 @@ class Groups(Protocol):
 
     @property
     def lanes(self) -> TransactionLanes:
-        """The way of transactions over several groups."""
+        """The channels that carry cross-group transactions."""
 
     @property
     def coordinator(self) -> TransactionRunner:
@@ -473,7 +473,7 @@ class FrontEnd(Groups, Protocol):
 
     @property
     def messages(self) -> MessageHub:
-        """The way of messages from those who publish to those who subscribed."""
+        """The Pub/Sub hub."""
 
     def request_status(self, slot: ReplySlot, position: int) -> None:
         """Fill the position, as `submit` does, with the map that RAFTER.STATUS answers."""
@@ -502,9 +502,9 @@ class FrontEnd(Groups, Protocol):
     def request_part(
         self, group: int, node: int, query: list[Result], slot: ReplySlot, position: int
     ) -> None:
-        """Fill the position with a part of what a node has of a group, for a backup or an archive.
+        """Fill the position with a chunk of a node's group data, for a backup or archive.
 
-        `rafter_kv.server_commands.images` has the queries and what is answered.
+        `rafter_kv.server_commands.images` defines the queries and replies.
         """
 
     def server_info(

@@ -1,4 +1,4 @@
-"""Publish and subscribe, as the commands and the connections of one shard know it.
+"""The Pub/Sub interface of one shard's commands and connections.
 
 `rafter_kv.pubsub.local_hub` implements `MessageHub` for one process. `rafterd` adds the other
 shards and nodes.
@@ -52,7 +52,7 @@ class ClientSubscriptions:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Subscriber(CommandSource):
-    """A connection as those know it who push messages to it.
+    """A connection that can receive push messages.
 
     `subscriptions` is None while it never had any, `tracking` while it tracks no keys.
     """
@@ -85,11 +85,11 @@ class MessageHub:
     __slots__ = ()
 
     def subscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
-        """Let a connection hear a name from now on. Nothing changes if it does already."""
+        """Subscribe a connection to a name. Idempotent."""
         raise NotImplementedError
 
     def unsubscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
-        """Let a connection hear a name no more; it may never have."""
+        """Unsubscribe a connection from a name. Idempotent."""
         raise NotImplementedError
 
     def forget(self, connection: Subscriber) -> None:
@@ -101,13 +101,13 @@ class MessageHub:
         raise NotImplementedError
 
     def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
-        """Send a message that no client published, and count nobody."""
+        """Publish a message from the server itself, without counting receivers."""
         raise NotImplementedError
 
     def publish(
         self, kind: int, channel: bytes, message: bytes, slot: ReplySlot, position: int
     ) -> Result:
-        """Send a message to all who listen to a channel; answer how many these are."""
+        """Publish a message, and reply with the number of receivers."""
         raise NotImplementedError
 
     def find_names(self, kind: int, pattern: bytes, slot: ReplySlot, position: int) -> Result:

@@ -1,9 +1,8 @@
-"""Executes EVAL, FCALL and their like for one state machine.
+"""Executes EVAL, FCALL and related commands for one state machine.
 
-A script begins in an interpreter that all machines of the process share, where it may take as long
-as a turn of the event loop. One that takes longer, or much memory, is run again from the beginning,
-in a new interpreter: it gets the results that its commands had, so nothing happens twice. Whether a
-limit is reached is decided there, and alike at all replicas.
+A script starts in an interpreter that the process shares, for up to one loop iteration. If it needs
+more time or much memory, it restarts in a new interpreter and is given the recorded results of its
+earlier commands, so nothing runs twice. Limits are enforced there, identically on all replicas.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ SHORT_STEPS_MAX: Final = 150_000
 SHORT_BYTES_MAX: Final = 64 << 20
 STEPS_MAX: Final = 200_000_000
 BYTES_MAX: Final = 96 << 20
-"""More than a short script may take: what fits there fits here, whatever the interpreter holds."""
+"""Above the limit of a short script, so whatever fits the shared interpreter fits here too."""
 _LOAD_STEPS_MAX: Final = 10_000_000
 _LOAD_BYTES_MAX: Final = 64 << 20
 _KNOWN_MAX: Final = 10_000
@@ -98,18 +97,18 @@ _LOADER: Final = LibraryLoader(_register)
 
 
 class ScriptEngine(ScriptHost):
-    """Runs the scripts of a state machine. What they are is in its state (`ScriptStore`)."""
+    """Runs the scripts that a state machine keeps in its `ScriptStore`."""
 
     def __init__(self) -> None:
         self.steps_max = STEPS_MAX
         self.owns_slot: Callable[[int], bool] | None = None
-        """Tells the slots of the group; None if it has all. The same at all replicas."""
+        """Returns whether the group owns a slot; None if it owns all. Equal on all replicas."""
         self.publish: Callable[[bytes, bytes], None] | None = None
         """Takes what scripts publish, while `is_heard`."""
         self.log: Callable[[int, bytes], None] | None = None
         """Takes what scripts log, while `is_heard`."""
         self.is_heard = False
-        """Whether this replica has proposed the entry; so each message is told once."""
+        """Whether this replica proposed the entry. Only the proposer publishes and logs."""
         # Programs by their sources and by their names. No part of the state.
         self._by_source: dict[bytes, Program] = {}
         self._by_name: dict[bytes, Program] = {}
@@ -156,7 +155,7 @@ class ScriptEngine(ScriptHost):
         return found
 
     def _find(self, context: ScriptContext, argument: bytes, is_source: bool) -> Program:
-        """Return the script that EVAL or EVALSHA asks for, and have it kept."""
+        """Return the script of an EVAL or EVALSHA, and cache it."""
         store = context.keyspace.databases.scripts
         if is_source:
             program = self._by_source.get(argument) or self._learn(argument)
@@ -200,7 +199,7 @@ class ScriptEngine(ScriptHost):
         return program
 
     def _restrict(self, context: ScriptContext, flags: frozenset[bytes]) -> None:
-        """Have a script do what its flags say. Raises CommandError if it may not run."""
+        """Apply a script's flags. Raises CommandError if it may not run."""
         if b"no-cluster" in flags and self.owns_slot is not None:
             raise CommandError(_NO_CLUSTER)
         if b"no-writes" in flags:
@@ -256,7 +255,7 @@ class ScriptEngine(ScriptHost):
 
 
 def prepare_interpreter() -> None:
-    """Have an interpreter ready for the next script. To make one takes a turn of the event loop."""
+    """Create an interpreter in advance, since that takes a whole loop iteration."""
     _idle.append(_take_interpreter())
 
 
@@ -272,7 +271,7 @@ def _run_long(
     keys: list[bytes],
     arguments: list[bytes],
 ) -> Incremental[Result]:
-    """Run a script again that was ended, as it takes longer than a short one."""
+    """Restart a script that has exceeded the limits of a short one."""
     yield STEPS_PER_TURN  # for its first run, as a short script
     yield from ended.finish_command()
     prepare_interpreter()  # instead of the one that this has used up

@@ -47,7 +47,6 @@ class _RemoteGroup(CopiedValues):
         return self._ask([with_database(database, [*command])])[0]
 
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
-        """See `Base`."""
         reads = [with_database(database, read) for read in copying_reads(key)]
         self.add(database, key, *self._ask(reads))
         return super().clone(database, key, now_ms)
@@ -88,7 +87,6 @@ class Level1Participants(Participants):
         return answer.replies[2 : 2 + len(reads)]
 
     def check_watched(self, watched: Mapping[int, list[bytes]]) -> None:
-        """See `Participants`."""
         for group, keys in watched.items():
             self._ask(group, [], keys)
 
@@ -97,7 +95,6 @@ class Level1Participants(Participants):
         return False
 
     def run(self, commands: Mapping[int, Commands]) -> dict[int, list[Result]]:
-        """See `Participants`."""
         results: dict[int, list[Result]] = {}
         for group, of_group in commands.items():
             for marked in self._after.pop(group, ()):
@@ -135,7 +132,6 @@ class Level1Participants(Participants):
         return overlay.whole(overlay.execute(database, spec, command))
 
     def commit(self) -> None:
-        """See `Participants`."""
         changes = self._before
         for group, (overlay, remote) in self._overlays.items():
             restores = [with_database(*change) for change in remote.changes(overlay)]
@@ -153,7 +149,6 @@ class Level1Participants(Participants):
             self.front_end.messages.tell(channel, message, kind)
 
     def close(self) -> None:
-        """See `Participants`."""
         for overlay, remote in self._overlays.values():
             overlay.close()
             remote.close()

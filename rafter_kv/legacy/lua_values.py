@@ -18,7 +18,7 @@ from rafter_kv.results import (
 )
 
 _VALUE_BYTES: Final = 100
-"""More than a value takes besides the bytes of a string."""
+"""An upper bound on a value's memory overhead."""
 
 
 class Tables(TableBuilder):
@@ -57,23 +57,18 @@ class Tables(TableBuilder):
         return self._error(error[1:].encode())
 
     def field(self, name: bytes, value: LuaValue) -> LuaValue:
-        """See `TableBuilder`."""
         return self._field(name, value)
 
     def pair(self, first: LuaValue, second: LuaValue) -> LuaValue:
-        """See `TableBuilder`."""
         return self._array(first, second)
 
     def set_of(self, members: list[LuaValue]) -> LuaValue:
-        """See `TableBuilder`."""
         return self._set(self.array(members), len(members))
 
     def map_of(self, keys: list[LuaValue], values: list[LuaValue]) -> LuaValue:
-        """See `TableBuilder`."""
         return self._map(self.array(keys), self.array(values), len(keys))
 
     def converted(self, count: int) -> None:
-        """See `TableBuilder`."""
         self._spend(count)
 
 

@@ -43,9 +43,9 @@ TICK_STEPS: Final = 10_000
 COMMAND_STEPS: Final = 500
 RESERVE_BYTES: Final = 1 << 20
 VALUE_STEPS: Final = 50
-"""What an argument counts, and a value in a list that a command returns."""
+"""The cost of one argument, or of one element of a returned array."""
 STEP_OF_SLICE: Final = 125
-"""What a step of a long command counts (`rafter_core.slices`), as far as pauses are concerned."""
+"""The cost of one unit of a long command's work, for scheduling pauses only."""
 WRITTEN_BYTES_MAX: Final = 512 << 20
 """What a script may add to the data, as estimated from the arguments of its commands."""
 COLLECTED_BYTES_MAX: Final = 32 << 30
@@ -191,7 +191,7 @@ class RedisLibrary:
         """Whether the script was ended at a limit."""
         self.results: list[Result] = []
         self.failure: BaseException | None = None
-        """What no script may see: a bug."""
+        """An internal error, which must be hidden from the script."""
         self.pause: Callable[[int], None] | None = None
         """Is called with the steps after each tick and each command."""
         self.tables: Tables | None = None
@@ -210,7 +210,6 @@ class RedisLibrary:
         self._string_bytes: dict[bytes, int] = {}  # the largest size written, by key
 
     def begin(self, context: ScriptContext) -> None:
-        """Begin with a script."""
         self._context = context
         self._keyspace = context.keyspace
         self.steps = 0
@@ -241,7 +240,7 @@ class RedisLibrary:
                 databases.repeat_reads(before)
 
     def replay(self, other: RedisLibrary) -> None:
-        """Begin with the script that `other` has run, up to where it was ended."""
+        """Restart the script that `other` ran, replaying its command results."""
         assert other._context is not None
         self.begin(other._context)
         self.results = other.results
@@ -256,7 +255,7 @@ class RedisLibrary:
         self._string_bytes = other._string_bytes
 
     def close(self) -> None:
-        """Run no further script. Lua keeps this object, so it is freed only if this lets go."""
+        """Drop all references to the interpreter, which refers back to this object."""
         self.tables = None
         self._get_used_bytes = int
         self._set_bytes_max = _set_nothing
@@ -306,7 +305,7 @@ class RedisLibrary:
         return self._collected_bytes > COLLECTED_BYTES_MAX
 
     def spend(self, steps: int) -> None:
-        """Count steps of work in slices, for pauses alone, and pause if it is time."""
+        """Count work toward the next pause only, and pause if it is due."""
         if self.pause is not None:
             self._slices_steps += STEP_OF_SLICE * steps
             self.pause(self.steps + self._slices_steps)
@@ -322,7 +321,7 @@ class RedisLibrary:
             raise ScriptEnded(self.memory_is_short())
 
     def memory_is_short(self) -> str:
-        """End the script for its memory, and return the error that says so."""
+        """Stop the script at its memory limit, and return the error."""
         self.is_ended = True
         self._set_bytes_max(0)
         return NO_MEMORY.format(self.bytes_max >> 20)
@@ -367,7 +366,7 @@ class RedisLibrary:
             self._context.log(level, text)
 
     def acl_check_cmd(self, *arguments: LuaValue) -> bool:
-        """redis.acl_check_cmd: say that the user may execute a command, as everybody may."""
+        """redis.acl_check_cmd: allow the command, since level 1 scripts have no ACL."""
         command = to_command(arguments)
         if isinstance(command, str):
             raise ScriptError(command)

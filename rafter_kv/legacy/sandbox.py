@@ -26,7 +26,7 @@ from rafter_kv.lua_runtime.redis_api import (
 from rafter_kv.results import Result
 
 GARBAGE_BYTES_MAX: Final = 4 << 20
-"""Memory is collected behind a script that leaves this much."""
+"""Garbage is collected after a script that leaves this much."""
 LIVE_BYTES_MAX: Final = 16 << 20
 """An interpreter whose functions take more is replaced."""
 FUNCTIONS_MAX: Final = 1000
@@ -99,7 +99,7 @@ class Interpreter:
         library.tables = self._tables
 
     def run(self, program: Program, keys: list[bytes], arguments: list[bytes]) -> Result:
-        """Run a script or a function, for which `library` has begun. Raises CompileError."""
+        """Run a script or function after `library.begin`. Raises CompileError."""
         code = self._functions.get(program.name)
         if code is None:
             code = self._compiled(program)
@@ -203,7 +203,7 @@ class Interpreter:
         return error
 
     def _careful(self, function: Callable[..., LuaValue]) -> Callable[..., LuaValue]:
-        """Return what Lua may call also when it has no memory left."""
+        """Wrap a function so that Lua can call it even when out of memory."""
         return partial(_call_carefully, self.library, function)
 
 

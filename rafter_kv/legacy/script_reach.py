@@ -1,10 +1,9 @@
-"""Which scripts can run in the group of their keys, since they ask for no other key.
+"""Decides which scripts can run in the group of their declared keys.
 
-Scripts that were written for a single server often make names of keys from others. If these lie in
-other groups, the group would have to refuse them in the middle of the script. So a script runs in
-the group only if its text shows that it touches nothing but KEYS, or if its keys have a {tag}, as
-those for a cluster have, and its text does not ask for all keys. All others run at a coordinator,
-see `rafter_kv.legacy.level1_participants`: that takes longer.
+Scripts written for a single server often compute key names, which may belong to other groups. So a
+script runs in its group only if its source provably touches only KEYS, or if its keys have a {tag}
+and it uses no command on all keys. Other scripts take the slower path through a coordinator: see
+`level1_participants`.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ _ARGUMENT: Final = (
 _NAMED_BYTES_MAX: Final = 4096
 _NAMES_MAX: Final = 16
 _USES_MAX: Final = 4
-"""Of a variable in one call. What is beyond these bounds is not looked at, as it takes too long."""
+"""Uses of a variable in one call. Larger scripts are not analysed, to bound the time."""
 _ALL_KEYS: Final = re.compile(rb"\bunpack\s*\(\s*KEYS\s*\)(?=\s*\))")
 
 _KEY: Final = rb"\s*KEYS\s*\[[^\[\]]+\]\s*"

@@ -53,7 +53,7 @@ class TableBuilder:
         raise NotImplementedError
 
     def result(self, result: Result, protocol: int) -> LuaValue:
-        """Return the result of a command, which is no error, as a script sees it."""
+        """Convert a command's non-error result to a Lua value."""
         if type(result) is bytes or type(result) is int:
             return result
         if result is None:
@@ -109,7 +109,7 @@ class TableBuilder:
 
 
 def scalar(value: LuaValue, protocol: int) -> Result:
-    """Return what a script returned, which is no table, as a result."""
+    """Convert a script's non-table return value to a result."""
     if value is None or type(value) is bytes:
         return value
     if type(value) is bool:

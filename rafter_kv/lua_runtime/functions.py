@@ -39,7 +39,7 @@ _RELOAD_TICKS_MAX: Final = 20 * _LOAD_TICKS_MAX
 """Tick counts vary a little, and a library that one node has accepted must load on all."""
 _LOAD_TIMEOUT: Final = "-ERR Error registering functions: ERR FUNCTION LOAD timeout"
 _DUMPED: Final = 245
-"""What begins a library in the files of Redis, from version 7.0 on."""
+"""The opcode of a function library in RDB files, since Redis 7.0."""
 _FOOTER_BYTES: Final = 10
 _BAD_FOOTER: Final = "-ERR DUMP payload version or checksum are wrong"
 _BAD_PAYLOAD: Final = "-ERR failed loading the given functions payload"

@@ -54,7 +54,6 @@ class Interpreter:
     def run(
         self, program: Program, keys: list[bytes], arguments: list[bytes], calls: ScriptCalls
     ) -> Result:
-        """See `run_script`."""
         return self._enter(self._run, program, keys, arguments, calls)
 
     def functions(

@@ -43,7 +43,6 @@ class Tables(TableBuilder):
         self._similar = None
 
     def array(self, values: list[LuaValue]) -> LuaValue:
-        """See `TableBuilder`."""
         if len(values) <= _SHORT_VALUES_MAX:
             size = 0
             for value in values:
@@ -64,24 +63,19 @@ class Tables(TableBuilder):
         return table
 
     def field(self, name: bytes, value: LuaValue) -> LuaValue:
-        """See `TableBuilder`."""
         self.admit(value)
         return self._table_from({name: value})
 
     def pair(self, first: LuaValue, second: LuaValue) -> LuaValue:
-        """See `TableBuilder`."""
         return self.array([first, second])
 
     def set_of(self, members: list[LuaValue]) -> LuaValue:
-        """See `TableBuilder`."""
         return self.field(b"set", self._mapping(members, [True] * len(members)))
 
     def map_of(self, keys: list[LuaValue], values: list[LuaValue]) -> LuaValue:
-        """See `TableBuilder`."""
         return self.field(b"map", self._mapping(keys, values))
 
     def converted(self, count: int) -> None:
-        """See `TableBuilder`."""
         self._meter.spend(count)
 
     def _mapping(self, keys: list[LuaValue], values: list[LuaValue]) -> LuaValue:

@@ -50,11 +50,10 @@ TRANSACTION_WITHOUT_MEMORY: Final = (
 
 
 def without_growth(batch: Batch) -> Batch:
-    """Return the batch with a refusal in place of each command that may take more memory.
+    """Return the batch with a refusal in place of each command that may need more memory.
 
-    What is left runs, and the results are the same at all replicas: the refusals are in the log.
-    Scripts are told by another name that they may not begin with such a command. What a transaction
-    over several groups has decided is executed all the same.
+    The refusals are logged, so all replicas agree. Scripts are renamed, which forbids them to start
+    with such a command. A cross-group transaction that has committed still executes.
     """
     names = [split_database(command)[1][0] for command in batch.commands]
     if _GROWING.isdisjoint(names) and LOGGED_SCRIPTS.isdisjoint(names):
@@ -94,7 +93,7 @@ def _refusal(error: str) -> Sequence[bytes]:
 
 
 def check_commands(commands: Sequence[Sequence[bytes]], is_write: bool) -> None:
-    """Refuse what operations do not expect: they trust names and arities. Raises BatchError.
+    """Validate the names and arities that operations rely on. Raises BatchError.
 
     In a transaction there are reads among the writes, and in a CALL writes among the reads.
     """
@@ -147,7 +146,7 @@ def _is_direct(commands: Sequence[Sequence[bytes]], command: Sequence[bytes]) ->
 
 
 def _is_internal(command: Sequence[bytes], size: int, is_write: bool, head: bytes) -> bool:
-    """Tell whether a command, of so many words without its mark, is one that routers add."""
+    """Return whether a command of this length, without its prefix, is one that routers add."""
     if command[0] == TRANSACTION:
         return is_write and size == 2 and command[1] in _COUNTS
     if command[0] in MIGRATION_COMMANDS:

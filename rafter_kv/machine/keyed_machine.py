@@ -14,7 +14,7 @@ class KeyedMachine(ServedMachine):
 
     @property
     def holds(self) -> Mapping[int, Hold]:
-        """The parts of undecided transactions over several groups, whose keys are held.
+        """The prepared parts of undecided cross-group transactions, whose keys are locked.
 
         See docs/internals/transactions.md; machines without such transactions have none.
         """
@@ -35,7 +35,7 @@ class KeyedMachine(ServedMachine):
         return True
 
     def await_key(self, database: int, key: bytes) -> None:
-        """Watch a key for commands that wait for it. No part of the state; for a leader."""
+        """Watch a key for blocked commands. For the leader; not replicated state."""
         raise NotImplementedError
 
     def forget_key(self, database: int, key: bytes) -> None:

@@ -68,7 +68,7 @@ from rafter_kv.state.expired_fields import remove_expired_fields
 from rafter_kv.state.keyspace import KeySpace
 
 DUE_KEYS_PER_UPDATE_MAX: Final = 64
-"""Keys past their deadline that one entry removes. Those left are hidden, and go with the next."""
+"""Expired keys that one entry removes. The rest stay hidden until a later entry."""
 
 _UNPACKED_BYTES_MAX: Final = 256 << 10
 """A longer batch is unpacked and freed incrementally."""
@@ -91,7 +91,7 @@ class KeyValueMachine(MachineState):
         self._suspended: Incremental[list[BatchOutcome]] | None = None
 
     def watch_with(self, watch: KeyWatch) -> None:
-        """Have a watch hear of the changes that entries make."""
+        """Report the changes of entries to a watch."""
         self._watch = watch
 
     def admit(
@@ -173,7 +173,7 @@ class KeyValueMachine(MachineState):
         return outcomes
 
     def _begin_entry(self, update: Update, batches: list[Batch] | None) -> list[Any]:
-        """Let the time of an entry come, and return the fields of its batches."""
+        """Advance the clock to an entry's timestamp, and return the fields of its batches."""
         timestamp_ms, items, expiry_ms = unpack_payload(update.payload)
         self._is_mid_entry = True
         if self._chunks or (items and items[0] is None):

@@ -1,6 +1,6 @@
-"""The state of a key-value group, and all that is done with it between two entries.
+"""The state of a key-value group, and the operations between entries.
 
-That is reads, counts, images and digests. `KeyValueMachine` adds the applying of entries.
+These are reads, counts, snapshots and digests. `KeyValueMachine` adds applying entries.
 """
 
 import secrets
@@ -65,11 +65,11 @@ class MachineState(KeyedMachine):
         self.scripts = ScriptEngine()
         self._databases.script_host = self.scripts
         self.has_new_formats: Callable[[], bool] = _never
-        """Whether all nodes read images that name forgotten sessions, and batches in chunks."""
+        """Whether all nodes can read snapshots with evicted sessions, and chunked batches."""
         self.feature_level: Callable[[], int] = lambda: FEATURE_LEVEL
         """That of the cluster. Applying an entry must not depend on it."""
         self.slices: Slices | None = None
-        """Those of the event loop, which tell when the time of a turn is over."""
+        """The loop's scheduler, which reports when an iteration's time is used up."""
         self.run_read_only: Callable[[int, Arguments, int], Result] | None = None
         """Evaluates a RUN that is a read, given its database and the time; set by the server."""
         self.has_long_results = False
@@ -188,10 +188,10 @@ class MachineState(KeyedMachine):
         return self._sessions.forgets(session, now_ms)
 
     def rest(self, live_bytes_max: int) -> bool:
-        """Let what is no longer used take less memory, some at a time; tell if there may be more.
+        """Pack some idle collections to save memory; return whether more may be left.
 
-        To be called about ten times a second. `live_bytes_max` is what small collections may take
-        that are in use, or a share of all data if that is more. Changes nothing of the state.
+        Call it about ten times a second. Unpacked small collections may use `live_bytes_max`, or a
+        share of all data if that is more. The replicated state does not change.
         """
         used = self._databases.used()
         for keyspace in used:
@@ -205,15 +205,12 @@ class MachineState(KeyedMachine):
         self._sessions.lazy_free = lazy_free
 
     def await_key(self, database: int, key: bytes) -> None:
-        """Watch a key for commands that wait for it. No part of the state; for a leader."""
         self._databases.open(database).awaited.add(key)
 
     def forget_key(self, database: int, key: bytes) -> None:
-        """Watch a key no longer."""
         self._databases.open(database).awaited.discard(key)
 
     def take_touched(self) -> list[tuple[int, bytes]]:
-        """Return the watched keys whose members have changed since this was last asked."""
         touched: list[tuple[int, bytes]] = []
         for number, keyspace in self._databases.numbered():
             if keyspace.touched:
@@ -222,12 +219,10 @@ class MachineState(KeyedMachine):
         return touched
 
     def kind_of_key(self, database: int, key: bytes) -> tuple[str, int]:
-        """Return the type of a key's value and the number of its members; "" without the key."""
         value = self._databases.find(database).look_at(key, self._timestamp_ms)
         return ("", 0) if value is None else (type_name(value), len(value))
 
     def has_news(self, database: int, key: bytes, seen: bytes) -> bool:
-        """Return whether a stream has later entries than the id `seen`."""
         value = self._databases.find(database).look_at(key, self._timestamp_ms)
         return isinstance(value, Collection) and value.has_news(seen)
 
@@ -329,7 +324,7 @@ class MachineState(KeyedMachine):
 
     @property
     def holds(self) -> Mapping[int, Hold]:
-        """The parts of undecided transactions over several groups, whose keys are held."""
+        """The prepared parts of undecided cross-group transactions, whose keys are locked."""
         return self._transactions.holds
 
     @property
@@ -351,10 +346,10 @@ class MachineState(KeyedMachine):
         return hits, misses, expired
 
     def prepare_snapshot(self) -> PreparedSnapshot:
-        """Hold the state still for one image. Updates go on; what they change is copied first.
+        """Freeze the state for a snapshot, in constant time. Later updates copy on write.
 
-        Takes no time that grows with the number of keys. One at a time: an earlier one that is
-        still open is given up, and reading on in it raises. `save_snapshot` closes it.
+        An earlier snapshot that is still open is abandoned, and reading it raises. `save_snapshot`
+        closes it.
         """
         self._check_between_entries()
         return PreparedSnapshot(
@@ -368,7 +363,7 @@ class MachineState(KeyedMachine):
         )
 
     def keep_images_with(self, keep: Callable[[bytes], None]) -> None:
-        """Have `keep` called with the name of a backup at the moment that this is to be of.
+        """Call `keep` with the name of each backup, at the backup's point in time.
 
         It is called while an entry is applied, and may call `prepare_image`.
         """
@@ -379,7 +374,7 @@ class MachineState(KeyedMachine):
         self._databases.mark = mark
 
     def prepare_image(self, may_pack: bool = True) -> PreparedSnapshot:
-        """Do as `prepare_snapshot` for keys and scripts alone, without what clients are owed."""
+        """Do as `prepare_snapshot` for keys and scripts only, without sessions."""
         is_packed = may_pack and self.feature_level() >= PACKED_LEVEL
         return PreparedSnapshot(
             self._databases, Sessions(), self._timestamp_ms, is_backup=True, is_packed=is_packed
@@ -398,10 +393,10 @@ class MachineState(KeyedMachine):
             prepared.close()
 
     def recover_from_snapshot(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state by that of an image. On SnapshotError it is left as it was.
+        """Replace the state with a snapshot. After a SnapshotError it is unchanged.
 
-        May run on another thread than the rest: counts and look-ups see the old state or the new.
-        An image that is being made is given up, as by `prepare_snapshot`.
+        May run on another thread: counts and lookups see the old state or the new. A snapshot in
+        progress is abandoned, as by `prepare_snapshot`.
         """
         reader = ImageReader()
         try:
@@ -437,12 +432,12 @@ class MachineState(KeyedMachine):
         return parts
 
     def close(self) -> None:
-        """Do nothing: to free millions of keys takes long, and the process ends."""
+        """Do nothing: the process is exiting, and freeing millions of keys is slow."""
 
     def discard(self) -> None:
-        """Free the state in slices, when its replica is gone and the process goes on.
+        """Free the state incrementally, after its replica is removed.
 
-        Call it between two entries, and nothing afterwards. An image in the making stays whole.
+        Call it between entries, and nothing afterwards. A snapshot in progress stays valid.
         """
         self._databases.discard()
         self.run_read_only = None

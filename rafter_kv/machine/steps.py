@@ -57,9 +57,9 @@ TOGETHER: Final = b"RAFTER.TOGETHER"
 can send it. Database, key and token of each key that the client watches follow. It returns OK; in a
 batch of reads CHANGED, if one of these keys has changed."""
 TRANSACTION: Final = b"RAFTER.TRANSACTION"
-"""Stands before a small transaction in a batch with other commands: so many that follow belong to
-it. They are executed together as all of an entry is; neither a batch may end between them, nor one
-of them be refused alone. No client can send it. It returns OK."""
+"""Precedes a small transaction within a batch, and gives its number of commands. A batch must
+not end inside it, and its commands are refused together or not at all. Clients cannot send it.
+It returns OK."""
 TRANSACTION_COMMANDS_MAX: Final = 128
 """How many commands may belong to it. Larger transactions are batches of their own."""
 WATCH: Final = b"RAFTER.WATCH"
@@ -79,22 +79,22 @@ MIGRATE: Final = b"RAFTER.MIGRATE"
 TIMING: Final = b"RAFTER.TIMING"
 
 LEAST_ARGUMENTS: Final = {HOLD: 5, DECIDE: 2, FINISH: 3, RESOLVE: 3, FORGET: 2, MIGRATE: 2}
-"""Of each step how many there are at least, with the name; all but the name are numbers."""
+"""The minimum length of each step, including its name. The arguments are numbers."""
 _PARTS: Final = {OTHER: 2, RESULT: 1, PREPARED: 2, TIMING: 3}
 
 ABORTED: Final = "-RAFTER.ABORTED"
-"""Instead of each result of a DECIDE: the transaction was given up before, nothing was executed."""
+"""Replaces each result of a DECIDE if the transaction was already aborted."""
 HELD: Final = "-RAFTER.HELD"
-"""Instead of each result of a HOLD that would have had to wait."""
+"""Replaces each result of a HOLD that would have had to wait."""
 BEHIND_SCRIPT: Final = "-BUSY A long-running script holds the keys; nothing was executed"
 """Replaces TOO_LATE while a script runs."""
 TOO_LATE: Final = "-BUSY Other transactions held the keys for too long; nothing was executed"
-"""Instead of each result of a HOLD or a DECIDE that has waited for too long."""
+"""Replaces each result of a HOLD or DECIDE that has waited too long."""
 NOT_STARTED: Final = (
     "-BUSY Other commands took longer than client.request_timeout_seconds; nothing was executed"
 )
 UNKNOWN: Final = "-RAFTER.UNKNOWN"
-"""Instead of the results of a FINISH: the group holds nothing for the transaction any more."""
+"""Replaces the results of a FINISH if the group no longer knows the transaction."""
 NO_SPACE: Final = "-BUSY Too many transactions were aborted lately"
 
 ONLY_KEY: Final[dict[bytes, int]] = {
@@ -108,11 +108,11 @@ ONLY_KEY: Final[dict[bytes, int]] = {
 def begin_batch(
     transactions: Transactions, commands: Sequence[Arguments], now_ms: int, databases: Databases
 ) -> tuple[list[Result], Sequence[Arguments]]:
-    """Begin with a batch that has TOGETHER at its head, and take the step if there is one.
+    """Start a batch that begins with TOGETHER, and apply its commit step, if any.
 
-    Returns the results that are known now, and the commands to be executed now: their results
-    stand behind these, as far as the batch has places. Places that are left get OK. Sets
-    `transactions.timestamp_ms` if they are to be executed at another time than `now_ms`.
+    Returns the results known so far and the commands to execute now, whose results follow.
+    Remaining positions get OK. Sets `transactions.timestamp_ms` if the commands must run at a time
+    other than `now_ms`.
     """
     if len(commands) == 1 or commands[1][0] not in LEAST_ARGUMENTS:
         return [OK], commands[1:]
@@ -195,7 +195,7 @@ def _timestamp_ms(hold: Hold, given_ms: int, databases: Databases) -> int:
 
 
 def fit_results(results: list[Result], count: int) -> list[Result]:
-    """Return as many results as a batch has commands: the first of them, and OK behind them."""
+    """Truncate the results to the batch's length, or pad them with OK."""
     return results[:count] if len(results) >= count else results + [OK] * (count - len(results))
 
 
@@ -216,7 +216,7 @@ def _divide(
 
 
 def _with_held(hold: Hold | None, commands: Sequence[Arguments]) -> Sequence[Arguments]:
-    """Return what a hold kept, and behind it the commands that are no places for its results."""
+    """Return the prepared commands, followed by those that are not result placeholders."""
     if hold is None:
         return commands
     return [*hold.commands, *[command for command in commands if command[0] != RESULT]]

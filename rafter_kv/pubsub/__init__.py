@@ -1,1 +1,1 @@
-"""Who listens to which channels in one shard, and how messages get to the connections."""
+"""The subscriptions of one shard, and message delivery to its connections."""

@@ -26,9 +26,9 @@ NAMES_PER_PAGE: Final = STEPS_PER_SLICE
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class LocalHub(MessageHub):
-    """The whole of it for a shard that has no others beside it.
+    """Pub/Sub within a single shard.
 
-    A subclass that knows others learns by `name_added` and `name_removed` what is heard here.
+    A subclass that reaches other shards overrides `name_added` and `name_removed`.
     """
 
     __slots__ = ("slices", "subscriptions")
@@ -49,7 +49,6 @@ class LocalHub(MessageHub):
         """Take note of a name that has lost its last subscriber."""
 
     def subscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
-        """Let a connection hear a name from now on. Nothing changes if it does already."""
         own = connection.subscriptions
         if own is None:
             own = connection.subscriptions = ClientSubscriptions()
@@ -60,7 +59,6 @@ class LocalHub(MessageHub):
             self.name_added(kind, name)
 
     def unsubscribe(self, connection: Subscriber, kind: int, name: bytes) -> None:
-        """Let a connection hear a name no more; it may never have."""
         own = connection.subscriptions
         if own is None or name not in own.names[kind]:
             return
@@ -68,7 +66,7 @@ class LocalHub(MessageHub):
         self._remove(connection, kind, name)
 
     def forget(self, connection: Subscriber) -> None:
-        """End all subscriptions of a connection: at once for it, step by step for the shard."""
+        """End all subscriptions of a connection at once; the shard cleans up incrementally."""
         own, connection.subscriptions = connection.subscriptions, None
         if own is not None and own.total:
             self.slices.begin(self._forget(connection, own))
@@ -78,7 +76,6 @@ class LocalHub(MessageHub):
         return reply
 
     def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
-        """See `MessageHub`."""
         self.subscriptions.deliver(kind, channel, message)
 
     def publish(
@@ -88,7 +85,6 @@ class LocalHub(MessageHub):
         return self.subscriptions.deliver(kind, channel, message)
 
     def find_names(self, kind: int, pattern: bytes, slot: ReplySlot, position: int) -> Result:
-        """Answer the names of a kind with at least one subscriber that match a pattern."""
         found: dict[bytes, None] = {}
         self.slices.begin(
             self.search(
@@ -101,13 +97,11 @@ class LocalHub(MessageHub):
         return PENDING
 
     def count_names(self, kind: int, _slot: ReplySlot, _position: int) -> Result:
-        """Answer how many names of a kind have a subscriber."""
         return self.subscriptions.name_count(kind)
 
     def count_subscribers(
         self, kind: int, names: list[bytes], _slot: ReplySlot, _position: int
     ) -> Result:
-        """Answer each of the names, followed by the number of its subscribers."""
         count = self.subscriptions.subscriber_count
         return counted_names(names, [count(kind, name) for name in names])
 

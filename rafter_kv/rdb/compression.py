@@ -7,13 +7,13 @@ from typing import Final
 from rafter_kv.rdb.errors import RdbError
 
 _GROWTH_MAX: Final = 88
-"""Three bytes of LZF say at most 264 bytes."""
+"""Three bytes of LZF expand to at most 264."""
 
 
 def decompress(data: bytes, size: int) -> bytes:
-    """Return the `size` bytes that were compressed; raise RdbError if that is not what they are.
+    """Decompress exactly `size` bytes, or raise RdbError.
 
-    Takes no memory for a size that `data` cannot have.
+    A size that `data` cannot produce is refused before allocating.
     """
     # Imported here: programs with state machines of their own do without this package.
     import lzf

@@ -1,10 +1,10 @@
-"""How reading Redis's formats fails."""
+"""The errors of the RDB readers."""
 
 from __future__ import annotations
 
 
 class RdbError(ValueError):
-    """The data are damaged, or of a kind that is not read. The text says which."""
+    """The data is corrupt or of an unsupported kind."""
 
 
 class RdbFileError(RdbError):

@@ -22,7 +22,7 @@ _VERSION_WITH_CHECKSUM: Final = 5
 
 _MARK_BYTES: Final = 40
 _END_OF_TRANSFER: Final = re.compile(rb"([0-9a-f]{%d})?" % _MARK_BYTES)
-"""With this mark a server ends what it sends to `redis-cli --rdb -`, which passes it on."""
+"""The end marker of a diskless transfer, which `redis-cli --rdb -` passes through."""
 
 NAMED_KEYS_MAX: Final = 10
 MODULE_KEYS: Final = "keys of modules"
@@ -44,15 +44,15 @@ class Entry:
     value: Value
     """All of it, or its first part."""
     more: Iterator[Value]
-    """Its further parts; see `value_reader`. The next entry passes over those that nobody took."""
+    """The remaining chunks; see `value_reader`. Reading the next entry skips unread ones."""
 
 
 class RdbFile:
-    """A file while it is read, once. Takes memory for no more than a part of a value.
+    """Reads an RDB file once, holding at most one chunk of a value in memory.
 
-    `size_bytes` is the length of the file if that is known. Raises RdbFileError for a file that is
-    none of Redis's, and for damages; those may show after many keys, that of the checksum last.
-    The base file of an append-only directory is outdated by itself, and needs `may_be_base`.
+    `size_bytes` is the file's length, if known. Raises RdbFileError for another format or for
+    corruption, possibly after many keys; the checksum is verified last. The base file of an
+    append-only directory is incomplete by itself, and needs `may_be_base`.
     """
 
     def __init__(
@@ -62,7 +62,7 @@ class RdbFile:
         self._source = Source(b"", file, size_bytes)
         self._key: bytes | None = None
         self.passed_over: Counter[str] = Counter()
-        """What was in the file and is no entry: how often, by kind."""
+        """The number of skipped records that are not keys, by kind."""
         self.unread_keys: list[bytes] = []
         """The first keys whose types rafter lacks."""
         self.libraries: list[bytes] = []

@@ -19,7 +19,7 @@ class ListpackWriter:
         self._count = 0
 
     def numbers(self, *numbers: int) -> None:
-        """Add numbers of 64 bits with a sign."""
+        """Add signed 64-bit integers."""
         for number in numbers:
             if 0 <= number < 128:
                 self._add(bytes((number,)), b"")
@@ -29,7 +29,6 @@ class ListpackWriter:
                 self._add(b"\xf4", number.to_bytes(8, "little", signed=True))
 
     def strings(self, strings: Iterable[bytes]) -> None:
-        """Add strings."""
         for string in strings:
             size = len(string)
             if size < 64:

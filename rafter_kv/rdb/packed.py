@@ -79,7 +79,7 @@ def unpack_listpack(data: bytes) -> list[bytes]:
 
 
 def _listpack_number(data: bytes, at: int, head: int) -> tuple[bytes, int]:
-    """Return a number and the position behind it."""
+    """Return a number and the position after it."""
     if head < 0xE0:
         value = (head & 0x1F) << 8 | data[at + 1]
         return b"%d" % (value - (1 << 13) if value >= 1 << 12 else value), at + 2
@@ -124,7 +124,7 @@ _ZIPLIST_NUMBER_BYTES: Final = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
 
 
 def _ziplist_number(data: bytes, at: int, head: int) -> tuple[bytes, int]:
-    """Return a number and the position behind it."""
+    """Return a number and the position after it."""
     if 0xF1 <= head <= 0xFD:
         return _SMALL_NUMBERS[(head & 0x0F) - 1], at + 1
     size = _ZIPLIST_NUMBER_BYTES.get(head)

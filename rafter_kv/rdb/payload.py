@@ -20,7 +20,7 @@ from rafter_kv.rdb.values import HashData, StreamData, Value, is_empty
 from rafter_kv.results import finish, joining
 
 INFLATED_BYTES_MAX: Final = 256 << 20
-"""What the compressed strings of a payload may become together. All replicas must agree on it."""
+"""The total decompressed size of a payload's strings. All replicas must agree on it."""
 
 _FOOTER_BYTES: Final = 10
 _CHECKED_BYTES: Final = 256 << 10

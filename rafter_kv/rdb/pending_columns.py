@@ -1,6 +1,6 @@
 """The pending entries of a consumer group while they are read.
 
-They lie in arrays: a million objects would take long to be put into a dict, and to be freed.
+They are stored in arrays: a million objects would be slow to index and to free.
 """
 
 from __future__ import annotations

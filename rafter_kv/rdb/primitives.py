@@ -15,7 +15,7 @@ _SHORT_LENGTHS: Final = [bytes((length,)) for length in range(0x40)]
 
 
 def write_length(length: int) -> bytes:
-    """Return the form of a number of 0 to 2**64 - 1."""
+    """Encode a number from 0 to 2**64 - 1."""
     if length < 0x40:
         return _SHORT_LENGTHS[length]
     if length < 0x4000:
@@ -50,14 +50,14 @@ def read_length(source: Source) -> int:
 
 
 def read_count(source: Source) -> int:
-    """Take the number of things that follow, of at least one byte each."""
+    """Read a count of items, each of which takes at least one byte."""
     count = read_length(source)
     source.expect(count)
     return count
 
 
 def read_string(source: Source) -> bytes:
-    """Take a string, whatever its form."""
+    """Read a string in any encoding."""
     length = _read_head(source)
     if length >= 0:
         return source.take(length)
@@ -78,13 +78,13 @@ def read_integer(source: Source, size: int) -> int:
 
 
 def read_double(source: Source) -> float:
-    """Take a number in the form of the processor."""
+    """Read a binary double."""
     value: float = _DOUBLE.unpack(source.take(8))[0]
     return value
 
 
 def read_double_text(source: Source) -> float:
-    """Take a number in digits, the form of sorted sets before Redis 4."""
+    """Read a double as text, the encoding of scores before Redis 4."""
     size = source.take_byte()
     if size >= 0xFD:
         return (float("nan"), float("inf"), float("-inf"))[size - 0xFD]

@@ -1,4 +1,4 @@
-"""Where the readers of Redis's formats take their bytes from: memory, or a file in chunks."""
+"""The input of the RDB readers: bytes in memory, or a file in chunks."""
 
 from __future__ import annotations
 
@@ -11,11 +11,10 @@ _CHUNK_BYTES: Final = 1 << 20
 
 
 class Source:
-    """Bytes in order, each taken once. Only what was really there takes memory.
+    """A sequential reader that allocates only for bytes that really exist.
 
-    `data` comes first, then what `file` has. `size_bytes` is how much of both is there to be taken,
-    if that is known: then a length that goes beyond it is refused at once. `inflated_bytes_max`
-    bounds what compressed strings become, all together.
+    It reads `data`, then `file`. If their total `size_bytes` is known, a length beyond it is
+    refused at once. `inflated_bytes_max` bounds the total decompressed size.
     """
 
     def __init__(
@@ -58,13 +57,13 @@ class Source:
         return value
 
     def expect(self, count: int) -> None:
-        """Raise RdbError if `count` things of at least one byte each cannot be there any more."""
+        """Raise RdbError if fewer than `count` bytes can remain."""
         if self._size_bytes is not None and count > self._size_bytes - self.offset:
             left = self._size_bytes - self.offset
             raise RdbError(f"{count} bytes or more should follow, and there are {left}")
 
     def inflate(self, size: int) -> None:
-        """Take note of a string that is to be decompressed; raise RdbError if it is too much."""
+        """Count a string's decompressed size; raise RdbError above the limit."""
         if self._inflatable_bytes is not None:
             self._inflatable_bytes -= size
             if self._inflatable_bytes < 0:

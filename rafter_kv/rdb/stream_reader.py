@@ -28,9 +28,9 @@ _ENTRY_BYTES: Final = 200
 
 
 def read_stream(kind: int, source: Source, part_bytes: int) -> Iterator[StreamData]:
-    """Yield a stream by parts of entries; the last one has all that is known besides them.
+    """Yield a stream in chunks of entries. The last chunk also has the metadata.
 
-    There are parts without entries where that is much.
+    Large metadata produces chunks without entries.
     """
     entries: list[StreamEntry] = []
     size_bytes = 0
@@ -171,9 +171,9 @@ class _Elements:
 
 
 def _unpack_entries(base: StreamId, elements: list[bytes]) -> Iterator[StreamEntry]:
-    """Yield the entries of one listpack, but for those that are deleted.
+    """Yield the entries of one listpack, except deleted ones.
 
-    It begins with the fields that most entries have: these have only their values.
+    It starts with the master fields; entries that share them store only values.
     """
     source = _Elements(elements)
     present, deleted = source.number(), source.number()

@@ -73,7 +73,7 @@ def write_stream(
 
 
 def _is_plain(stream: StreamData, count: int, first_id: StreamId) -> bool:
-    """Tell whether the form of Redis 5, which has no counters, says all."""
+    """Return whether the Redis 5 format, which has no counters, loses nothing."""
     if stream.entries_added != count or stream.max_deleted_id != ID_ZERO:
         return False
     return all(
@@ -142,5 +142,5 @@ def _stream_node(entries: list[StreamEntry]) -> Generator[int, None, bytes]:
 
 
 def _wrapped(difference: int) -> int:
-    """Return the number of 64 bits with a sign that has the same lower 64 bits."""
+    """Wrap a number to a signed 64-bit integer."""
     return (difference + (1 << 63) & _UINT64_MAX) - (1 << 63)

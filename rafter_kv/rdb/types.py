@@ -1,4 +1,4 @@
-"""The numbers by which Redis's formats tell what follows."""
+"""The type codes and opcodes of the RDB format."""
 
 from __future__ import annotations
 

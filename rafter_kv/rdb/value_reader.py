@@ -29,7 +29,7 @@ from rafter_kv.rdb.values import HashData, ListData, SetData, SortedSetData, Val
 
 PART_BYTES: Final = 1 << 20
 _MEMBER_BYTES: Final = 64
-"""What a member takes in memory besides its bytes."""
+"""The memory overhead per member."""
 
 _PLAIN_NODE: Final = 1
 
@@ -64,7 +64,7 @@ def check_dialect(kind: int, version: int) -> None:
 
 
 def unread_kind(kind: int) -> str:
-    """Say what a kind of value is that is not read."""
+    """Describe an unsupported kind of value."""
     name = _UNREAD_KINDS.get(kind)
     return f"{name} are not read" if name else f"unknown kind of value or record: {kind}"
 

@@ -1,4 +1,4 @@
-"""Values in the oldest of Redis's forms that says all about them, so that old servers read them."""
+"""Writes each value in the oldest RDB encoding that preserves it, for old servers."""
 
 from __future__ import annotations
 

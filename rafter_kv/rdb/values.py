@@ -64,7 +64,7 @@ class PendingEntry(NamedTuple):
 
 
 class PendingEntries(Protocol):
-    """Pending entries: a list, or what makes them one by one."""
+    """Pending entries: a list, or a lazy iterable."""
 
     def __len__(self) -> int:
         """Return their number."""

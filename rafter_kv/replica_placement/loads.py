@@ -1,11 +1,10 @@
-"""Exchanges groups between nodes that differ in their loads, and leaves the numbers as they are.
+"""Swaps groups between unevenly loaded nodes, keeping the replica counts balanced.
 
-A busy node gives a group to an idle one and takes a lighter one for it, or none if it has more. So
-a planner that only counts replicas, as older versions have, finds nothing to undo.
+A busy node trades a group for a lighter one of an idle node, or just gives it away if it has more
+groups. So an older planner, which only counts replicas, finds nothing to undo.
 
-Loads never stand still. So nothing happens before a node has START times the mean, and then it goes
-on until ENOUGH. A mean below LOAD_MIN counts as that much. And every exchange has to be WORTH the
-data that it moves.
+Loads fluctuate, so balancing begins at START times the mean and continues down to ENOUGH. The mean
+counts as at least LOAD_MIN. Every swap must be WORTH the data that it moves.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ ENOUGH: Final = 1.1
 LOAD_MIN: Final = Load(data_bytes=256 << 20, writes=1000, commands=1000)
 """Some percent of a core, or of the memory of a node."""
 WORTH: Final = 0.25
-"""What an exchange has to take off a node, in means of a node, for each mean of data that moves."""
+"""The load that a swap must remove per unit of moved data, both relative to the node mean."""
 _SORTED_AT_ONCE: Final = 512
 _NO_GROUP: Final = 0
 _NO_LOAD: Final = Load()
@@ -65,7 +64,7 @@ class _Evening:
         return self._spread.counts
 
     def passed_on(self, group: int, source: int, target: int) -> list[int] | None:
-        """Return the nodes of a group that has gone to another holder, None if it cannot."""
+        """Return a group's nodes after moving it to another holder; None if that is not allowed."""
         return self._spread.replaced(group, source, target)
 
     def prepare(self) -> Steps:

@@ -19,7 +19,7 @@ def planned_moves(
     fixed: Collection[int] = (),
     loads: Mapping[int, Load] | None = None,
 ) -> Steps:
-    """Yield the moves after which all is well, the most important ones first.
+    """Yield the moves that balance the cluster, most important first.
 
     `members` are the nodes of each group now, preferred leader first. `zones` has each node that
     may have replicas, with its zone. Groups in `fixed` stay. The work grows with the groups times
@@ -168,7 +168,7 @@ def _evened(
 
 
 def _even_leading(spread: Spread, movable: Sequence[int]) -> Steps:
-    """Let other nodes of a group be preferred, until nodes lead equally often as far as can be."""
+    """Change preferred leaders until all nodes lead about equally many groups."""
     leading = spread.leading
     is_even = False
     while not is_even:

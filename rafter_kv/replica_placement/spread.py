@@ -23,7 +23,7 @@ Steps: TypeAlias = Iterator[Move | int]
 
 
 class Load(NamedTuple):
-    """What a group asks of the nodes that have it; commands as a mean of some minutes."""
+    """A group's load on its nodes. Command rates are averaged over a few minutes."""
 
     data_bytes: float = 0
     """Each replica has them in memory."""
@@ -65,7 +65,7 @@ class Spread:
         return Move(group, before, nodes)
 
     def zone(self, node: int) -> object:
-        """Return what fails together with a node: its zone, or the node alone."""
+        """Return a node's failure domain: its zone, or the node itself."""
         return self.zones.get(node) or node
 
     def zone_count(self, nodes: Iterable[int]) -> int:
@@ -73,9 +73,9 @@ class Spread:
         return len({self.zone(node) for node in nodes})
 
     def replaced(self, group: int, source: int, target: int) -> list[int] | None:
-        """Return the nodes of a group after a replica has moved; None if that must not be.
+        """Return a group's nodes after moving a replica, or None if the move is not allowed.
 
-        It must not if the target has one, or if the group would be in fewer zones.
+        The target must have no replica yet, and the group must not end up in fewer zones.
         """
         nodes = self.members[group]
         if target in nodes or source not in nodes:

@@ -27,7 +27,7 @@ def double_text(value: float) -> bytes:
 
 
 def _decimal(value: float) -> tuple[str, str, int]:
-    """Return the sign, the shortest digits as an integer, and the power of ten behind them."""
+    """Return the sign, the shortest digits as an integer, and the decimal exponent."""
     text = repr(value)
     sign = "-" if text[0] == "-" else ""
     mantissa, _, power = text.lstrip("-").partition("e")

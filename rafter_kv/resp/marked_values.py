@@ -1,7 +1,6 @@
-"""Values of builtin types whose own type says how they are meant.
+"""Subclasses of builtin types that select a RESP encoding.
 
-mypyc cannot compile classes that inherit from builtin ones: these are here, so that the modules
-around them are compiled.
+mypyc cannot compile such classes, so they have a module of their own.
 """
 
 from rafter_kv.results import Result

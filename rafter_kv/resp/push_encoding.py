@@ -1,4 +1,4 @@
-"""Replies that nobody asked for, such as the messages of channels.
+"""Encodes out-of-band messages, such as those of Pub/Sub.
 
 They are pushes in version 3 of the protocol, and arrays in version 2.
 """

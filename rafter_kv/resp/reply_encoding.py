@@ -111,7 +111,6 @@ class Encoder(LongResult):
         return [frame[0] for frame in self._stack]
 
     def size_bytes(self) -> int:
-        """See `held_bytes`."""
         return held_bytes(self.allocations())
 
     def write(self, parts: list[bytes], budget_bytes: int) -> int:

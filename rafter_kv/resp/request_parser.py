@@ -71,7 +71,7 @@ class RequestParser:
         self._slow = SlowParser(self._limits)
         self.is_mid_request = False
         self.resumed_bytes = 0
-        """No argument is longer of the latest request that took several calls of `feed`."""
+        """An upper bound on the argument lengths of the last request that spanned several reads."""
         self._renew_reader()
 
     @property
@@ -105,10 +105,10 @@ class RequestParser:
         return commands
 
     def _read(self, data: bytes) -> tuple[list[list[bytes]], bytes]:
-        """Return the commands that hiredis finds, and the bytes behind them.
+        """Return the commands that hiredis parses, and the remaining bytes.
 
-        Those begin with what hiredis is not to decide about: a request that is incomplete, empty
-        or malformed, or that has an element which is no bulk.
+        Those begin with a request that is incomplete, empty or malformed, or has a non-bulk
+        element.
         """
         if not _is_plain(data):
             return [], data
@@ -155,7 +155,7 @@ class RequestParser:
 
 
 def _split(data: bytes) -> tuple[list[list[bytes]], bytes]:
-    """Return the usual requests that `data` begins with, and the bytes behind them."""
+    """Return the ordinary requests at the start of `data`, and the remaining bytes."""
     commands: list[list[bytes]] = []
     end = split_requests(data, commands)
     return commands, data[end:]

@@ -1,4 +1,4 @@
-"""Take whole requests out of a read: the usual ones, quickly, and nothing else.
+"""The fast parser: it splits complete, ordinary requests and leaves everything else.
 
 Made to be compiled: then it takes a request apart in less time than a library call. Interpreted it
 is several times as slow as hiredis, which `rafter_kv.resp.request_parser` uses instead.
@@ -21,8 +21,8 @@ _DIGITS_MAX: Final = 9
 def split_requests(data: bytes, commands: list[list[bytes]]) -> int:
     """Append the requests that `data` begins with to `commands`; return where they end.
 
-    What follows there is incomplete, or written otherwise than clients write requests: an array of
-    bulk strings, lengths without sign or leading zeros. That is the slow parser's to judge.
+    An ordinary request is an array of bulk strings whose lengths have no sign or leading zeros.
+    Anything else, or an incomplete request, is left to the slow parser.
     """
     size: i64 = len(data)
     end: i64 = 0

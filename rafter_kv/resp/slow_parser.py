@@ -21,10 +21,10 @@ ARGUMENT_OVERHEAD_BYTES: Final = 56
 """What one retained argument costs besides its bytes: object header and list slot."""
 
 MANY_ARGUMENTS: Final = 32
-"""A request that lacks more is long: its usual arguments are taken many at a time."""
+"""With more arguments outstanding, a request is parsed in bulk."""
 _DIGITS_MAX: Final = 19
 _HTTP_REQUEST: Final = re.compile(rb"\S+ (?:/|\*|\w+://)\S* HTTP/\S+")
-"""The first line of HTTP, whatever its method: a web page may choose a name that is a command's."""
+"""An HTTP request line with any method: a web page may use a command name as the method."""
 _HEX: Final = b"0123456789abcdefABCDEF"
 _SPACE: Final = b" \t\n\r\v\f"
 _ESCAPES: Final = {110: 10, 114: 13, 116: 9, 98: 8, 97: 7}  # \n \r \t \b \a
@@ -47,7 +47,7 @@ class ParserLimits(NamedTuple):
 
 
 class ProtocolError(Exception):
-    """The peer's bytes are no request. `commands` are those that were complete before the error.
+    """The client sent an invalid request. `commands` were complete before the error.
 
     The text is what Redis answers after "-ERR "; the connection has to be closed then, since
     nothing tells where the next request would begin.
@@ -95,7 +95,7 @@ class SlowParser:
         self._retained_bytes = 0
         self._is_refused = False
         self.longest_bytes = 0
-        """No argument of the latest request is longer."""
+        """An upper bound on the argument lengths of the last request."""
 
     @property
     def is_idle(self) -> bool:
@@ -207,7 +207,7 @@ class SlowParser:
         return True
 
     def _read_many(self) -> None:
-        """Take the usual arguments of a long request, all but the last, without a look at each."""
+        """Parse the ordinary arguments of a long request in bulk, except the last."""
         if self._is_refused:
             return
         data = bytes(memoryview(self._buffer)[self._offset :])
@@ -313,7 +313,7 @@ def split_inline(line: bytes) -> list[bytes] | None:
 
 
 def _quoted(line: bytes, position: int, quote: int, argument: bytearray) -> int | None:
-    """Unquote into `argument`; return the position behind the quote, None if it is not closed.
+    """Unquote into `argument`; return the position after the quote, None if it is not closed.
 
     A closing quote must be followed by space or the end of the line.
     """

@@ -237,7 +237,6 @@ class Evaluator(ScriptData):
     # What scripts see -------------------------------------------------------------------------
 
     def call(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
-        """See `ScriptData`."""
         if self._owns_slot is not None:
             self._check_keys(spec, command, self._owns_slot)
         if spec.routing is Routing.CURSOR:
@@ -280,7 +279,6 @@ class Evaluator(ScriptData):
             raise _NeedsCoordinator
 
     def publish(self, command: list[bytes]) -> None:
-        """See `ScriptData`."""
         self.overlay.write(0, command)
 
     def find_script(self, name: bytes) -> Program | None:
@@ -302,22 +300,18 @@ class Evaluator(ScriptData):
         self._savepoint = overlay.savepoint()
 
     def find_function(self, name: bytes) -> Program | None:
-        """See `ScriptData`."""
         store = self.overlay.scripts
         if self._functions is None or self._functions[0] is not store:
             self._functions = store, Functions(store)
         return self._functions[1].program(name)
 
     def is_full(self, keys: Sequence[bytes]) -> bool:  # noqa: ARG002 - they are of this group
-        """See `ScriptData`."""
         return self._is_full
 
     def wall_ms(self) -> int:
-        """See `ScriptData`."""
         return self.overlay.now_ms - self.ahead_ms
 
     def seed(self) -> int:
-        """See `ScriptData`."""
         return self.overlay.random.below(1 << 32)
 
 

@@ -99,14 +99,12 @@ class AppliedState(Base):
         """Called before the stream of a feed is cloned. It may suspend the fiber."""
 
     def read(self, database: int, command: Arguments, now_ms: int) -> Result:
-        """See `Base`."""
         result = begin_command(self._databases.find(database), command, now_ms)
         if isinstance(result, LongCommand) and command[0] == b"SCAN":
             return finish(result.executed())  # expired keys may be removed during a pause
         return result
 
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
-        """See `Base`."""
         if self.pause_feed is not None and key in self._databases.feeds.streams:
             self.pause_feed(key)
         keyspace = self._databases.find(database)
@@ -127,7 +125,6 @@ class AppliedState(Base):
         return keyspace.look_at(key, now_ms), keyspace.deadline_ms(key)
 
     def new_member(self, database: int, command: Arguments, now_ms: int, /) -> bytes | None:
-        """See `Base`."""
         name = command[0]
         if len(command) != (3 if name == b"SADD" else 4):
             return None

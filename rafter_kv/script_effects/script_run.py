@@ -273,7 +273,6 @@ class ScriptRun(ScriptCalls):
     # Called by the Lua runtime ----------------------------------------------------------------
 
     def call(self, command: list[bytes]) -> Result:
-        """See `ScriptCalls`."""
         self._check_limits()
         spec = _find_spec(command)
         if isinstance(spec, str):
@@ -308,7 +307,6 @@ class ScriptRun(ScriptCalls):
         return None if isinstance(result, list) and result[:1] == [NO_ARRAY] else result
 
     def is_permitted(self, command: list[bytes]) -> bool | str:
-        """See `ScriptCalls`."""
         spec = _find_spec(command)
         if spec == _UNKNOWN:
             return "-ERR Invalid command passed to redis.acl_check_cmd()"
@@ -319,17 +317,14 @@ class ScriptRun(ScriptCalls):
         return why_forbidden(self._user, COMMANDS[command[0].upper()], command) is None
 
     def tick(self) -> None:
-        """See `ScriptCalls`."""
         self._fiber.tick()
         self._check_limits()
 
     def log(self, level: int, text: bytes) -> None:
-        """See `ScriptCalls`."""
         self._environment.log(level, text)
         self._fiber.spend(STEPS_PER_TURN // 8)
 
     def seed(self) -> int:
-        """See `ScriptCalls`."""
         return self._data.seed()
 
     def _check_limits(self) -> None:

@@ -84,7 +84,7 @@ def log_in(connection: ClientConnection, user: bytes, attempt: bytes) -> Result:
 
 
 def _refuse_held(connection: ClientConnection) -> Result:
-    """Refuse a user who may look for the password of another; its next commands wait."""
+    """Refuse a login by a user who may be guessing another's password; later commands wait."""
     slot, position = connection.own_slot(), connection.current_position
     connection.hold()
 
@@ -97,7 +97,7 @@ def _refuse_held(connection: ClientConnection) -> Result:
 
 
 def _next_wait_seconds(connection: ClientConnection) -> float:
-    """Return how long a wrong password is not answered, which doubles with each."""
+    """Return the delay for a wrong password, which doubles with each failure."""
     wait_seconds: float = _WAIT_SECONDS_MIN * 2 ** min(connection.failed_logins, _DOUBLINGS_MAX)
     connection.failed_logins += 1
     return wait_seconds

@@ -47,7 +47,7 @@ def _client_kill(connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 def _refuse(connection: ClientConnection, option: bytes, value: bytes) -> str | None:
-    """Return the error that the value of an option is, if so."""
+    """Return the error for an invalid option value, if any."""
     if option == b"ID":
         number = parse_integer(value)
         return "-ERR client-id should be greater than 0" if number is None or number < 1 else None
@@ -65,7 +65,7 @@ def _refuse(connection: ClientConnection, option: bytes, value: bytes) -> str | 
 
 
 def refuse_type(value: bytes) -> str | None:
-    """Return the error that there is no such type of clients, if so."""
+    """Return the error for an unknown client type, if any."""
     return None if value.lower() in CLIENT_TYPES else f"-ERR Unknown client type '{quoted(value)}'"
 
 

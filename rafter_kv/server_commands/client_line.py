@@ -79,6 +79,6 @@ def _flags(client: ClientConnection) -> bytes:
 def log_refusal(
     client: ClientConnection, reason: bytes, about: bytes, user: bytes, context: bytes = b"toplevel"
 ) -> None:
-    """Have ACL LOG tell that a client was refused something."""
+    """Record a denial in the ACL LOG."""
     line = client_line(client, monotonic(), None).rstrip(b"\n")
     client.front_end.clients.watch.refusals.add(reason, context, about, user, line)

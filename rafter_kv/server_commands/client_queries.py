@@ -27,7 +27,7 @@ UNBLOCK_CLIENT: Final = "unblock-client"
 
 _UNBLOCKED: Final = "-UNBLOCKED client unblocked via CLIENT UNBLOCK"
 _LINE_STEPS: Final = 32
-"""What a line of CLIENT LIST takes, in the steps of `rafter_core.slices`."""
+"""The cost of one line of CLIENT LIST: see `rafter_core.slices`."""
 CLIENT_TYPES: Final = {
     b"normal": False,
     b"pubsub": True,
@@ -35,7 +35,7 @@ CLIENT_TYPES: Final = {
     b"replica": None,
     b"slave": None,
 }
-"""By type of client, whether it has subscriptions; None for those that there never are."""
+"""By client type, whether it has subscriptions; None for types that rafter never has."""
 
 
 def client_answers(front_end: FrontEnd) -> dict[str, Callable[[list[Any]], Any]]:

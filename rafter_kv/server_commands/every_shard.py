@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 def ask_shards(
     connection: ClientConnection, query: list[Any], join: Callable[[list[Any]], Result]
 ) -> Result:
-    """Answer what `join` makes of the shards' answers. A shard's own port is about that shard.
+    """Reply with `join` of all shards' answers, or on a shard's own port, of that shard's.
 
     The queries are those of `rafter_kv.front_end.monitoring.command_watch`.
     """

@@ -70,9 +70,9 @@ def info_text(front_end: FrontEnd, groups: Sequence[int] | None, command: list[b
 
 
 def _own_sections(front_end: FrontEnd) -> dict[str, dict[str, object]]:
-    """Return what can be said without the front end: fields that clients and exporters look for.
+    """Return the default INFO fields that clients and exporters expect.
 
-    The front end overrides the counters. What is never done here counts as 0.
+    The front end overrides the counters. Features that rafter lacks report 0.
     """
     clients = front_end.clients
     uptime_seconds = int(time.monotonic() - _STARTED_SECONDS)

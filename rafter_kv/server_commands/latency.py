@@ -42,7 +42,7 @@ local: Final = server_commands(group="server")
 
 
 def _ask(connection: ClientConnection, tell: Callable[[Events], Result]) -> Result:
-    """Answer what `tell` makes of the events of all shards."""
+    """Reply with `tell` applied to the events of all shards."""
 
     def join(answers: list[Any]) -> Result:
         events: dict[bytes, tuple[int, list[tuple[int, int]]]] = {}
@@ -157,7 +157,7 @@ def _histogram(connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 def _doublings(times: list[int]) -> Result:
-    """Return how many calls took less than each power of two, where that grows."""
+    """Return the cumulative call count at each power of two where it increases."""
     found: dict[Result, Result] = {}
     calls = 0
     limit = 1

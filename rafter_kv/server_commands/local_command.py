@@ -135,7 +135,7 @@ def unknown_subcommand(name: str, subcommand: bytes) -> str:
 
 
 def unknown_command(command: list[bytes]) -> str:
-    """Return Redis's answer to a name that is no command, quoting its first arguments."""
+    """Return Redis's error for an unknown command, quoting its first arguments."""
     arguments = ""
     length = 0
     for argument in command[1:]:

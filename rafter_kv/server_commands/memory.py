@@ -22,7 +22,7 @@ _NEVER: Final = (
     "startup.allocated", "replication.backlog", "clients.slaves", "aof.buffer", "lua.caches",
     "functions.caches",
 )  # fmt: skip
-"""What there never is counts as 0."""
+"""Fields that do not apply to rafter, and are reported as 0."""
 _FULL_PART: Final = 0.9
 _LOOSE_FACTOR: Final = 1.5
 _LOOSE_BYTES_MIN: Final = 256 << 20

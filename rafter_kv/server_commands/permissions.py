@@ -28,7 +28,7 @@ class Forbidden(NamedTuple):
 def why_forbidden(user: User, spec: CommandSpec, command: list[bytes]) -> Forbidden | None:
     """Return why a user may not execute a command, in the words of Redis; None if it may.
 
-    The number of arguments is right. A subcommand that there is not is answered with its own error.
+    The arity must be valid. An unknown subcommand gets its own error.
     """
     found = find_subcommand(spec, command)
     if isinstance(found, str) or "no_auth" in found.flags:

@@ -34,7 +34,7 @@ def _wait(connection: ClientConnection, command: list[bytes]) -> Result:
 
 
 def wait_for_replicas(front_end: FrontEnd, command: list[bytes]) -> Result:
-    """WAIT replicas timeout: the replicas that surely have the writes before it, at once."""
+    """WAIT replicas timeout: returns at once how many replicas surely have the earlier writes."""
     if parse_integer(command[1]) is None:
         return NOT_AN_INTEGER
     return _refuse_timeout(command[2]) or _copies(front_end)
@@ -45,7 +45,7 @@ def wait_for_replicas(front_end: FrontEnd, command: list[bytes]) -> Result:
        "O(N) where N is the number of groups.", tips=(*EVERY_SHARD, "response_policy:agg_min"),
        categories=("connection",), differs=_AT_ONCE)  # fmt: skip
 def _wait_aof(connection: ClientConnection, command: list[bytes]) -> Result:
-    """WAITAOF local replicas timeout: the disks that surely have the writes before it, at once."""
+    """WAITAOF local replicas timeout: returns at once how many disks have the earlier writes."""
     local_count, replica_count = map(parse_integer, command[1:3])
     if local_count is None:
         return NOT_AN_INTEGER
@@ -76,5 +76,5 @@ def _copies(front_end: FrontEnd) -> int:
        differs="Always a master without replicas, because every node accepts every "
                "command.")  # fmt: skip
 def _role(_connection: ClientConnection, _command: list[bytes]) -> Result:
-    """ROLE: that of a master without replicas, as INFO tells it: any node takes any command."""
+    """ROLE: a master without replicas, as in INFO, since any node accepts any command."""
     return [b"master", 0, []]

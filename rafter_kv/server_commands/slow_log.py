@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
 
 _ENTRIES: Final = 10
-"""What SLOWLOG GET returns if it is not told how many."""
+"""The default count of SLOWLOG GET."""
 _FLAGS: Final = ("admin", "loading", "stale")
 
 local: Final = server_commands(group="server")

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 _ROWS: Final = 4
 _LEVELS: Final = "_o#"
-"""How full a character is; above a full one is another."""
+"""The characters for increasing fill levels of one cell."""
 
 
 def sparkline(samples: Sequence[tuple[int, str]], scale: Sequence[int]) -> str:

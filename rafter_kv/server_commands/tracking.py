@@ -122,7 +122,7 @@ def _options(command: list[bytes]) -> tuple[ClientTracking, int | None] | str:
 
 
 def _refuse(present: ClientTracking | None, wanted: ClientTracking) -> str | None:
-    """Return why a client cannot go on with other options, if so."""
+    """Return why a tracking client cannot switch to other options, if so."""
     if present is not None:
         if present.is_broadcast != wanted.is_broadcast:
             return f"-ERR You can't switch BCAST mode on/off {_OTHER_MODE}"

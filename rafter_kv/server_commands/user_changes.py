@@ -34,7 +34,7 @@ local: Final = server_commands(group="server")
        differs="Is durable, and applies to all nodes: see [users](users.md).",
        arguments_max=16_384)  # fmt: skip
 def _set_user(connection: ClientConnection, command: list[bytes]) -> Result:
-    """ACL SETUSER name [rule …]: change a user, or make one who may do nothing else."""
+    """ACL SETUSER name [rule …]: change a user, or create one without other permissions."""
     name, rules = command[2], command[3:]
     if name == DEFAULT_USER and replicated_settings(connection) is None:
         return "-ERR The 'default' user may do everything, with the password of the server"
@@ -94,7 +94,7 @@ def _change(connection: ClientConnection, edit: EditUsers) -> Result:
 
 
 def use_list(clients: ClientRegistry, commands: Commands, *, keeps_changed: bool) -> None:
-    """Have a shard's clients go by the list of users as it is: the answer to USE_USERS."""
+    """Apply the current user list to a shard's clients: the handler of USE_USERS."""
     clients.use_users(parse_users(clients.user_list.read(), commands), keeps_changed)
 
 
@@ -121,7 +121,7 @@ def save_users(connection: ClientConnection, _command: list[bytes]) -> Result:
 
 
 def _use(connection: ClientConnection, result: Result, *, keeps_changed: bool) -> Result:
-    """Have all shards of the node go by the present list, and then answer."""
+    """Apply the current user list on all shards of the node, and then reply."""
     slot, position = connection.own_slot(), connection.current_position
     watch = connection.front_end.clients.watch
     return watch.ask([USE_USERS, keeps_changed], lambda _answers: result, slot, position)

@@ -1,4 +1,4 @@
-"""The rules that say what a user may do, in the words of ACL SETUSER, and lists of users."""
+"""Parses and formats ACL rules and user lists."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _ALIASES: Final = {
     b"nocommands": b"-@all",
 }
 NOBODY: Final = User(b"", is_on=False, rules=(b"-@all",), patterns=(), channels=())
-"""What new users are before their first rule, as far as rules go."""
+"""The initial state of a new user."""
 _WITHOUT_EFFECT: Final = frozenset((b"sanitize-payload", b"skip-sanitize-payload"))
 _KEY_RULE: Final = re.compile(rb"(?:%([RW]+))?~(.+)", re.IGNORECASE)
 _SELECTOR_RULE: Final = re.compile(
@@ -159,7 +159,7 @@ def parse_users(text: bytes, commands: Commands) -> dict[bytes, User]:
 def parse_user(
     name: bytes, rules: Iterable[bytes], commands: Commands, before: User = NOBODY
 ) -> User:
-    """Return the user that rules make of another one, usually one who may do nothing.
+    """Apply rules to a base user, by default one without permissions.
 
     Raises RulesError.
     """
@@ -274,7 +274,7 @@ def _key_matcher(patterns: Mapping[bytes, int]) -> Callable[[bytes, int], bool] 
 
 
 def _matcher(patterns: Iterable[bytes]) -> Callable[[bytes], bool] | None:
-    """Return what tells whether one of the patterns matches; None if one matches everything."""
+    """Return a predicate for the patterns; None if one of them matches everything."""
     matches = _key_matcher(dict.fromkeys(patterns, READ_WRITE))
     return None if matches is None else lambda name: matches(name, 0)
 

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from rafter_kv.results import Result
 
 _LOG_ENTRIES: Final = 10
-"""What ACL LOG returns if it is not told how many."""
+"""The default count of ACL LOG."""
 _SECRET_BITS: Final = 256
 _SECRET_BITS_MAX: Final = 4096
 
@@ -114,7 +114,7 @@ def _generate_password(_connection: ClientConnection, command: list[bytes]) -> R
 
 @local(b"ACL|LOG", -2, ADMIN, "6.0.0", "Returns recent ACL denials.")
 def _log(connection: ClientConnection, command: list[bytes]) -> Result:
-    """ACL LOG [count | RESET]: what clients were refused, the last first."""
+    """ACL LOG [count | RESET]: the denials, newest first."""
     if len(command) > 3:
         return unfit_subcommand("ACL", command[1])
     if len(command) == 3 and command[2].upper() == b"RESET":
@@ -163,7 +163,7 @@ def _list_categories(_connection: ClientConnection, command: list[bytes]) -> Res
 @local(b"ACL|DRYRUN", -4, ADMIN, "7.0.0", "Checks whether a user may execute a command.",
        arguments_max=MANY)  # fmt: skip
 def _dry_run(connection: ClientConnection, command: list[bytes]) -> Result:
-    """ACL DRYRUN user command …: whether that would be allowed, and has a right form."""
+    """ACL DRYRUN user command …: whether the command is well formed and allowed."""
     user = _find(connection, command[2])
     if user is None:
         return f"-ERR User '{quoted(command[2])}' not found"

@@ -115,18 +115,15 @@ class Export(KeyObserver):
     # Changes ----------------------------------------------------------------------------------
 
     def command_begins(self, command: Arguments, now_ms: int, seed: int) -> None:
-        """See `KeyObserver`."""
         self._end_command()
         self._command, self._now_ms, self._seed = command, now_ms, seed
 
     def touched(self, database: int, key: bytes, is_changed: bool) -> None:
-        """See `KeyObserver`."""
         name = self._mark(database, key)
         if name in self._followed:
             self._touched[name] = is_changed or self._touched.get(name, False)
 
     def replaced(self, database: int, key: bytes) -> None:
-        """See `KeyObserver`."""
         self._followed.pop(self._mark(database, key), None)
 
     def _mark(self, database: int, key: bytes) -> bytes:

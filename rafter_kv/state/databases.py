@@ -1,7 +1,7 @@
-"""The databases of one group: a key space each, made when the first key comes.
+"""The databases of one group. Each has a keyspace, created on first use.
 
-A command for another database than 0 has a mark in front of its name, in batches and in the log:
-`[b"@3", b"SET", b"key", b"value"]`.
+In batches and in the log, a command for a database other than 0 has a prefix: `[b"@3", b"SET",
+b"key", b"value"]`.
 """
 
 from __future__ import annotations
@@ -32,19 +32,19 @@ _NUMBERS: Final = {mark: number for number, mark in enumerate(DATABASE_PREFIXES)
 
 
 def split_database(command: Arguments) -> tuple[int, Arguments]:
-    """Return the database of a command, and the command as it is in database 0."""
+    """Return a command's database, and the command without its prefix."""
     name = word_at(command, 0)
     number = _NUMBERS.get(name, 0) if name.startswith(b"@") else 0
     return (number, command[1:]) if number else (0, command)
 
 
 def with_database(database: int, command: list[bytes]) -> list[bytes]:
-    """Return a command as the groups take it for a database."""
+    """Return a command with the prefix of a database."""
     return [DATABASE_PREFIXES[database], *command] if database else command
 
 
 def _keep_none(_name: bytes) -> None:
-    """Do nothing: nobody serves backups from here, or stops at marks."""
+    """Stand in for a callback that is not set."""
 
 
 class Databases(Siblings):
@@ -100,13 +100,13 @@ class Databases(Siblings):
             keyspace.lazy_free = lazy_free
 
     def used(self) -> Sequence[KeySpace]:
-        """Return the key spaces that there are, that of database 0 first."""
+        """Return the existing keyspaces, database 0 first."""
         if not self._others:
             return (self.first,)
         return (self.first, *(self._others[number] for number in sorted(self._others)))
 
     def numbered(self) -> Iterator[tuple[int, KeySpace]]:
-        """Iterate over the key spaces that there are with their numbers, in order."""
+        """Iterate over the existing keyspaces with their numbers, in order."""
         yield 0, self.first
         for number in sorted(self._others):
             yield number, self._others[number]
@@ -142,7 +142,7 @@ class Databases(Siblings):
         return keyspace
 
     def repeat_reads(self, is_so: bool) -> bool:
-        """Have reads return the same at all replicas, or not; return what was before."""
+        """Turn deterministic reads on or off; return the previous setting."""
         before = self.first.repeats_reads
         if not self._others:
             self.first.repeats_reads = is_so
@@ -152,12 +152,11 @@ class Databases(Siblings):
         return before
 
     def counted(self) -> Sequence[KeySpace]:
-        """Return all that count hits and misses."""
+        """Return the keyspaces that count hits and misses."""
         used = self.used()
         return used if self._empty is None else (*used, self._empty)
 
     def swap(self, one: int, other: int) -> None:
-        """Exchange two databases."""
         if one == other:
             return
         first, second = self.open(one), self.open(other)
@@ -174,7 +173,6 @@ class Databases(Siblings):
         self._set(other, first)
 
     def clear(self) -> None:
-        """Remove all keys of all databases."""
         for keyspace in self.used():
             keyspace.clear()
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 from rafter_kv.state.removed import RemovedBuckets
 
 HEAP_SLACK: Final = 32
-"""Outdated entries a bucket's heap may hold beyond the number of its true ones."""
+"""Stale entries that a bucket's heap may have beyond the number of live ones."""
 
 NO_KEYS: Final[dict[bytes, Any]] = {}
 """Stands for every bucket that has no keys, and is never changed.
@@ -90,7 +90,7 @@ class Deadlines:
         return None if first is None else first[0]
 
     def parts(self) -> list[Sized]:
-        """Return what it is made of, so that it can be freed part by part."""
+        """Return its components, to be freed incrementally."""
         return [
             RemovedBuckets([*self.by_bucket]),
             RemovedBuckets([*self._heaps]),
@@ -98,7 +98,7 @@ class Deadlines:
         ]
 
     def _first(self) -> tuple[int, int] | None:
-        """Surface the earliest true (deadline, bucket): outdated entries before it go."""
+        """Discard stale entries until the earliest live (deadline, bucket) is on top."""
         due_buckets = self._due_buckets
         while due_buckets:
             first = due_buckets[0]

@@ -1,11 +1,11 @@
-"""The frames of an image: checksummed, and readable in any pieces.
+"""The checksummed frames of snapshot data, readable in chunks of any size.
 
 Every frame is `length u64 · checksum u64 · body`, little endian; the checksum is xxh3_64 of the
 body, seeded with the frame's number, so that frames cannot be lost, repeated or swapped.
 
-An image is made and read beside an event loop, which waits whenever a single step of the
-interpreter takes long. So nothing here handles more than some CHUNK_BYTES at once: a longer frame
-is put together and taken apart piece by piece.
+Snapshots are processed on a thread, and a long interpreter step would block the event loop. So
+nothing here handles more than some CHUNK_BYTES at once: a longer frame is put together and taken
+apart piece by piece.
 """
 
 import struct
@@ -94,7 +94,7 @@ def _pack(item: object, pieces: list[Chunk], short: bytearray) -> None:
 
 
 def free_frame(frame: list[Any]) -> None:
-    """Free the long results in a frame part by part: it may be the last to hold them."""
+    """Free a frame's long results incrementally, since it may hold the last reference."""
     batches = frame.pop()
     if isinstance(batches, list):
         lists = [results for results in batches if isinstance(results, list)]

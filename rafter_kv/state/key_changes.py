@@ -1,4 +1,4 @@
-"""What happened to keys, noted one by one while somebody wants to be told."""
+"""The kinds of key changes that are recorded for client caches."""
 
 from typing import Final, TypeAlias
 

@@ -1,4 +1,4 @@
-"""Going through the keys of a key space: all, a page of a scan, one at random."""
+"""Iteration over a keyspace: all keys, a SCAN page, or a random key."""
 
 from __future__ import annotations
 

@@ -35,15 +35,15 @@ from rafter_kv.values.long_string import LONG_BYTES, LongString
 from rafter_kv.values.packed_collection import PackedCollection, pack
 
 Text: TypeAlias = bytes | LongString
-"""A string, as those see it that use only a part."""
+"""A string, for commands that use only a part of it."""
 
 VALUE_BYTES_MAX: Final = 16 << 20
 """What a value may grow to. Part of the state machine: all replicas must agree on it."""
 
 LIVE_BYTES_MAX: Final = 16 << 20
-"""What the small collections of a key space may take that are not packed, by default."""
+"""The default memory budget for a keyspace's unpacked small collections."""
 LARGE_BYTES: Final = 1 << 20
-"""What the collections that one entry removes may take and still be freed in one step."""
+"""The total size of collections that one entry may free at once."""
 _SMALL_BYTES: Final = 8 << 10
 """A collection of this size is freed in one step in any case."""
 
@@ -88,7 +88,7 @@ class ScriptHost:
 
 
 class Siblings:
-    """The databases of a group, as commands know them that are about several."""
+    """The databases of a group, as seen by commands that use several."""
 
     __slots__ = ()
 
@@ -100,7 +100,7 @@ class Siblings:
     keep_image: Callable[[bytes], None]
     """Keeps an image of all databases for a backup that has this name; no part of the state."""
     mark: Callable[[bytes], None]
-    """Hears of each RAFTER.MARK with its name, while it is executed; no part of the state."""
+    """Called with the name of each RAFTER.MARK as it executes. Not replicated state."""
     set_writer: Callable[[bytes], None]
     """Receives the argument of each RAFTER.WRITER. Not replicated."""
 
@@ -113,7 +113,7 @@ class Siblings:
         raise NotImplementedError
 
     def repeat_reads(self, is_so: bool) -> bool:
-        """Have reads return the same at all replicas, or not; return what was before."""
+        """Turn deterministic reads on or off; return the previous setting."""
         raise NotImplementedError
 
     def swap(self, one: int, other: int) -> None:
@@ -185,7 +185,7 @@ class KeySpace:
         self.databases: Siblings
         """The databases of the group, of which this key space is one."""
         self.awaited: set[bytes] = set()
-        """Keys that clients wait for. This is no part of the state, and neither is `touched`."""
+        """The keys of blocked clients. Like `touched`, not replicated state."""
         self.touched: dict[bytes, None] = {}
         """Those of the awaited keys whose members have changed."""
         self._unpacked = UnpackedKeys()
@@ -199,7 +199,7 @@ class KeySpace:
         self.seed: int | None = None
         """Decides the random choice of the present write, instead of its position in the log."""
         self.changes: list[KeyChange] | None = None
-        """Takes note of each change; None if nobody wants to know."""
+        """Records each change; None while nothing needs them."""
         self.events: EventSink | None = None
         """Receives keyspace events; None while they are off."""
         self.journal: ChangeJournal | None = None
@@ -207,8 +207,8 @@ class KeySpace:
         """Numbers of keys that clients watch, until they change. This is no part of the state: see
         `rafter_kv.state.watched_keys`."""
         self.repeats_reads = False
-        """Whether reads have the same results at all replicas, which may differ in the order of
-        their keys: so while a transaction is executed from the log."""
+        """Whether reads must give the same result on all replicas, whose key order may differ.
+        Set while a transaction is applied from the log."""
         self.number = 0
         """That of the database."""
         self.moving: MovingSlots | None = None
@@ -318,9 +318,9 @@ class KeySpace:
         self.copy_cost = self._draws = self._dropped_bytes = 0
 
     def freeze(self, purpose: int = SNAPSHOT) -> FrozenKeys:
-        """Return the keys as they are now, for as long as it takes to read them.
+        """Return a point-in-time view of the keys.
 
-        An earlier view for the same purpose is given up if it is still open.
+        An earlier view for the same purpose is abandoned if it is still open.
         """
         _EPOCH.number += 1
         view = self.views[purpose] = FrozenKeys(self.table, self.views)
@@ -329,7 +329,7 @@ class KeySpace:
     def release(self) -> list[Sized]:
         """Return the parts of the key space, so that the caller can free them one by one.
 
-        May be called from any thread. Frozen keys are given up; look-ups go on to work.
+        Thread-safe. Frozen views are abandoned; lookups keep working.
         """
         self.views[:] = [None, None]
         return self._retire()
@@ -378,7 +378,7 @@ class KeySpace:
         return _text(self.read(key, now_ms))
 
     def count_read(self, value: Value | None) -> None:
-        """Count one look at a key for its value, which is None if it was not there."""
+        """Count a hit, or a miss if the value is None."""
         if value is None:
             self.misses += 1
         else:
@@ -426,7 +426,7 @@ class KeySpace:
         return whole
 
     def bytes_of(self, key: bytes, now_ms: int) -> int | None:
-        """Return the memory that a key takes with its value, nearly; None if it is not there."""
+        """Return the approximate memory of a key and its value; None if it is missing."""
         return None if self.is_due(key, now_ms) else self.table.bytes_of(key) or None
 
     def _use(self, key: bytes) -> None:
@@ -529,9 +529,9 @@ class KeySpace:
         return len(value)
 
     def _fork(self, key: bytes, value: Collection) -> Collection:
-        """Return the collection that may be changed.
+        """Return a collection that is safe to change.
 
-        An image or a long reply may go on reading the present one.
+        A snapshot or a long reply may still be reading the current one.
         """
         if not self.is_frozen and not value.readers:
             value.epoch = _EPOCH.number
@@ -543,7 +543,7 @@ class KeySpace:
         return fork
 
     def changed(self, key: bytes, value: Collection, event: bytes = b"") -> None:
-        """Take note that a collection has changed; its key goes unless that `is_to_stay`.
+        """Record that a collection has changed. Its key is deleted unless it `is_to_stay`.
 
         It is the one that `take` returned, or a new one for a key that is not there.
         """
@@ -618,7 +618,7 @@ class KeySpace:
             self.notify(b"new", key)
 
     def renew(self, key: bytes, value: Value) -> None:
-        """Put an equal value in a key's place, which is no change, and keep its deadline."""
+        """Replace a value with an equal one, without recording a change. The deadline stays."""
         self._store(key, value, KEEP)
 
     def remove(self, key: bytes, event: bytes = b"del") -> bool:
@@ -641,7 +641,7 @@ class KeySpace:
             events.emit(self.number, event, key)
 
     def note(self, change: int, key: bytes, event: bytes = b"") -> None:
-        """Take note of a change, if anybody wants to know."""
+        """Report a change to whatever observes this keyspace."""
         moving = self.moving
         if moving is not None:
             if change == FLUSHED:
@@ -682,14 +682,14 @@ class KeySpace:
         )
 
     def set_deadline(self, key: bytes, deadline_ms: int, event: bytes = b"expire") -> None:
-        """Give a key that is there a deadline."""
+        """Set the deadline of an existing key."""
         value = self.table.get(key)
         assert value is not None, "a deadline needs a key"
         self._put(key, value, max(1, deadline_ms))
         self.note(CHANGED, key, event)
 
     def clear_deadline(self, key: bytes) -> bool:
-        """Make a key stay; tell whether it had a deadline."""
+        """Remove a key's deadline; return whether it had one."""
         value = self.table.get(key)
         if value is None or not self.table.found_ms:
             return False
@@ -742,7 +742,7 @@ class KeySpace:
                 self.touched[key] = None
 
     def _drop(self, key: bytes, value: Value) -> None:
-        """Take note that a value is not in its key any more."""
+        """Record that a value has left its key."""
         if isinstance(value, bytes):
             return
         self._index_fields(key, 0)
@@ -758,7 +758,7 @@ class KeySpace:
                 self.lazy_free(value.allocations())
 
     def _keep(self, key: bytes) -> None:
-        """Let a key be kept as it is before it changes, if there are frozen keys."""
+        """Preserve a key's current value for frozen views, before it changes."""
         for view in self.views:
             if view is not None:
                 view.keep(key)

@@ -40,7 +40,7 @@ class RemovedBuckets:
 
 
 class RemovedKeys:
-    """Any number of keys that are gone."""
+    """Deleted keys that wait to be freed."""
 
     __slots__ = ("_keys",)
 
@@ -52,7 +52,7 @@ class RemovedKeys:
         return len(self._keys)
 
     def allocations(self) -> list[Sized]:
-        """Give up some keys; return the rest, and those keys."""
+        """Split off some keys; return the remainder and those keys."""
         keys = [self._keys.popitem()[0] for _ in range(min(len(self._keys), STEPS_PER_SLICE))]
         return [self, keys] if keys else []
 
@@ -67,7 +67,7 @@ def free(parts: list[Any]) -> None:
 
 
 def dropped(values: Iterable[object]) -> list[Sized]:
-    """Return those collections that are in no key any more. May be called from any thread."""
+    """Return the collections that no key refers to any more. Thread-safe."""
     return [value for value in _collections(values) if value.is_dropped]
 
 

@@ -8,7 +8,7 @@ from hashlib import sha1
 from typing import Final
 
 SCRIPTS_MAX: Final = 10_000
-"""Scripts of one group. Beyond, the one that was not used for longest is forgotten."""
+"""Cached scripts per group. Beyond this, the least recently used is evicted."""
 SCRIPT_BYTES_MAX: Final = 16 << 20
 """Bytes of the scripts of one group, and of its libraries."""
 
@@ -54,7 +54,7 @@ class ScriptStore:
             self.size_bytes -= len(forgotten)
 
     def set_libraries(self, libraries: dict[bytes, bytes]) -> None:
-        """Have these libraries in place of those that are here."""
+        """Replace all libraries."""
         self.libraries = libraries
         self.version += 1
 
@@ -64,7 +64,7 @@ class ScriptStore:
         self.size_bytes = 0
 
     def sources(self) -> Iterator[bytes]:
-        """Iterate over the scripts in the order in which they are forgotten."""
+        """Iterate over the scripts in eviction order."""
         return iter(self._scripts.values())
 
     def __len__(self) -> int:

@@ -21,6 +21,6 @@ class SeededRandom:
         self._drawn = 0
 
     def below(self, limit: int) -> int:
-        """Return one of 0 … limit - 1, each as likely."""
+        """Return a uniformly distributed integer from 0 to limit - 1."""
         self._drawn += 1
         return xxh3_64_intdigest(b"%d" % self._drawn, seed=self._seed) % limit

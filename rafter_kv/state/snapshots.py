@@ -1,4 +1,4 @@
-"""The image of a key-value group: a stream of checksummed frames, readable in any chunks.
+"""The snapshot format of a key-value group: a stream of checksummed frames.
 
 The body of a frame (see `image_frames`) is msgpack `[kind, …]`:
 
@@ -69,7 +69,7 @@ _FIELDS: Final = 3
 
 
 class PreparedSnapshot:
-    """A group's state, held still for one image. Close it when the image is made or given up."""
+    """A group's state, frozen for one snapshot. Close it when that is written or abandoned."""
 
     __slots__ = (
         "_expires_count",
@@ -261,7 +261,7 @@ def _check_header(name: str, version: int) -> None:
 
 
 class ImageReader:
-    """Builds a group's state out of an image. The state is good only once `finish` returned."""
+    """Builds a group's state from snapshot data. It is valid only after `finish` returns."""
 
     def __init__(self) -> None:
         self.databases = Databases()

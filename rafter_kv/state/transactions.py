@@ -14,10 +14,10 @@ if TYPE_CHECKING:
     from rafter_kv.results import Arguments
 
 ABORTED_MAX: Final = 65_536
-"""Transactions that a group remembers to have aborted; beyond it none is aborted for a while."""
+"""Aborted transactions that a group remembers. At the limit, further aborts must wait."""
 ABORTED_MILLISECONDS: Final = 600_000
-"""How long they are remembered, in log time: as long as an idle session, which knows after that
-that a late batch is too late."""
+"""How long they are remembered, in log time. After that their sessions have expired, which
+rejects late batches."""
 
 _HOLD, _OUTCOME, _ABORTED = range(3)
 HOLD_SECONDS_MAX: Final = 64
@@ -32,7 +32,7 @@ def hold_seconds(number: int) -> int:
 
 
 def with_hold_seconds(odd_number: int, seconds: int) -> int:
-    """Return a number for a transaction that needs its keys for so long, or as long as any may."""
+    """Return a transaction number that encodes its lock duration, capped at the maximum."""
     return odd_number << (min(seconds, HOLD_SECONDS_MAX) - 1).bit_length() & (1 << 63) - 1
 
 
@@ -114,7 +114,7 @@ class Transactions:
             self.outcomes.pop(number, None)
 
     def records(self) -> Iterator[list[Any]]:
-        """Yield all that there is to know as lists for msgpack, the same at all replicas."""
+        """Yield the whole state as lists for msgpack, identically on all replicas."""
         for number, hold in self.holds.items():
             commands = [[*command] for command in hold.commands]
             keys = [*hold.watched], None if hold.taken is None else [*hold.taken]

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from rafter_kv.state.keyspace import KeySpace
 
 WATCHED_MAX: Final = 1 << 16
-"""Watched keys of a database; beyond, the one that was watched first counts as changed."""
+"""Watched keys per database. Beyond this, the oldest counts as changed."""
 
 
 class WatchedKeys:
@@ -49,7 +49,7 @@ class WatchedKeys:
     def are_unchanged(self, databases: Databases, watched: Sequence[bytes], now_ms: int) -> bool:
         """Tell whether no key has changed since its token was made, nor passed its deadline.
 
-        `watched` are database, key and token of each, one behind the other.
+        `watched` is a flat list of database, key and token.
         """
         for at in range(0, len(watched), 3):
             key = watched[at + 1]

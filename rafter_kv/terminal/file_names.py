@@ -1,4 +1,4 @@
-"""Names of files as people write them: `~` is their home directory, as in a shell.
+"""Expands `~` in file names, as a shell does.
 
 A shell replaces it only at the start of a word, so `--config=~/n1.toml`, environment variables and
 configuration files hold it as it was typed.
@@ -31,5 +31,4 @@ class FileName(click.Path):
         param: click.Parameter | None,
         ctx: click.Context | None,
     ) -> Any:  # noqa: ANN401 - its type is that of `path_type`, as in click
-        """Take the name from the command line or the environment."""
         return super().convert(at_home(os.fspath(value)), param, ctx)

@@ -7,7 +7,7 @@ from typing import Final
 
 _ARGUMENTS_START: Final = 48 - 3
 _ARGUMENTS_END: Final = 49 - 3
-"""Places in /proc/self/stat (proc(5)), counted from the field behind the name."""
+"""Field indexes in /proc/self/stat (see proc(5)), counted from the field after the name."""
 
 
 def hide_argument(secret: bytes) -> None:

@@ -19,7 +19,7 @@ _ESCAPES: Final = {"\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
 
 def escaped(data: bytes) -> str:
-    """Return `data` as one line of printable text, from which the bytes can be told again."""
+    """Return `data` as one line of printable text, escaped reversibly."""
     # surrogateescape turns each byte that is not UTF-8 into one of U+DC80…U+DCFF.
     text = data.decode("utf-8", "surrogateescape")
     if text.isprintable() and "\\" not in text:
@@ -78,7 +78,6 @@ class Output:
         self._stream.flush()
 
     def line(self, text: str) -> None:
-        """Write one line."""
         self._write(text)
         self._stream.flush()
 

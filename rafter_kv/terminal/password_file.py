@@ -8,7 +8,7 @@ from rafter_kv.password import PASSWORD_BYTES_MAX
 from rafter_transport.text_files import split_database, wide_encoding
 
 PASSWORD_FILE_BYTES_MAX: Final = 2 * PASSWORD_BYTES_MAX + 8
-"""What has to be read of a file to tell that it holds too much, or another encoding."""
+"""Enough bytes to detect a file that is too long or has another encoding."""
 
 
 def password_in(data: bytes) -> bytes:

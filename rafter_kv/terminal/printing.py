@@ -20,7 +20,7 @@ EXIT_OUTPUT: Final = 1
 
 
 def printable(text: str) -> str:
-    r"""Return text in one line that no terminal obeys: other characters stand as \n, \x1b, ….
+    r"""Return text as one line, with control characters escaped as \n, \x1b and so on.
 
     A backslash stays as it is.
     """
@@ -33,7 +33,7 @@ def printable(text: str) -> str:
 
 
 def complain(message: str) -> None:
-    """Print a line to standard error; where that is not possible, the exit code has to do."""
+    """Print a line to standard error, ignoring write errors."""
     try:
         click.echo(message, err=True)
     except OSError:
@@ -41,7 +41,7 @@ def complain(message: str) -> None:
 
 
 def announce(text: str) -> None:
-    """Print what is good to know to standard output; a program goes on where that is broken."""
+    """Print a notice to standard output, ignoring write errors."""
     try:
         click.echo(text, nl=False)
     except OSError:
@@ -49,7 +49,7 @@ def announce(text: str) -> None:
 
 
 def _discard(stream: TextIO | None) -> None:
-    """Let go what still waits in a stream: the interpreter would complain of it at its end."""
+    """Discard a stream's buffered output, or the interpreter would report an error at exit."""
     if stream is None:
         return
     with contextlib.suppress(OSError):  # a stream of a test has no descriptor
@@ -60,9 +60,9 @@ def _discard(stream: TextIO | None) -> None:
 
 @contextlib.contextmanager
 def _told_in_one_line() -> Iterator[None]:
-    """End the process if standard output takes no more, also of what was printed and still waits.
+    """Exit with a one-line message if writing or flushing standard output fails.
 
-    What is done within turns its other OSErrors into errors of its own.
+    The enclosed code must handle its other OSErrors itself.
     """
     try:
         try:
@@ -84,7 +84,7 @@ def _told_in_one_line() -> Iterator[None]:
 
 
 class PrintingGroup(click.Group):
-    """Commands that tell an error of the output in one line, and print what was typed as text."""
+    """A click group that reports output errors in one line, and escapes echoed input."""
 
     only_prints = True
     """Whether its commands do nothing with files that could fail in the same way."""
@@ -101,7 +101,6 @@ class PrintingGroup(click.Group):
             return super().make_context(info_name, args, parent, **extra)
 
     def invoke(self, ctx: click.Context) -> object:
-        """Run the command."""
         if not self.only_prints:
             return super().invoke(ctx)
         with _told_in_one_line():

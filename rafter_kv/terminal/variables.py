@@ -9,10 +9,10 @@ _LINK = re.compile(r"(.+_)?(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT_\d+_(TCP|UDP|SC
 
 
 def is_of_others(name: str, value: str) -> bool:
-    """Tell whether a variable without its prefix is one that says where a service is.
+    """Return whether a variable, without its prefix, is a service link.
 
-    Kubernetes and Docker set them in every container, and begin them with the name of the service,
-    which may well be that of the program.
+    Kubernetes and Docker set these in every container, prefixed with the service's name, which may
+    equal the program's.
     """
     if _LINK.fullmatch(name):
         return True

@@ -1,4 +1,4 @@
-"""Files that are there whole or not at all, whatever happens while they are written."""
+"""Atomic file replacement."""
 
 from __future__ import annotations
 
@@ -39,10 +39,10 @@ def written_whole(path: str, temporary: str) -> Iterator[BinaryIO]:
 
 
 class _SteadyFile(io.FileIO):
-    """Syncs now and then what was written.
+    """Syncs periodically while writing.
 
-    All of a large file at its end would keep the disk busy for seconds, in which no server on the
-    same disk could sync its log.
+    One sync at the end of a large file would block the log syncs of a server on the same disk for
+    seconds.
     """
 
     _unsynced_bytes = 0

@@ -104,7 +104,6 @@ class ClusterData(ScriptData):
         return result
 
     def call(self, database: int, spec: CommandSpec, command: list[bytes]) -> Result:
-        """See `ScriptData`."""
         if self._prediction is Prediction.NONE:
             return self.dispatcher.execute(database, spec, command)
         if self._values is None:
@@ -113,7 +112,6 @@ class ClusterData(ScriptData):
         return self._values.execute(database, spec, command)
 
     def publish(self, command: list[bytes]) -> None:
-        """See `ScriptData`."""
         if self.messages is None:
             self._send(self.participants.coordinator, 0, command, _ignore)
             return
@@ -125,7 +123,6 @@ class ClusterData(ScriptData):
         self.messages.append(command)
 
     def find_script(self, name: bytes) -> Program | None:
-        """See `ScriptData`."""
         if name in self._cached:
             return self._cached[name]
         program = known_script(name)
@@ -144,14 +141,12 @@ class ClusterData(ScriptData):
         return program
 
     def keep_script(self, program: Program) -> None:
-        """See `ScriptData`."""
         if program.name not in self._cached:
             self._cached[program.name] = program
             load = [RUN, b"", b"SCRIPT|LOAD", b"LOAD", program.source]
             self._send(self.participants.coordinator, 0, load, _ignore)
 
     def find_function(self, name: bytes) -> Program | None:
-        """See `ScriptData`."""
         if self._functions is None:
             libraries = self._ask_coordinator([SOURCE, b""])
             if not isinstance(libraries, bytes):
@@ -161,16 +156,13 @@ class ClusterData(ScriptData):
         return self._functions.program(name)
 
     def is_full(self, keys: Sequence[bytes]) -> bool:
-        """See `ScriptData`."""
         groups = {self.dispatcher.group_of(key) for key in keys} or {self.participants.coordinator}
         return any(self.participants.is_full(group) for group in sorted(groups))
 
     def wall_ms(self) -> int:
-        """See `ScriptData`."""
         return self.participants.now_ms
 
     def seed(self) -> int:
-        """See `ScriptData`."""
         return self._random.below(1 << 32)
 
 

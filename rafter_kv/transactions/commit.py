@@ -37,19 +37,15 @@ class Answer(Replies):
         """See `Replies.needs_outcome`."""
 
     def needs_outcome(self) -> bool:
-        """See `Replies`."""
         return self.is_needed
 
     def reads_values(self) -> bool:
-        """See `Replies`."""
         return self._lane.reads_values
 
     def deadline_seconds(self) -> float:
-        """See `Replies`."""
         return self._lane.deadline_seconds
 
     def complete(self) -> None:
-        """See `Replies`."""
         self.outcome = outcome_of(self.replies[0])
         then, self._then = self._then, None
         if then is not None:

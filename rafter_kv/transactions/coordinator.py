@@ -58,7 +58,6 @@ class Coordinator:
         self._interactive = InteractiveCommits(environment, deadlines)
 
     def is_needed(self, command: Arguments) -> bool:
-        """See `TransactionRunner`."""
         front_end, spec = self._front_end, DATA_COMMANDS.get(command[0])
         if len(front_end.groups) == 1:
             return False
@@ -67,7 +66,6 @@ class Coordinator:
         return may_interact(spec, command, front_end.group_by_slot, front_end.feature_level)
 
     def submit(self, transaction: Transaction) -> None:
-        """See `TransactionRunner`."""
         front_end = self._front_end
         chosen = plan(transaction, front_end.table, front_end.feature_level)
         if not transaction.deadline_seconds:

@@ -73,7 +73,6 @@ class CopiedValues(Base):
         self._lanes.executing_bytes -= self._size_bytes
 
     def clone(self, database: int, key: bytes, now_ms: int) -> tuple[Value | None, int | None]:
-        """See `Base`."""
         if (database, key) not in self.dumps:
             self.missing[database, key] = None
         payload, deadline_ms = self.dumps.get((database, key), (None, None))

@@ -71,7 +71,6 @@ class _Results(ReplySlot):
         self.waiting += 1  # for `Division.succeed`
 
     def complete(self) -> None:
-        """See `Replies`."""
         self._transaction.finish(DONE, self.replies)
 
 
@@ -172,13 +171,11 @@ class _Recorder(RelayedGroups):
         slot: Replies,
         position: int,
     ) -> None:
-        """See `Groups`."""
         self._division.part(group).add(with_database(self.database, command), slot, position)
 
     def submit_together(
         self, group: int, commands: list[list[bytes]], is_write: bool, slot: Replies, first: int
     ) -> None:
-        """See `Groups`."""
         for position, command in enumerate(commands, first):
             self.submit(group, command, is_write, slot, position)
 

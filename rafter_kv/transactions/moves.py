@@ -50,7 +50,7 @@ class Move:
 
 
 class _ElementMove(Move):
-    """LMOVE and RPOPLPUSH, and a try of their forms that wait."""
+    """LMOVE and RPOPLPUSH, and one attempt of their blocking forms."""
 
     def __init__(self, command: Arguments, from_end: bytes, to_end: bytes) -> None:
         super().__init__(command)
@@ -108,7 +108,7 @@ class _ValueMove(Move):
 
 
 def move_of(command: Arguments) -> Move | None:
-    """Return the move that a command without a database prefix is; None for all others."""
+    """Return the move for a command without a database prefix; None for other commands."""
     if len(command) < 3 or command[1] == command[2]:
         return None
     name = command[0]

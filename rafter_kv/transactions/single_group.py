@@ -31,11 +31,9 @@ class UnitResults(Replies):
         self._then = then
 
     def replans(self) -> bool:
-        """See `Replies`."""
         return self._replans
 
     def complete(self) -> None:
-        """See `Replies`."""
         outcome = outcome_of(self.replies[0])
         self._then(outcome, self.replies[1:] if outcome is DONE else None)
 

@@ -84,11 +84,9 @@ class _Tokens(Replies):
         self._position = position
 
     def replans(self) -> bool:
-        """See `Replies`."""
         return True
 
     def complete(self) -> None:
-        """Keep the tokens for EXEC, and go on."""
         client = self._client
         if MOVED in self.replies:
             _ask(client, [key for keys in self._keys for key in keys], self._slot, self._position)

@@ -1,7 +1,7 @@
-"""What all values with members have in common, as the key space and the snapshots see them.
+"""The interface of collections, as the keyspace and snapshots use it.
 
-A collection is changed in place. While an image of the state is being made, the key space forks a
-collection before its first change: the old object then belongs to the image and stays as it is.
+A collection is changed in place. During a snapshot, the keyspace clones it before its first change,
+and the snapshot keeps the old object.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from typing import Any, Final, TypeAlias
 
 PART_BYTES: Final = 256 << 10
 PART_ITEMS: Final = 1280
-"""A part of an image ends behind the member that makes it as large as one of these. The event loop
-waits while a part is made; a collection that is packed has to fit one."""
+"""A snapshot chunk ends after the member that reaches one of these limits. The event loop waits
+while a chunk is built. A packed collection must fit in one."""
 LISTPACK_MEMBERS_MAX: Final = 128
 LISTPACK_MEMBER_BYTES_MAX: Final = 64
 """Up to these Redis keeps a set or a sorted set in its compact form, by default."""
@@ -21,11 +21,9 @@ LISTPACK_MEMBER_BYTES_MAX: Final = 64
 class Collection:
     """A value with members. An empty one is in no key space, unless it `is_to_stay`.
 
-    The order of members is part of the state: all replicas have the same, also after a start from
-    an image. `epoch`, `counted_bytes`, `is_dropped`, which says that it is in no key any more, and
-    `is_used`, which says that a command has used it again lately, belong to the key space. While
-    there are `readers`, a long reply is being made of the members, and the next change is made to a
-    fork.
+    The order of members is replicated state, and survives snapshots. The keyspace owns `epoch`,
+    `counted_bytes`, `is_dropped` (no key refers to it) and `is_used` (recently accessed). While
+    `readers` stream a long reply from it, the next change goes to a clone.
     """
 
     __slots__ = ("counted_bytes", "epoch", "is_dropped", "is_used", "readers")
@@ -48,7 +46,7 @@ class Collection:
 
     @property
     def is_to_stay(self) -> bool:
-        """Whether its key stays after a change: while there are members, but for streams."""
+        """Whether its key survives a change: while it has members, and always for a stream."""
         return len(self) > 0
 
     @property
@@ -78,11 +76,10 @@ class Collection:
         raise NotImplementedError
 
     def fork(self) -> Collection:
-        """Return a collection with the same members, to be changed instead of this one.
+        """Return a copy-on-write clone, which receives all further changes.
 
-        This one may still be read, by another thread too, but only with `image_parts`; if it has
-        `readers`, these go on as well. Takes no time that grows with the members, but for a pointer
-        to each thousand of them.
+        The original may still be read by its `readers`, and by `image_parts` on any thread. It
+        costs one pointer per thousand members.
         """
         raise NotImplementedError
 
@@ -112,7 +109,7 @@ class Collection:
         self.take_part(part)
 
     def allocations(self) -> list[Sized]:
-        """Return what it is made of, so that a large one can be freed part by part.
+        """Return its components, so that a large one can be freed incrementally.
 
         If it `is_dropped`, other threads may call this.
         """

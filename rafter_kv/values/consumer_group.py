@@ -1,7 +1,7 @@
-"""The consumer groups of a stream: who was given which entry, and has yet to acknowledge it.
+"""The consumer groups of a stream, with their pending entries.
 
-Groups and consumers are changed in place. `generation` tells those that a fork of the stream has
-copied already from those that it shares: `own_group`, `own_consumer` copy before the first change.
+Groups and consumers are changed in place. `generation` distinguishes those that a clone has copied
+from those that it shares; `own_group` and `own_consumer` copy on the first write.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ UNKNOWN: Final = -1
 GROUP_BYTES: Final = 1500
 CONSUMER_BYTES: Final = 700
 PENDING_BYTES: Final = 160
-"""What a group, a consumer and a pending entry take besides their names."""
+"""The memory overhead of a group, a consumer and a pending entry."""
 
 Pending: TypeAlias = tuple[bytes, int, int]
 """An entry that was delivered and not acknowledged: (consumer, time of delivery in ms, how many
@@ -65,7 +65,7 @@ class ConsumerGroup:
 
     @property
     def size_bytes(self) -> int:
-        """The memory that it takes, nearly."""
+        """Its approximate memory use."""
         consumers_bytes = self._name_bytes + CONSUMER_BYTES * len(self.consumers)
         return GROUP_BYTES + consumers_bytes + PENDING_BYTES * len(self.pending)
 
@@ -95,14 +95,14 @@ class ConsumerGroup:
         return consumer
 
     def add_consumer(self, name: bytes, now_ms: int) -> Consumer:
-        """Add a consumer that is not there."""
+        """Add a new consumer."""
         consumer = Consumer(self.generation, now_ms, NEVER, IdTable(self.generation))
         self.consumers.put(name, consumer)
         self._name_bytes += len(name)
         return consumer
 
     def restore_consumer(self, name: bytes, seen_ms: int, active_ms: int) -> None:
-        """Put a consumer behind all others, as `Table.restore` does."""
+        """Append a consumer, as `Table.restore` does."""
         consumer = Consumer(self.generation, seen_ms, active_ms, IdTable(self.generation))
         self.consumers.restore(name, consumer)
         self._name_bytes += len(name)
@@ -116,9 +116,9 @@ class ConsumerGroup:
         return consumer
 
     def remove_consumer(self, name: bytes) -> Generator[int, None, list[Sized]]:
-        """Remove a consumer that is there with its pending entries, in slices.
+        """Remove an existing consumer and its pending entries, incrementally.
 
-        Returns what large parts these had, so that they can be freed one by one.
+        Returns their large allocations, to be freed incrementally.
         """
         consumer: Consumer = self.consumers.pop(name)
         self._name_bytes -= len(name)
@@ -133,7 +133,7 @@ class ConsumerGroup:
         return parts
 
     def deliver(self, entry_id: int, name: bytes, time_ms: int, deliveries: int) -> None:
-        """Make an entry pending for a consumer that is there, whoever had it before."""
+        """Assign a pending entry to an existing consumer, replacing any earlier owner."""
         old: Pending | None = self.pending.get(entry_id)
         self.pending.put(entry_id, (name, time_ms, deliveries))
         if old is not None:

@@ -87,7 +87,7 @@ class EntryOrder:
         return self._chunks[number].at(offset)
 
     def between(self, start: int, stop: int) -> list[Any]:
-        """Return the entries from position `start` to before `stop`, as far as there are any."""
+        """Return the entries in the half-open range from `start` to `stop`, clamped."""
         count = min(stop, self._count) - start
         if count <= 0:
             return []

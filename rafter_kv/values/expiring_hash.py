@@ -38,38 +38,31 @@ class ExpiringHash(HashValue):
 
     @property
     def size_bytes(self) -> int:
-        """See `Collection`."""
         plain_bytes = EMPTY_BYTES + FIELD_BYTES * len(self.table) + self._bytes
         return plain_bytes + _INDEX_BYTES + _DEADLINE_BYTES * len(self._deadlines)
 
     @property
     def memory_bytes(self) -> int:
-        """See `Collection`."""
         if not self.table.is_packed:
             return self.size_bytes
         text_bytes = self._bytes + 2 * self._name_bytes
         return packed_memory(text_bytes, 16 * len(self) + _DEADLINE_BYTES * len(self._deadlines))
 
     def first_deadline_ms(self) -> int:
-        """See `Collection`."""
         return int(self._order.at(0)[0]) if len(self._deadlines) else 0
 
     def is_expired(self, now_ms: int) -> bool:
-        """See `Collection`."""
         return 0 < len(self._deadlines) == len(self.table) and self._order.at(-1)[0] <= now_ms
 
     def expired_count(self, now_ms: int) -> int:
-        """See `HashValue`."""
         is_due = 0 < self.first_deadline_ms() <= now_ms
         return self._order.position((now_ms + 1, b"")) if is_due else 0
 
     def deadline_ms(self, field: bytes) -> int:
-        """See `HashValue`."""
         deadline_ms: int = self._deadlines.get(field) or 0
         return deadline_ms
 
     def get_at(self, field: bytes, now_ms: int) -> bytes | None:
-        """See `HashValue`."""
         return None if 0 < self.deadline_ms(field) <= now_ms else self.get(field)
 
     def set_deadline(self, field: bytes, deadline_ms: int) -> None:
@@ -82,7 +75,6 @@ class ExpiringHash(HashValue):
         self._order.add((deadline_ms, field))
 
     def persist(self, field: bytes) -> bool:
-        """See `HashValue`."""
         old_ms = self._deadlines.pop(field)
         if old_ms is not None:
             self._order.remove((old_ms, field))
@@ -90,7 +82,6 @@ class ExpiringHash(HashValue):
         return old_ms is not None
 
     def remove(self, field: bytes) -> bool:
-        """See `HashValue`."""
         self.persist(field)
         return super().remove(field)
 
@@ -128,7 +119,6 @@ class ExpiringHash(HashValue):
         return self.image_parts()
 
     def take_part(self, part: list[Any]) -> None:
-        """See `Collection`."""
         first = len(part) % 3
         if first == 2:
             raise ValueError("each field has a value and a deadline")
@@ -142,7 +132,6 @@ class ExpiringHash(HashValue):
                 self.set_deadline(field, deadline_ms)
 
     def allocations(self) -> list[Sized]:
-        """See `Collection`."""
         return self.table.allocations() + self._deadlines.allocations() + self._order.allocations()
 
 

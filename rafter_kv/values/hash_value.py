@@ -12,11 +12,11 @@ _COLUMN_BYTES: Final = 13
 """What a member takes besides its bytes when the table is packed."""
 EMPTY_BYTES: Final = 500
 FIELD_BYTES: Final = 170
-"""What a field takes besides its bytes and those of its value."""
+"""The memory overhead per field."""
 
 
 class HashValue(Collection):
-    """Fields with values, both bytes. For reading use `table`, and change it here alone."""
+    """Fields and values, both bytes. Read through `table`, and write only through these methods."""
 
     __slots__ = ("_bytes", "table")
 
@@ -30,17 +30,14 @@ class HashValue(Collection):
 
     @property
     def type_name(self) -> str:
-        """See `Collection`."""
         return "hash"
 
     @property
     def size_bytes(self) -> int:
-        """See `Collection`."""
         return EMPTY_BYTES + FIELD_BYTES * len(self.table) + self._bytes
 
     @property
     def memory_bytes(self) -> int:
-        """See `Collection`."""
         if not self.table.is_packed:
             return self.size_bytes
         return packed_memory(self._bytes, _COLUMN_BYTES * len(self.table))
@@ -82,7 +79,6 @@ class HashValue(Collection):
         return True
 
     def fork(self) -> HashValue:
-        """See `Collection`."""
         other = HashValue()
         other.table = self.table.fork()
         other._bytes = self._bytes
@@ -93,7 +89,6 @@ class HashValue(Collection):
         return self.table.image_parts(self.table.bucket_count, 0)
 
     def take_part(self, part: list[Any]) -> None:
-        """See `Collection`."""
         first = len(part) % 2
         if first:
             self.table.begin_with(part[0])
@@ -104,16 +99,13 @@ class HashValue(Collection):
             self._bytes += len(field) + len(value)
 
     def packed_parts(self) -> Iterator[list[Any]]:
-        """See `Collection`."""
         return self.table.packed_parts(self._bytes) if self.table.is_packed else self.image_parts()
 
     def take_packed_part(self, part: list[Any]) -> None:
-        """See `Collection`."""
         if is_packed_part(part):
             self._bytes += self.table.take_packed_part(part)
         else:
             self.take_part(part)
 
     def allocations(self) -> list[Sized]:
-        """See `Collection`."""
         return self.table.allocations()

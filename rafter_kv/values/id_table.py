@@ -2,8 +2,8 @@
 
 An ID is one integer: the milliseconds, and in the lowest 64 bits the sequence. IDs and values lie
 in chunks of about a hundred, so that nothing takes long because there are a million: a chunk is
-found by halving, and what changes in it is moved within it. A fork shares the chunks, and copies
-one before its first change.
+found by binary search, and what changes in it is moved within it. A fork shares the chunks, and
+copies one before its first change.
 
 Older chunks of short `bytes` are *sealed*: compressed into one object, which also removes the
 repeated field names of entries. A change opens the chunk again.
@@ -22,8 +22,8 @@ import msgspec
 from rafter_kv.values.untracked import untracked
 
 CHUNK_IDS_MAX: Final = 100
-"""What a chunk gets at the end of a table, IDs that were removed from it included. As the nodes of
-Redis (`stream-node-max-entries`): so XTRIM with ~ removes as much."""
+"""The IDs appended to one chunk, including those removed since. It equals Redis's
+`stream-node-max-entries`, so that XTRIM with ~ removes the same entries."""
 
 SEQUENCE_BITS: Final = 64
 SEQUENCE_MAX: Final = (1 << SEQUENCE_BITS) - 1
@@ -41,7 +41,7 @@ _NOTHING: Final[list[Any]] = []
 
 
 class Chunk:
-    """Some IDs with their values, never without any. Only the table of `generation` changes it."""
+    """A non-empty run of IDs and values. Only the table of its `generation` changes it."""
 
     __slots__ = ("_ids", "_values", "generation", "popped_id", "removed", "size_bytes")
 
@@ -109,22 +109,18 @@ class SealedChunk(Chunk):
 
     @property
     def ids(self) -> list[int]:
-        """See `Chunk`."""
         return _unsealed(self.data)[0]
 
     @property
     def values(self) -> list[Any]:
-        """See `Chunk`."""
         return _unsealed(self.data)[1]
 
     @property
     def last_id(self) -> int:
-        """See `Chunk`."""
         return self._last_id
 
     @property
     def saved_bytes(self) -> int:
-        """See `Chunk`."""
         return ENTRY_BYTES * self._count + self.size_bytes - len(self.data) - _SEALED_CHUNK_BYTES
 
 
@@ -375,7 +371,7 @@ class IdTable:
         return [*self._chunks]
 
     def _find(self, entry_id: int) -> int:
-        """Return the number of the first chunk that ends at an ID or above it, or one behind."""
+        """Return the index of the first chunk that ends at or above an ID, or the chunk count."""
         if entry_id > self.last_id:
             return len(self._chunks)
         return bisect_left(self._chunks, entry_id, key=_last_id)

@@ -1,4 +1,4 @@
-"""The numbers of the types in images of the state. A number that was ever written stays."""
+"""The type codes in snapshots. A released code never changes."""
 
 from collections.abc import Callable
 from typing import Final

@@ -41,11 +41,11 @@ CHUNK_MEMBERS: Final = 512
 
 
 _TRACKED_MAX: Final = 16
-"""A chunk is `untracked` when it gets so long: for a queue that is mostly empty it does not pay."""
+"""A chunk is `untracked` from this length on; for a short queue that does not pay off."""
 
 EMPTY_BYTES: Final = 240
 ELEMENT_BYTES: Final = 48
-"""What an element takes besides its bytes."""
+"""The memory overhead per element."""
 _PACKED_ELEMENT_BYTES: Final = 3
 _SHORT_BYTES_MAX: Final = 128
 """A chunk is packed if its elements have up to this length on average."""
@@ -71,23 +71,20 @@ class ListValue(Collection):
 
     @property
     def type_name(self) -> str:
-        """See `Collection`."""
         return "list"
 
     @property
     def size_bytes(self) -> int:
-        """See `Collection`."""
         return EMPTY_BYTES + ELEMENT_BYTES * self._count + self._bytes
 
     @property
     def memory_bytes(self) -> int:
-        """See `Collection`."""
         is_short = self._bytes <= _SHORT_BYTES_MAX * self._count
         packed = max(0, self._count - 2 * CHUNK_MEMBERS) if is_short else 0
         return self.size_bytes - (ELEMENT_BYTES - _PACKED_ELEMENT_BYTES) * packed
 
     def push(self, value: bytes, at_left: bool) -> None:
-        """Put an element before all others, or behind them."""
+        """Add an element at either end."""
         self._count += 1
         self._bytes += len(value)
         chunk = self._end(at_left)
@@ -119,8 +116,8 @@ class ListValue(Collection):
     def cut(self, count: int, at_left: bool) -> list[Chunk]:
         """Remove the first or the last `count` elements, or all. Return them in their order.
 
-        Takes time for those that go or for those that stay, whichever are fewer, and for each
-        chunk that goes.
+        The cost is proportional to the smaller of the removed and the kept elements, plus the
+        removed chunks.
         """
         chunks = self._chunks
         count = min(count, self._count)
@@ -156,7 +153,6 @@ class ListValue(Collection):
         return _elements(self._chunks[number])[offset]
 
     def put(self, index: int, value: bytes) -> None:
-        """Replace an element."""
         number, offset = self._find(index)
         chunk = self._chunks[number]
         elements = _elements(chunk)
@@ -167,7 +163,7 @@ class ListValue(Collection):
             self._chunks[number] = _sealed([*elements[:offset], value, *elements[offset + 1 :]])
 
     def insert(self, index: int, value: bytes) -> None:
-        """Put an element before that at `index`, or behind all if that is the length."""
+        """Insert an element before `index`, which may equal the length."""
         if index in (0, self._count):
             self.push(value, not index)
             return
@@ -247,7 +243,6 @@ class ListValue(Collection):
             looked += len(chunk)
 
     def fork(self) -> ListValue:
-        """See `Collection`."""
         other = ListValue()
         other._chunks = chunks = self._chunks.copy()
         for number in (0, -1):
@@ -284,7 +279,6 @@ class ListValue(Collection):
             yield part
 
     def take_packed_part(self, part: list[Any]) -> None:
-        """See `Collection`."""
         if not is_packed_part(part):
             self.take_part(part)
             return
@@ -296,14 +290,12 @@ class ListValue(Collection):
         self._bytes += chunk.size_bytes
 
     def take_part(self, part: list[Any]) -> None:
-        """See `Collection`."""
         for element in part:
             if type(element) is not bytes:
                 raise TypeError("the elements of a list are bytes")
             self.push(element, at_left=False)
 
     def allocations(self) -> list[Sized]:
-        """See `Collection`."""
         return [*self._chunks]
 
     def _end(self, at_left: bool) -> list[bytes]:

@@ -1,4 +1,4 @@
-"""Sorting very many items in slices, between which other work goes on."""
+"""Sorts very many items incrementally."""
 
 from __future__ import annotations
 
@@ -167,7 +167,7 @@ def _place_by_score(scores: list[float], item: tuple[Any, ...]) -> int:
 
 
 def _borders(parts: list[list[Any]], count: int) -> Incremental[list[Any]]:
-    """Return some different items, in order, that divide all into about equal numbers."""
+    """Return sorted, distinct pivots that divide the items into about equal parts."""
     wanted = min(_BORDERS_MAX, 2 * count // SORTED_AT_ONCE_MAX)
     step = max(1, count // (_SAMPLES_PER_BORDER * wanted))
     samples: list[Any] = []

@@ -1,7 +1,7 @@
-"""A long string of which parts are overwritten: blocks, so that a change copies one of them.
+"""A long string in blocks, so that overwriting a part copies only one block.
 
-For clients, images and digests it is the string that it stands for. It lives in memory alone, from
-the first change of a part until the whole value is set, or used in one piece.
+Clients, snapshots and digests see a plain string. This form exists only in memory, from the first
+partial write until the value is replaced or used whole.
 """
 
 from __future__ import annotations
@@ -36,12 +36,10 @@ class LongString(Collection):
 
     @property
     def type_name(self) -> str:
-        """See `Collection`."""
         return "string"
 
     @property
     def size_bytes(self) -> int:
-        """See `Collection`."""
         return self._length
 
     def whole(self) -> bytes:
@@ -104,7 +102,6 @@ class LongString(Collection):
         return value
 
     def fork(self) -> LongString:
-        """See `Collection`."""
         other = LongString()
         other._blocks = self._blocks.copy()
         other._length = self._length
@@ -115,5 +112,4 @@ class LongString(Collection):
         return self._blocks
 
     def allocations(self) -> list[Sized]:
-        """See `Collection`."""
         return [*self._blocks]

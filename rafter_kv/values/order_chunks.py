@@ -65,34 +65,27 @@ class TupleChunk(OrderChunk):
         self._entries = entries
 
     def position(self, entry: Any) -> int:  # noqa: ANN401
-        """See `OrderChunk`."""
         position: int = _left(self._entries, entry)
         return position
 
     def at(self, index: int) -> Any:  # noqa: ANN401
-        """See `OrderChunk`."""
         return self._entries[index]
 
     def between(self, start: int, stop: int) -> list[Any]:
-        """See `OrderChunk`."""
         return self._entries[start:stop]
 
     def insert(self, index: int, entry: Any) -> None:  # noqa: ANN401
-        """See `OrderChunk`."""
         self._entries.insert(index, entry)
         self.count += 1
 
     def delete(self, start: int, stop: int) -> None:
-        """See `OrderChunk`."""
         del self._entries[start:stop]
         self.count -= stop - start
 
     def copy(self) -> TupleChunk:
-        """See `OrderChunk`."""
         return TupleChunk(self._entries.copy())
 
     def packed(self, start: int, stop: int) -> ColumnChunk:
-        """See `OrderChunk`."""
         entries = self._entries[start:stop]
         scores = array("d", [entry[0] for entry in entries])
         return ColumnChunk(scores, Strings([entry[1] for entry in entries]))
@@ -113,7 +106,6 @@ class ColumnChunk(OrderChunk):
         self.members = members
 
     def position(self, entry: Any) -> int:  # noqa: ANN401
-        """See `OrderChunk`."""
         scores, score = self.scores, entry[0]
         low: int = _left(scores, score)
         if low == self.count or scores[low] != score:
@@ -130,31 +122,25 @@ class ColumnChunk(OrderChunk):
         return low
 
     def at(self, index: int) -> Any:  # noqa: ANN401
-        """See `OrderChunk`."""
         return self.scores[index], self.members.get(index)
 
     def between(self, start: int, stop: int) -> list[Any]:
-        """See `OrderChunk`."""
         return [*zip(self.scores[start:stop], self.members.between(start, stop), strict=True)]
 
     def insert(self, index: int, entry: Any) -> None:  # noqa: ANN401
-        """See `OrderChunk`."""
         self.scores.insert(index, entry[0])
         self.members.insert(index, entry[1])
         self.count += 1
 
     def delete(self, start: int, stop: int) -> None:
-        """See `OrderChunk`."""
         del self.scores[start:stop]
         self.members.delete(start, stop)
         self.count -= stop - start
 
     def copy(self) -> ColumnChunk:
-        """See `OrderChunk`."""
         return ColumnChunk(self.scores[:], self.members.copy())
 
     def packed(self, start: int, stop: int) -> ColumnChunk:
-        """See `OrderChunk`."""
         return ColumnChunk(self.scores[start:stop], Strings(self.members.between(start, stop)))
 
     def allocations(self) -> list[Sized]:

@@ -1,4 +1,4 @@
-"""Small collections at rest: the bytes that an image would hold of them, and no objects.
+"""Idle small collections, stored as their snapshot bytes instead of objects.
 
 A hash of a hundred short fields takes 2 KB like this, and 14 KB as a `HashValue`. The key space
 packs what has not been used for a while, and unpacks it when it is used.
@@ -18,7 +18,7 @@ from rafter_kv.values.kinds import EXPIRING_HASH, KINDS, NAMES, NUMBERS
 
 MEMBERS_MAX: Final = 512
 BYTES_MAX: Final = 64 << 10
-"""What a collection may take and still be packed: to unpack it is to take no longer than this."""
+"""The largest collection that is packed, which bounds the time to unpack it."""
 _OBJECT_BYTES: Final = 130
 _encode: Final[Callable[[object], bytes]] = msgspec.msgpack.Encoder().encode
 """Writes the same bytes as msgpack's own packer, in half of the time."""
@@ -33,7 +33,7 @@ class PackedCollection(Collection):
     def __init__(self, number: int, data: bytes) -> None:
         super().__init__()
         self.number = number
-        """That of the type in `KINDS`."""
+        """The type code in `KINDS`."""
         self.data = data
 
     def __len__(self) -> int:
@@ -41,16 +41,13 @@ class PackedCollection(Collection):
 
     @property
     def type_name(self) -> str:
-        """See `Collection`."""
         return NAMES[self.number]
 
     @property
     def size_bytes(self) -> int:
-        """See `Collection`."""
         return _OBJECT_BYTES + len(self.data)
 
     def first_deadline_ms(self) -> int:
-        """See `Collection`."""
         if self.number != EXPIRING_HASH:
             return 0
         deadlines: list[int] = _decode(self.data)[3::3]
@@ -63,11 +60,9 @@ class PackedCollection(Collection):
         return value
 
     def image_parts(self) -> Iterator[list[Any]]:
-        """See `Collection`."""
         yield _decode(self.data)
 
     def allocations(self) -> list[Sized]:
-        """See `Collection`."""
         return [self.data]
 
 

@@ -50,7 +50,7 @@ _TOP_BITS: Final = 0o40404040
 """Of four packed registers."""
 _ALPHA: Final = 0.721347520444481703680
 _TOO_MANY: Final = 1 << 63
-"""More elements than a reply can tell."""
+"""A cardinality too large for a reply."""
 
 _DIGITS: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 _FROM_DIGITS: Final = bytes(max(_DIGITS.find(byte), 0) for byte in range(256))
@@ -59,19 +59,19 @@ _HIGH_BITS: Final = int.from_bytes(b"\x80" * REGISTERS, "little")
 
 
 def is_valid(value: bytes) -> bool:
-    """Tell whether a string may be one, as far as Redis looks."""
+    """Return whether a string passes Redis's checks for a HyperLogLog."""
     if len(value) < _HEADER_BYTES or not value.startswith(_MAGIC):
         return False
     return value[4] == _SPARSE or (value[4] == _DENSE and len(value) == _DENSE_BYTES)
 
 
 def is_dense(value: bytes) -> bool:
-    """Tell which encoding a valid one has."""
+    """Return whether a valid HyperLogLog has the dense encoding."""
     return value[4] == _DENSE
 
 
 def registers_of(value: bytes) -> bytes:
-    """Return the registers of a valid one, a byte for each. Raises CorruptError."""
+    """Return the registers of a valid HyperLogLog, one byte each. Raises CorruptError."""
     if not is_dense(value):
         return expand(value[_HEADER_BYTES:])
     # Base 64 cuts bytes into 6 bits as well, but the highest first.
@@ -88,14 +88,14 @@ def _dense(header: bytes, registers: bytes) -> bytes:
 
 
 def place_of(element: bytes) -> tuple[int, int]:
-    """Return the register that an element belongs to, and what it makes of it at least."""
+    """Return an element's register index and rank."""
     digest = murmur_hash_64a(element, _SEED)
     rest = digest >> _INDEX_BITS | 1 << _COUNT_MAX
     return digest & REGISTERS - 1, (rest & -rest).bit_length()
 
 
 def raised(value: bytes, places: list[tuple[int, int]]) -> bytes:
-    """Return a valid one with registers at least as large as the places tell.
+    """Return a HyperLogLog whose registers are at least the given ranks.
 
     If nothing has grown it is the value itself. Raises CorruptError.
     """
@@ -134,7 +134,7 @@ def _raised_dense(header: bytes, value: bytes, places: list[tuple[int, int]]) ->
 
 
 def merged(value: bytes, registers: bytes, is_dense_wanted: bool) -> Incremental[bytes]:
-    """Return a valid one whose registers are `registers`, none of which is below its own."""
+    """Return a HyperLogLog with `registers`, none of which may be below its own."""
     header = value[: _HEADER_BYTES - 1] + bytes([value[_HEADER_BYTES - 1] | _STALE])
     if is_dense_wanted or max(registers) > VALUE_MAX:
         return _dense(header, registers)
@@ -149,7 +149,7 @@ def merged(value: bytes, registers: bytes, is_dense_wanted: bool) -> Incremental
 
 
 def larger(some: bytes, others: bytes) -> bytes:
-    """Return the larger of each two registers, which are given a byte for each."""
+    """Return the element-wise maximum of two register arrays."""
     a, b = int.from_bytes(some, "little"), int.from_bytes(others, "little")
     # The high bit of a byte stays where the register of `a` is at least as large.
     kept = (a | _HIGH_BITS) - b & _HIGH_BITS
@@ -158,7 +158,7 @@ def larger(some: bytes, others: bytes) -> bytes:
 
 
 def count_of(value: bytes) -> int:
-    """Return how many different elements were added to a valid one. Raises CorruptError."""
+    """Return the estimated cardinality of a valid HyperLogLog. Raises CorruptError."""
     if not value[_HEADER_BYTES - 1] & _STALE:
         return int.from_bytes(value[8:_HEADER_BYTES], "little")
     return _cached_estimate(value)

@@ -12,13 +12,13 @@ _COLUMN_BYTES: Final = 8
 """What a member takes besides its bytes when the table is packed."""
 EMPTY_BYTES: Final = 350
 MEMBER_BYTES: Final = 95
-"""What a member takes besides its bytes: the header of an object, space in tables. Measured."""
+"""The measured memory overhead per member."""
 _PACKED_BYTES: Final = 8
-"""What a member counts besides its bytes towards the length of a part: most are short."""
+"""The overhead per member when sizing a snapshot chunk."""
 
 
 class SetValue(Collection):
-    """Members, all bytes. For reading use `table`, and change it here alone."""
+    """Members, all bytes. Read through `table`, and write only through these methods."""
 
     __slots__ = ("_bytes", "table")
 
@@ -34,17 +34,14 @@ class SetValue(Collection):
 
     @property
     def type_name(self) -> str:
-        """See `Collection`."""
         return "set"
 
     @property
     def size_bytes(self) -> int:
-        """See `Collection`."""
         return EMPTY_BYTES + MEMBER_BYTES * len(self.table) + self._bytes
 
     @property
     def memory_bytes(self) -> int:
-        """See `Collection`."""
         if not self.table.is_packed:
             return self.size_bytes
         return packed_memory(self._bytes, _COLUMN_BYTES * len(self.table))
@@ -68,7 +65,6 @@ class SetValue(Collection):
         return True
 
     def fork(self) -> SetValue:
-        """See `Collection`."""
         other = SetValue()
         other.table = self.table.fork()
         other._bytes = self._bytes
@@ -79,7 +75,6 @@ class SetValue(Collection):
         return self.table.image_parts(self.table.bucket_count, _PACKED_BYTES)
 
     def take_part(self, part: list[Any]) -> None:
-        """See `Collection`."""
         members = iter(part)
         if part and type(part[0]) is int:
             self.table.begin_with(next(members))
@@ -90,16 +85,13 @@ class SetValue(Collection):
             self._bytes += len(member)
 
     def packed_parts(self) -> Iterator[list[Any]]:
-        """See `Collection`."""
         return self.table.packed_parts(self._bytes) if self.table.is_packed else self.image_parts()
 
     def take_packed_part(self, part: list[Any]) -> None:
-        """See `Collection`."""
         if is_packed_part(part):
             self._bytes += self.table.take_packed_part(part)
         else:
             self.take_part(part)
 
     def allocations(self) -> list[Sized]:
-        """See `Collection`."""
         return self.table.allocations()

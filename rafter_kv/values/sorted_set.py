@@ -1,9 +1,8 @@
 """A sorted set: members with scores, in the order of the scores.
 
-The members with their scores are in a table; an image holds the table and the encoding. The order
-follows from the table. Sets of up to UNSORTED_MAX members have none; it is made for each look at
-their order. Up to SORTED_AT_ONCE_MAX members it is given up when much has changed since the last
-look, so that only those pay for it who ask for it.
+A table holds the members and scores; a snapshot stores that and the encoding. The order is derived.
+Sets of up to UNSORTED_MAX members sort on each use. Up to SORTED_AT_ONCE_MAX members, the order is
+discarded after many changes without a read, so that only ordered reads pay for it.
 """
 
 from __future__ import annotations
@@ -30,13 +29,13 @@ _COLUMN_BYTES: Final = 30
 """What a member takes besides its bytes when the table is packed."""
 EMPTY_BYTES: Final = 420
 MEMBER_BYTES: Final = 95
-"""What a member takes besides its bytes, and as much again in the order. Measured."""
+"""The measured memory overhead per member. The order needs as much again."""
 UNSORTED_MAX: Final = 64
 """Members that are sorted again each time; half as many are, after there were more."""
 SORTED_AT_ONCE_MAX: Final = 2048
 """Members that are sorted in one step: a millisecond."""
 _CHANGES_SHARE: Final = 8
-"""A change to each so many members is more than sorting them again takes."""
+"""Beyond one change per this many members, sorting again is cheaper."""
 _SCORE_BYTES: Final = 9
 
 Entry: TypeAlias = tuple[float, bytes]
@@ -46,7 +45,7 @@ Entry: TypeAlias = tuple[float, bytes]
 class SortedSet(Collection):
     """Members, which are bytes, with scores, which are never NaN.
 
-    For reading use `table` and `order`, and change the members here alone.
+    Read through `table` and `order`, and write only through these methods.
     """
 
     __slots__ = ("_bytes", "_changes", "_order", "is_compact", "table")
@@ -68,19 +67,16 @@ class SortedSet(Collection):
 
     @property
     def type_name(self) -> str:
-        """See `Collection`."""
         return "zset"
 
     @property
     def size_bytes(self) -> int:
-        """See `Collection`."""
         count = len(self.table)
         places = count if count <= UNSORTED_MAX else 2 * count
         return EMPTY_BYTES + MEMBER_BYTES * places + self._bytes
 
     @property
     def memory_bytes(self) -> int:
-        """See `Collection`."""
         if len(self.table) <= SORTED_AT_ONCE_MAX:
             return self.size_bytes
         return packed_memory(2 * self._bytes, _COLUMN_BYTES * len(self.table))
@@ -203,7 +199,6 @@ class SortedSet(Collection):
         return entries
 
     def fork(self) -> SortedSet:
-        """See `Collection`."""
         other = SortedSet()
         other.table = self.table.fork()
         other._bytes = self._bytes
@@ -236,14 +231,12 @@ class SortedSet(Collection):
                 self.order()
 
     def packed_parts(self) -> Iterator[list[Any]]:
-        """See `Collection`."""
         if len(self.table) <= SORTED_AT_ONCE_MAX:
             return self.image_parts()
         assert self._order is not None, "a large set always has its order"
         return chain(self.table.packed_parts(self._bytes), self._order.packed_parts())
 
     def take_packed_part(self, part: list[Any]) -> None:
-        """See `Collection`."""
         if not is_packed_part(part):
             self.take_part(part)
         elif part[0] != ORDER_PART:
@@ -254,12 +247,11 @@ class SortedSet(Collection):
             self._order.take_packed_part(part, self.table.take_long())
 
     def allocations(self) -> list[Sized]:
-        """See `Collection`."""
         order = self._order
         return [*self.table.allocations(), *([] if order is None else order.allocations())]
 
     def _order_to_change(self) -> EntryOrder | None:
-        """Return the order if it is to take part in a change of one member; it may be given up."""
+        """Return the order if a change must update it. It may be discarded instead."""
         order, count = self._order, len(self.table)
         if order is None or count > SORTED_AT_ONCE_MAX:
             return order

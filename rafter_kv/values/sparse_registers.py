@@ -14,7 +14,7 @@ from typing import Final
 
 REGISTERS: Final = 1 << 14
 VALUE_MAX: Final = 32
-"""The largest register that a run can tell."""
+"""The largest register value that a run can encode."""
 ALL_ZERO: Final = b"\x7f\xff"
 _SHORT_RUN_MAX: Final = 64
 _VALUES_RUN_MAX: Final = 4
@@ -23,7 +23,7 @@ _JOINED_RUNS_MAX: Final = 5
 
 
 class CorruptError(ValueError):
-    """The runs are not of as many registers as there are."""
+    """The runs do not add up to the number of registers."""
 
 
 class SparseRegisters:
@@ -105,7 +105,7 @@ def _run(value: int, length: int) -> bytes:
 
 
 def _joined(runs: bytes, at: int) -> bytes:
-    """Join runs of the same value, as far as one can tell their length."""
+    """Merge adjacent runs of equal value, up to the maximum run length."""
     for _ in range(_JOINED_RUNS_MAX):
         if at >= len(runs):
             break

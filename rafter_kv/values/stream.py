@@ -24,7 +24,7 @@ EMPTY_BYTES: Final = 900
 _ITEMS_MAX: Final = PART_ITEMS // 4
 _SEGMENT_BYTES: Final = PART_BYTES // 4
 _ITEM_BYTES: Final = PART_BYTES // (2 * PART_ITEMS)
-"""What an item of a segment counts, so that a part takes as long as those of other collections."""
+"""The weight of an item, chosen so that a chunk takes as long as for other collections."""
 _HEAD, _, _GROUP, _CONSUMERS, _PENDING, _SEALED = range(6)
 ENTRIES: Final = 1
 """The kind of the segments of an image that have entries: see `image_parts`."""
@@ -60,9 +60,9 @@ class Stream(Collection):
         self.entries = IdTable()
         self.groups = Table()
         self.last_id = 0
-        """The ID that was last given to an entry, there or not."""
+        """The last assigned ID, even if its entry was deleted."""
         self.max_deleted_id = 0
-        """The highest ID that was deleted, but for trimming."""
+        """The highest deleted ID, ignoring trimming."""
         self.added_count = 0
         """How many entries were ever added."""
         self._generation = 0
@@ -76,23 +76,19 @@ class Stream(Collection):
 
     @property
     def type_name(self) -> str:
-        """See `Collection`."""
         return "stream"
 
     @property
     def is_to_stay(self) -> bool:
-        """See `Collection`."""
         return True
 
     @property
     def size_bytes(self) -> int:
-        """See `Collection`."""
         entries = self.entries
         return EMPTY_BYTES + ENTRY_BYTES * len(entries) + entries.size_bytes + self._groups_bytes
 
     @property
     def memory_bytes(self) -> int:
-        """See `Collection`."""
         return self.size_bytes - self.entries.saved_bytes
 
     def has_news(self, seen: bytes) -> bool:
@@ -132,7 +128,7 @@ class Stream(Collection):
         return group
 
     def add_group(self, name: bytes, last_id: int, read_count: int) -> None:
-        """Add a group that is not there."""
+        """Add a new group."""
         group = ConsumerGroup(self._generation, last_id, read_count)
         self.groups.put(name, group)
         self._groups_bytes += len(name)
@@ -224,7 +220,6 @@ class Stream(Collection):
             yield part
 
     def take_part(self, part: list[Any]) -> None:
-        """See `Collection`."""
         for segment in part:
             self._take_segment(*segment)
 
@@ -326,7 +321,6 @@ class Stream(Collection):
             group.deliver(_joined(ms, sequence), name, time_ms, deliveries)
 
     def allocations(self) -> list[Sized]:
-        """See `Collection`."""
         allocations = [*self.entries.allocations()]
         for group in self.groups.values():
             allocations += group.allocations()
@@ -365,7 +359,7 @@ def _halves(entry_id: int) -> tuple[int, int]:
 
 
 def _joined(ms: int, sequence: int) -> int:
-    """Return the ID of milliseconds and sequence. Raises ValueError for what is none."""
+    """Combine milliseconds and sequence into an ID. Raises ValueError if they are invalid."""
     entry_id = ms << SEQUENCE_BITS | sequence
     if not (0 <= sequence <= SEQUENCE_MAX and 0 <= entry_id <= ID_MAX):
         raise ValueError(f"{ms!r}-{sequence!r} is no ID")

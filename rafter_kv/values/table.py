@@ -74,7 +74,7 @@ class Table:
 
     @property
     def bucket_count(self) -> int:
-        """The number of buckets: with the members in their order, all there is to know."""
+        """The number of buckets. With the ordered members, it determines the table."""
         return len(self._buckets) or 1
 
     @property
@@ -315,7 +315,7 @@ class Table:
         return long or []
 
     def begin_with(self, bucket_count: int) -> None:
-        """Take the number of buckets of the table that an empty one is to equal.
+        """Set the bucket count of an empty table that is being restored.
 
         Raises ValueError for a number that no table has.
         """
@@ -329,7 +329,7 @@ class Table:
             self._reshaped()
 
     def restore(self, member: bytes, value: Any) -> None:  # noqa: ANN401 - any but None
-        """Put a member behind all others, without a change of the buckets."""
+        """Append a member without splitting buckets."""
         if self._only is not None:
             self._only[member] = value
         else:
@@ -354,7 +354,7 @@ class Table:
         return number if number < len(self._buckets) else number & (self._round - 1)
 
     def _reshaped(self) -> None:
-        """Set what follows from the number of buckets, and of those that forks share."""
+        """Update the fields that derive from the counts of all and of shared buckets."""
         self._round = _power_below(self.bucket_count)
         if self._owned is not None and len(self._owned) == self.bucket_count:
             self._owned = None
@@ -399,7 +399,7 @@ class Table:
         self._reshaped()
 
     def _merge(self) -> None:
-        """Give up the last bucket: its members go behind those of the bucket they came from."""
+        """Remove the last bucket, appending its members to the bucket that it was split from."""
         last = len(self._buckets) - 1
         if last == 1:
             self._only, self._buckets, self._owned = dict(self.items()), _NO_BUCKETS, None

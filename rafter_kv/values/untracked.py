@@ -1,7 +1,7 @@
-"""Hides the chunks of large values from the collector of cycles.
+"""Hides the chunks of large values from the garbage collector.
 
-It begins by the number of new containers, however long they are. A list of a million elements is
-only two thousand of them, and to look through these would stop the event loop for 40 ms.
+Collections are triggered by the number of containers, not their size. A list of a million elements
+has only two thousand, but traversing them would block the event loop for 40 ms.
 """
 
 import ctypes

@@ -70,7 +70,6 @@ class ReceiveTransfer:
         return self.machine.outcome
 
     def received(self, payload: bytes) -> None:
-        """Process one frame of the sender."""
         context = self._context
         try:
             message = decode(payload)
@@ -89,7 +88,6 @@ class ReceiveTransfer:
         self._pump()
 
     def lost(self, link: SocketLink) -> None:
-        """Handle the loss of the connection."""
         self.machine.lose(str(link.error or "the connection was closed"))
         if self._linger is not None:
             self._linger.cancel()

@@ -65,7 +65,6 @@ class SendAttempt:
         self._pump()
 
     def received(self, payload: bytes) -> None:
-        """Process one frame of the receiver."""
         machine = self.machine
         try:
             machine.receive(decode(payload), self._context.loop.time())
@@ -75,7 +74,6 @@ class SendAttempt:
         self._pump()
 
     def lost(self, link: SocketLink) -> None:
-        """Handle the loss of the connection."""
         self.machine.lose(str(link.error or "the connection was closed"))
         self._pump()
 

@@ -124,7 +124,7 @@ class MapDistribution:
             self._send()
 
     def subscribe(self) -> None:
-        """Ask the other nodes for each newer map: the system group brings none here any more."""
+        """Subscribe to map updates from other nodes, when the local replica no longer gets them."""
         self._is_subscribed = True
         self._unsent |= self._connected
         self._send()

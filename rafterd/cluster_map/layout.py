@@ -1,4 +1,4 @@
-"""What has changed since a cluster was founded: nodes that came and went, replicas that moved.
+"""The layout changes since bootstrap: added and removed nodes, and moved replicas.
 
 These records are a part of the cluster's map; `rafterd.cluster_map.records` has the rest. A group
 without a `Placement` has its replicas where the initial configuration put them.
@@ -53,7 +53,7 @@ class Placement(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
 
 
 class Stage(IntEnum):
-    """What is to become of a node. The numbers are on disk.
+    """The lifecycle stage of a node. The numbers are stored on disk.
 
     DRAINING: it gives its replicas away, and stays a node without any. REMOVING: after that it
     leaves the cluster.
@@ -65,9 +65,9 @@ class Stage(IntEnum):
 
 
 class NodePlan(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """What the placement of replicas has to know of a node besides its record.
+    """The placement attributes of a node.
 
-    `zone` is what fails together with it, such as a rack; empty if that is not known.
+    `zone` is its failure domain, such as a rack; empty if unknown.
     """
 
     node: NodeId
@@ -84,14 +84,13 @@ class LayoutRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
     plans: Annotated[list[NodePlan], Meta(max_length=NODES_MAX)] = []
 
     def layout(self) -> Layout:
-        """Return what this is the encoded form of."""
         placements = {item.group: item for item in self.placements}
         plans = {item.node: item for item in self.plans}
         return Layout(self.replication, self.last_node, placements, plans)
 
 
 class Layout(NamedTuple):
-    """All that has changed. The mappings are sorted by id.
+    """The changes since bootstrap. The mappings are sorted by ID.
 
     `replication` is 0 while it is the initial one. `last_node` is the highest id that a node
     was added with: no id is used twice.
@@ -103,11 +102,9 @@ class Layout(NamedTuple):
     plans: Mapping[int, NodePlan] = {}
 
     def plan(self, node: int) -> NodePlan:
-        """Return the plan for a node."""
         return self.plans.get(node) or NodePlan(node)
 
     def record(self) -> LayoutRecord:
-        """Return the encoded form."""
         placements, plans = list(self.placements.values()), list(self.plans.values())
         return LayoutRecord(self.replication, self.last_node, placements, plans)
 

@@ -1,15 +1,14 @@
-"""Measures what groups ask of their nodes, for the planner of moves and for RAFTER.STATUS.
+"""Measures the load of groups, for the move planner and RAFTER.STATUS.
 
-Shard 0 of each node looks at the counters of its groups in turn, and tells the others what has
-changed (`rafterd/library/engine/group_news.py`): mebibytes, writes and commands a second. So each
-node knows the loads of all groups, and any may become the next planner. A group that nobody uses
-costs nothing.
+Shard 0 of each node polls its groups' counters, and broadcasts changes in size, writes and commands
+(`rafterd/library/engine/group_news.py`). So any node can become the planner. Idle groups cost
+nothing.
 
-All nodes smooth the commands over some minutes, so that a short peak moves no data. A node that has
-just started knows nothing of the minutes before, and takes them for fewer than they are.
+Rates are smoothed over a few minutes, so that a short peak moves no data. A node that has just
+started underestimates them.
 
-Older versions tell no loads. Their groups would seem to be idle, so nobody goes by loads before all
-nodes tell theirs.
+Older versions report no loads, and their groups would seem idle. So loads are ignored until all
+nodes report them.
 """
 
 from __future__ import annotations
@@ -25,11 +24,11 @@ from rafterd.library.engine.raft_sender import PeerLinks
 from rafterd.library.shared import SharedState
 
 PERIOD_SECONDS: Final = 30.0
-"""From one look at a group to the next."""
+"""The polling interval for each group."""
 SMOOTHING_SECONDS: Final = 300.0
-"""After this time without change, a rate is known but for a third of the difference."""
+"""The time constant of the moving average."""
 GROUPS_PER_TICK: Final = 64
-"""Ten ticks a second look at the greatest number of groups within a period."""
+"""At ten ticks a second, this covers the maximum number of groups in one period."""
 GROUPS_PER_ITEM_MAX: Final = 512
 
 _MEBIBYTE: Final = 1 << 20
@@ -69,7 +68,7 @@ class LoadExchange:
         )
 
     def loads(self, nodes: Collection[int]) -> Mapping[int, Load]:
-        """Return the loads of all groups that have any; none unless all these nodes tell theirs."""
+        """Return the nonzero loads by group; empty unless all these nodes report theirs."""
         are_known = {self._node, *self._news.telling}.issuperset(nodes)
         return dict(self._smoothed) if are_known else {}
 

@@ -23,11 +23,11 @@ PAGE_BYTES = 1
 
 
 def map_at_log_end(state: MapState, log: GroupLog, applied: int, commit: int) -> MapState:
-    """Return `state` after all log entries behind index `applied`, committed or not.
+    """Return `state` after all log entries after index `applied`, committed or not.
 
     A node that starts knows only that the entries up to `commit` are committed. A later entry may
     be committed too, and may exclude an incarnation that this node must then refuse. So all entries
-    count, with exceptions: an entry behind `commit` does not admit another incarnation of a node,
+    count, with exceptions: an entry after `commit` does not admit another incarnation of a node,
     raise the feature level, create a group or move slots. Each node keeps the first incarnation
     that is found from `commit` on.
     """

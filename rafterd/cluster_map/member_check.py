@@ -1,4 +1,4 @@
-"""Finds groups whose members differ from a placement that the map takes for settled.
+"""Finds groups whose members differ from a placement that the map considers settled.
 
 A leader whose map is outdated may undo the last step of a move or a replacement. The leader that
 notices only reports it, since its own map may be outdated too: it could add a node that has just

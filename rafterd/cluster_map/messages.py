@@ -147,7 +147,7 @@ def message_from_wire(item: object) -> Message:
 
 
 _COMPARED: Final = 256
-"""So many placements are compared at a time: one by one takes as long as decoding them."""
+"""Placements are compared in blocks of this size; one by one is as slow as decoding them."""
 
 
 class MessageReader:

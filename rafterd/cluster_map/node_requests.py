@@ -1,4 +1,4 @@
-"""RAFTER.NODE: what an operator asks for becomes a command for the cluster's map."""
+"""RAFTER.NODE: turns an operator's request into a command for the cluster map."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from rafterd.library.settings import NODES_MAX
 
 _STAGES: Final = {"drain": Stage.DRAINING, "serve": Stage.SERVING, "remove": Stage.REMOVING}
 JOINED_MAX: Final = 3
-"""How many nodes a new one is told to join: it hears of the others from any of them."""
+"""The number of seed nodes given to a new node, which learns the rest from any of them."""
 
 
 def number_in(argument: str) -> int:

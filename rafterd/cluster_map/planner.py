@@ -23,11 +23,11 @@ from rafterd.library.placement import SYSTEM_GROUP, generation_of, node_of
 MOVES_MAX: Final = 2
 """So many groups change their members at a time: each new replica gets the data of its group."""
 LOADS_SECONDS: Final = 60.0
-"""How long a cluster without any moves stays so, before it is looked at for other loads."""
+"""How often a cluster without moves is checked for changed loads."""
 
 
 class _Basis(NamedTuple):
-    """What a plan rests on, besides the places of the replicas."""
+    """The inputs of a plan, besides the replica placement."""
 
     zones: dict[int, str]
     replication: int
@@ -40,10 +40,10 @@ class Planner:
     """Plans the moves of a cluster that has changed since it was founded, or that lacks a node.
 
     A node counts as lost when it has been away for `away_seconds`; with 0 it never does. `loads`
-    gets the nodes that may have replicas, and returns what groups ask of them.
+    gets the nodes that may have replicas, and returns the groups' loads.
 
-    A plan is made while it is followed, some steps in each call. It is given up when nodes come, go
-    or are lost, and when a group is not where the plan has left it.
+    A plan is computed incrementally while it is executed. It is discarded when nodes join, leave or
+    are lost, and when a group is not where the plan has left it.
     """
 
     def __init__(

@@ -1,6 +1,6 @@
 """The cluster's map: records of nodes, groups and replacements, and commands that change them.
 
-The same encoding serves the log of the system group and its snapshots: msgpack arrays behind a
+The same encoding serves the log of the system group and its snapshots: msgpack arrays after a
 format number. Decoding refuses an array that does not match its type.
 """
 

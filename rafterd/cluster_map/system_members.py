@@ -95,5 +95,5 @@ class SystemMembers:
 
 
 def _voters_wanted(nodes: int) -> int:
-    """Return how many of the nodes vote: an even number would bear the loss of no more of them."""
+    """Return the number of voters. It is odd, since one more would tolerate no more failures."""
     return min(SYSTEM_VOTERS_MAX, nodes - 1 + nodes % 2)

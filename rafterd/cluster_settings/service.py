@@ -210,7 +210,6 @@ class ShardSettings:
 
     @property
     def is_replicated(self) -> bool:
-        """See `ClusterSettings`."""
         level = max(self._front.feature_level, self._publication().feature_level)
         return level >= SETTINGS_LEVEL or not self._front.nodes_below(SETTINGS_LEVEL)
 

@@ -1,7 +1,7 @@
-"""The token with which a new node joins a cluster: its own id, and what all initial members know.
+"""The join token of a new node: its ID, and the cluster's bootstrap parameters.
 
-`rafter-cli node add` prints it. It is no password: who may join is settled by who reaches the peer
-ports, and by the certificates there.
+`rafter-cli node add` prints it. It is not a secret: access to the peer ports and their certificates
+decide who may join.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ _CHECKSUM_BYTES = 4
 
 
 class JoinToken(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """What a token says. `address` is where the other nodes will dial the new one, as host:port.
+    """The contents of a token. Other nodes dial the new one at `address`, as host:port.
 
-    The rest is of the cluster as it was founded: `founders` are the ids of its nodes then.
+    The other fields describe the cluster at bootstrap; `founders` are its initial members.
     """
 
     node: Annotated[int, Meta(ge=1, le=65535)]

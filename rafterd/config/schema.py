@@ -361,7 +361,7 @@ class Config(HostConfig, frozen=True):
 
     @property
     def founders(self) -> tuple[int, ...]:
-        """The nodes that the cluster was founded with, in ascending order."""
+        """The cluster's initial members, in ascending order."""
         token = self.cluster.joining
         return tuple(self.nodes) if token is None else token.founders
 

@@ -1,4 +1,4 @@
-"""The commands of this shard's clients that wait for keys, and the calls from their leaders.
+"""The blocked commands of this shard's clients, and the wake-ups from their leaders.
 
 Items of the channel WAITING, to the leader's shard and back:
 
@@ -11,8 +11,8 @@ From feature level 2 on, the BEGIN of XREADGROUP also has its consumer group and
 state of a call is CALLED_FOR plus the index of the first ready key. From level 3 on, the BEGIN of a
 cross-group command has these two fields, with nil for no consumer group, followed by true.
 
-What is lost is made good by a later word: a shard tells the leader of its waiters again after a
-change of the leader or a break of the link, and the leader then looks at the keys.
+Lost messages are harmless: a shard registers its waiters again after a leader change or a broken
+link, and the leader then checks the keys.
 """
 
 from collections.abc import Callable
@@ -47,7 +47,7 @@ _KEYS_MAX: Final = 1 << 20
 REPLANS_MAX: Final = 512
 """Waiters that follow a new slot table at once, and then with each tick."""
 HURRY_SECONDS: Final = 0.5
-"""How long a group without a leader keeps a command from its keys in other groups."""
+"""How long a leaderless group may delay a command whose keys are ready in other groups."""
 CALL_SECONDS: Final = 0.5
 """A call reserves members for this long, or up to twice as long."""
 RETOLD_MAX: Final = 2048
@@ -112,13 +112,11 @@ class ClientKeyWaits(KeyWaits):
 
     @property
     def feature_level(self) -> int:
-        """See `KeyWaits`."""
         return self._shared.feature_level
 
     # For clients ------------------------------------------------------------------------------
 
     def begin(self, waiter: KeyWaiter, group: int) -> None:
-        """See `KeyWaits`."""
         now_seconds = self._now_seconds()
         if waiter.number not in self._waiters:
             if not waiter.number:
@@ -141,7 +139,6 @@ class ClientKeyWaits(KeyWaits):
                 self._key_counts[awaited.database, key] = count
 
     def end(self, waiter: KeyWaiter) -> None:
-        """See `KeyWaits`."""
         number = waiter.number
         if self._waiters.pop(number, None) is None:
             return
@@ -192,10 +189,10 @@ class ClientKeyWaits(KeyWaits):
                     self._calling.discard(group)
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        """Tell the leaders on a shard again: a call may be lost. Forget the shard's own waiters.
+        """Register again with the leaders on a shard, and forget that shard's waiters.
 
-        The two ends of a link learn of it at different times, and one perhaps not at all. So the
-        shard is asked to forget ours, since an end may be lost, and to tell again of its own.
+        The two ends of a link notice a break at different times, or not at all, and messages may be
+        lost. So the shard is also asked to forget our waiters and to resend its own.
         """
         knows_channel = self._shared.feature_level or (node, shard) in self._heard
         if is_up and knows_channel and (node, shard) != (self._node, self._shard):
@@ -206,7 +203,7 @@ class ClientKeyWaits(KeyWaits):
             service.waiting.end_all_of(node, shard)
 
     def _tell_again(self, node: int, shard: int) -> None:
-        """Have the leaders on a shard be told with the next tick."""
+        """Register again with the leaders on a shard at the next tick."""
         self._all_told.clear()
         for group, waiting in self._groups.items():
             for number, told in waiting.items():
@@ -214,7 +211,7 @@ class ClientKeyWaits(KeyWaits):
                     waiting[number] = None
 
     def _tell(self, group: int, number: int, now_seconds: float) -> None:
-        """Tell the leader of a group, if it is known and can be reached."""
+        """Register with a group's leader, if it is known and reachable."""
         leader, term = self._shared.newest_route(group)
         if self._all_told.get(group) != (leader, term):
             self._all_told.pop(group, None)
@@ -270,7 +267,7 @@ class ClientKeyWaits(KeyWaits):
             service.waiting.end((node, shard, number))
 
     def answer(self, waiter: tuple[int, int, int], group: int, is_called: bool) -> None:
-        """Bring the word of a leader in this shard to a waiter."""
+        """Deliver the answer of a leader in this shard to a waiter."""
         node, shard, number = waiter
         state = int(Answer.CALLED if is_called else Answer.QUEUED)
         if is_called:

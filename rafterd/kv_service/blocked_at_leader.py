@@ -45,7 +45,7 @@ CallWaiter = Callable[[WaiterId, bool], None]
 """Tells a waiter that it may try now (True), or that it is in line (False)."""
 
 HolderOf = Callable[[list[bytes]], int]
-"""Returns the transaction on whose end the state of keys depends, or 0."""
+"""Returns the undecided transaction that locks any of the keys, or 0."""
 
 _RESERVED_ENTRIES_MAX: Final = 4096
 """Undelivered entries are counted up to this. Further consumers are called as others finish."""
@@ -227,7 +227,7 @@ class WaitingList:
         return not all(machine.owns(key) for key in known.awaited.keys)
 
     def end(self, waiter: WaiterId) -> None:
-        """Take a waiter out of its lines; then others may be called in its place."""
+        """Remove a waiter from its queues, which may wake others."""
         wave = self._wave_of(waiter)
         freed = self._remove(waiter)
         if freed is not None:
@@ -283,12 +283,12 @@ class WaitingList:
         return bool(self._reserving)
 
     def end_all_of(self, node: int, shard: int) -> None:
-        """Take out all waiters of a shard: it is gone, or has to tell again."""
+        """Remove all waiters of a shard that has disconnected or will register again."""
         for waiter in [each for each in self._waiters if each[:2] == (node, shard)]:
             self.end(waiter)
 
     def clear(self) -> None:
-        """Forget all waiters: another node leads, and hears of them from their shards."""
+        """Forget all waiters after losing leadership. Their shards register with the new leader."""
         for place in self._lines:
             self._machine.forget_key(*place)
         self._waiters.clear()
@@ -299,7 +299,7 @@ class WaitingList:
         self._late_nodes.clear()
 
     def poll(self) -> None:
-        """Call those who may try, after entries were applied."""
+        """Wake the waiters whose keys are ready, after entries were applied."""
         wave = self._last_wave = self._last_wave + 1
         if self._unserved:
             for line, earlier_wave in self._unserved.items():

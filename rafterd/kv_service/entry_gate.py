@@ -21,7 +21,6 @@ class EntryGate(Gate):
         self._is_expecting = False
 
     def is_closed(self) -> bool:
-        """See `Gate`."""
         self._is_expecting = False
         return self._machine.is_mid_entry
 

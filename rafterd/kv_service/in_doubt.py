@@ -23,11 +23,12 @@ from rafterd.kv_service.kv_group import KvService
 from rafterd.kv_service.lanes import NO_CLIENT
 
 OUTCOME_MILLISECONDS: Final = 5000
-"""The age from which on an outcome is ended, which delays nobody; looked at once a second."""
+"""The age at which an unfinished outcome is recovered. It blocks nothing, and is checked once a
+second."""
 
 
 class InDoubtTransactions:
-    """Looks after the groups that lead on one shard. On its loop."""
+    """Recovers the in-doubt transactions of the groups that one shard leads. On its loop."""
 
     def __init__(self, lanes: TransactionLanes, services: Mapping[int, KvService]) -> None:
         self._lanes = lanes
@@ -43,7 +44,7 @@ class InDoubtTransactions:
         """Batches that waited for such keys then."""
 
     def poll(self) -> None:
-        """Begin to end what has grown old. Called once a second."""
+        """Start recovering the transactions that are overdue. Called once a second."""
         self.locking_count = self.waiting_count = 0
         executed, self._executed = self._executed, set()
         self._leasing = []
@@ -89,7 +90,7 @@ class InDoubtTransactions:
 
 
 class _Ending:
-    """The end of one transaction, as a group sees to it that has a prepared part or the outcome."""
+    """The recovery of one transaction, by a group that has its prepared part or its outcome."""
 
     __slots__ = (
         "_commands",

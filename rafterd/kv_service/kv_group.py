@@ -46,8 +46,8 @@ from rafterd.library.routing.group_service import STATUS_OF_OUTCOME, GroupServic
 from rafterd.library.routing.requests import ReplyStatus, ReplyWriter, Request
 
 LINGER_SECONDS: Final = 0.002
-"""How long the end of a transaction, if nobody waits for it, may wait for others to share an entry:
-mostly the next command of the same client."""
+"""How long a commit that nobody awaits may wait to share an entry, usually with the same
+client's next command."""
 
 
 def _call_nobody(_waiter: WaiterId, _is_called: bool) -> None:
@@ -267,7 +267,7 @@ class KvService(GroupService):
             self.time.follow(self.machine.timestamp_ms)
 
     def expire_due_keys(self) -> None:
-        """Propose an entry without commands if keys are due and no other entry brings the time."""
+        """Propose an empty entry if keys have expired and no other entry advances the clock."""
         replica = self.replica
         if not self.is_settled or self._queued_writes or replica.proposals_count:
             return

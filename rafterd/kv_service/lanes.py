@@ -29,7 +29,7 @@ LANES_MAX: Final = 1024
 FORGOTTEN_MAX: Final = 1024
 """Transactions in one FORGET."""
 NO_CLIENT: Final = CommandSource(False)
-"""Where steps come from that no client waits for."""
+"""The source of steps that no client waits for."""
 RENEWAL_MILLISECONDS: Final = 200
 """Leases are renewed this often. Most transactions end sooner, and need no renewal."""
 _LEASE_LANE: Final = -1
@@ -72,7 +72,6 @@ class RouterLanes(TransactionLanes):
         return self._count - len(self._free)
 
     def take(self) -> int:
-        """See `TransactionLanes`."""
         if self._free:
             lane = self._free.pop()
             self._used.add(lane)
@@ -84,24 +83,19 @@ class RouterLanes(TransactionLanes):
         return lane
 
     def give_back(self, lane: int) -> None:
-        """See `TransactionLanes`."""
         self._leases.pop(lane, None)
         self._free.append(lane)
 
     def new_number(self) -> int:
-        """See `TransactionLanes`."""
         return self._random_bits(63) | 1
 
     def now_ms(self) -> int:
-        """See `TransactionLanes`."""
         return self._clock.elapsed_ms() + self._clock.epoch_ms
 
     def has_timing(self) -> bool:
-        """See `TransactionLanes`."""
         return self._router.feature_level >= EFFECTS_LEVEL
 
     def submit(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
-        """See `TransactionLanes`."""
         name, number = step_of(commands)
         lease = self._leases.get(lane)
         if name == HOLD and (lease is None or lease.number != number):
@@ -111,11 +105,9 @@ class RouterLanes(TransactionLanes):
         self._router.submit_on_lane(lane, group, commands, slot)
 
     def call(self, lane: int, group: int, commands: list[list[bytes]], slot: Replies) -> None:
-        """See `TransactionLanes`."""
         self._router.call_on_lane(lane, group, commands, slot)
 
     def forget(self, coordinator: int, number: int) -> None:
-        """See `TransactionLanes`."""
         self._finished.setdefault(coordinator, []).append(number)
 
     def tick(self) -> None:

@@ -81,7 +81,7 @@ class LockedKeys:
         return not self._locks.is_idle or step_of(request.batch.commands)[0] != b""
 
     def holder_of(self, keys: Iterable[bytes]) -> int:
-        """Return the transaction on whose end the present state of these keys depends, or 0."""
+        """Return the undecided transaction that locks any of these keys, or 0."""
         holds = self._machine.holds
         return self._locks.holder_of(keys, holds) if holds else 0
 
@@ -262,7 +262,7 @@ class LockedKeys:
         return expiry_ms
 
     def applied(self, requests: list[Request], now_ms: int) -> list[Request]:
-        """Return the requests whose wait has ended, since these were applied or came to nothing."""
+        """Return the requests that are unblocked now that these were applied or dropped."""
         ready: list[Request] = []
         for request in requests:
             number = request.prepares
@@ -293,7 +293,7 @@ class LockedKeys:
             self._renewed_ms[number] = max(hold.timestamp_ms, now_ms - _INHERITED_AGE_MS)
 
     def clear(self) -> list[Request]:
-        """Forget all, and return the requests that waited: another node leads."""
+        """Reset after losing leadership, and return the waiting requests."""
         self._admitted.clear()
         self._ending.clear()
         self._renewed_ms.clear()

@@ -224,7 +224,7 @@ class KeyLocks:
         return self._wake(claims, now_ms)
 
     def end_waits(self, now_ms: int) -> list[Request]:
-        """Return the steps that have waited for too long, and whoever need wait no longer."""
+        """Return the steps that have timed out, and the requests that this unblocks."""
         late = [request for request in self.waiting() if 0 < request.waits_until_ms < now_ms]
         ready = late + self.withdraw(late, now_ms)
         for claim in [*self._waiting.values()]:

@@ -17,8 +17,8 @@ READ_ARGUMENTS_MAX = 8192
 def read(service: GroupService, machine: KeyValueMachine, requests: list[Request]) -> None:
     """Evaluate reads in the present state; the caller has proved that it is new enough.
 
-    The first read that takes long and all behind it are evaluated incrementally; until then no
-    entry is applied.
+    The first read that takes long and all after it are evaluated incrementally; until then no entry
+    is applied.
     """
     replica = service.replica
     if replica.slow_reads:

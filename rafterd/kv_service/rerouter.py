@@ -105,19 +105,15 @@ class _Relay(Replies):
         backlog.in_flight += 1
 
     def reads_values(self) -> bool:
-        """See `Replies`."""
         return any(each.slot.reads_values() for each in self._submissions)
 
     def needs_outcome(self) -> bool:
-        """See `Replies`."""
         return self._submissions[0].slot.needs_outcome()
 
     def replans(self) -> bool:
-        """See `Replies`."""
         return self._submissions[0].slot.replans()
 
     def complete(self) -> None:
-        """See `Replies`."""
         slots = [each.slot for each in self._submissions for _ in each.positions]
         deliver(slots, [at for each in self._submissions for at in each.positions], self.replies)
         self._backlog.in_flight -= 1

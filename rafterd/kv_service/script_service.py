@@ -95,7 +95,6 @@ class ScriptService(ScriptHooks):
     # Scripts of this group --------------------------------------------------------------------
 
     def evaluate(self, queue: Iterable[Request], now_ms: int) -> None:
-        """See `ScriptHooks`."""
         requests: list[Request] = []
         for request in queue:
             if not request.is_read:
@@ -168,7 +167,6 @@ class ScriptService(ScriptHooks):
     # Cross-group transactions -----------------------------------------------------------------
 
     def receive(self, request: Request) -> None:
-        """See `ScriptHooks`."""
         header = request.batch.commands[0]
         if header[0] == KILL:
             kind = int(header[1])
@@ -191,29 +189,23 @@ class ScriptService(ScriptHooks):
             self._service.answer(request, ReplyStatus.DONE, [report])
 
     def lock_wait_ended(self, request: Request) -> None:
-        """See `ScriptHooks`."""
         self._keep_ticking()
         self._environment.workspaces[self._replica.group] = self._workspaces
         self._workspaces.lock_wait_ended(request)
 
     def prepare(self, request: Request) -> None:
-        """See `ScriptHooks`."""
         self._workspaces.prepare(request)
 
     def feature_level(self) -> int:
-        """See `ScriptHooks`."""
         return self._machine.feature_level()
 
     def expiry_ms(self, now_ms: int) -> int:
-        """See `ScriptHooks`."""
         return self._workspaces.expiry_ms(now_ms)
 
     def requests_ended(self) -> None:
-        """See `ScriptHooks`."""
         self._workspaces.requests_ended()
 
     def leadership_lost(self) -> None:
-        """See `ScriptHooks`."""
         if self._fiber is not None:
             self._fiber.cancel()
         self._workspaces.clear()

@@ -143,7 +143,7 @@ class SharedState:
     def feature_level(self) -> int:
         """The feature level of the cluster, as far as this node knows; it only grows.
 
-        It stays when shard 0 dies: what the map has had for a level, it has for ever.
+        It survives a restart of shard 0, since the level never decreases.
         """
         return self._words[self._level_at]
 
@@ -282,7 +282,7 @@ class SharedState:
         return self._words[base : base + LOAD_WORDS].tolist()
 
     def set_load(self, group: int, load: Iterable[int]) -> None:
-        """Store what a group asks of its nodes. Only shard 0 may call this."""
+        """Store the load of a group. Only shard 0 may call this."""
         for at, value in enumerate(load, self._load_at(group)):
             self._words[at] = value
 

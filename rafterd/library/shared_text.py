@@ -15,7 +15,7 @@ _HEAD: Final = struct.Struct("<QQ")
 """Where the text begins, 0 if there is none, and its length."""
 _FIRST: Final = 4096
 _SECOND: Final = 1 << 30
-"""A text is written beside the one before it: a process may die at any time."""
+"""A new text is written beside the old one, since a process may die at any time."""
 
 
 def _open_anonymous_file() -> int:
@@ -37,9 +37,9 @@ class SharedText:
         weakref.finalize(self, os.close, self._file)
 
     def change(self, edit: Callable[[bytes | None], bytes | None]) -> bytes | None:
-        """Put what `edit` makes of the text in its place, unless that is None; return it.
+        """Replace the text with the result of `edit`, unless that is None; return it.
 
-        No other process reads or changes it meanwhile. What `edit` raises changes nothing.
+        Other processes are locked out meanwhile. If `edit` raises, nothing changes.
         """
         file = self._file
         fcntl.lockf(file, fcntl.LOCK_EX)  # a process that dies releases it
@@ -56,5 +56,4 @@ class SharedText:
             fcntl.lockf(file, fcntl.LOCK_UN)
 
     def read(self) -> bytes | None:
-        """Return the text."""
         return self.change(lambda text: text)

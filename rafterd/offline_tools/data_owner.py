@@ -7,10 +7,10 @@ from rafter_storage.data_directory import IDENTITY_NAME
 
 
 def path_as_owner(path: Path) -> Path:
-    """Return the path of the data directory; if root runs this, go on as the owner of the data.
+    """Return the data directory's path. If run as root, continue as the owner of the data.
 
-    New files must belong to the user of the service, which has no name to log in with. That user
-    may have no way to the directory but through the service: so it is entered here.
+    New files must belong to the service's user, which may have no login name and no access to the
+    parent directories. So the directory is entered first.
     """
     identity = path / IDENTITY_NAME
     if os.geteuid() or not identity.exists():

@@ -1,1 +1,1 @@
-"""Messages on their way from the shard where they are published to those where they are heard."""
+"""Carries Pub/Sub messages from the publisher's shard to the subscribers' shards."""

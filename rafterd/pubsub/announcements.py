@@ -1,9 +1,8 @@
-"""Tells the other shards which channels are heard here, and confirms subscriptions.
+"""Announces this shard's subscriptions to the others, and confirms them to clients.
 
-A subscription is confirmed when all shards that can be reached know of it. So a message is heard
-if it is published after the confirmation, on whichever node. Usually they know already, since they
-are told of hash slots and not of names. Subscriptions of one turn of the event loop share one
-announcement.
+A subscription is confirmed once all reachable shards know of it, so it gets every message that is
+published afterwards. Usually they know already, because announcements name hash slots and not
+channels. The subscriptions of one loop iteration share an announcement.
 """
 
 from __future__ import annotations
@@ -29,7 +28,6 @@ class _Announcement:
         self.replies: list[Result] = []
 
     def confirm(self) -> None:
-        """Send the confirmations."""
         deliver(self.slots, self.positions, self.replies)
 
 
@@ -55,7 +53,7 @@ class Announcements:
         self._unacknowledged: dict[Peer, int] = {}  # what a link has not taken yet
 
     def confirm(self, reply: Result, slot: ReplySlot, position: int) -> Result:
-        """Return the reply if all is known that was subscribed to, else PENDING."""
+        """Return the reply if all subscriptions are acknowledged, otherwise PENDING."""
         if self._next is None and self._interest.has_news:
             self._next = _Announcement()
             self._call_soon(self._announce)
@@ -89,7 +87,7 @@ class Announcements:
             self._unacknowledged[peer] = version
 
     def withdraw_idle(self) -> None:
-        """Tell the others of slots in which nothing has been heard for a while. Once a second."""
+        """Withdraw the slots that have had no subscribers for a while. Call it once a second."""
         idle = self._interest.take_idle()
         if idle:
             self._version += 1

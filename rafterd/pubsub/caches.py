@@ -52,11 +52,9 @@ class _Subscribers(CacheOwners):
         self.by_peer: dict[Peer, _Subscription] = {}
 
     def are_there(self) -> bool:
-        """See `CacheOwners`."""
         return bool(self.by_peer)
 
     def forget(self, keys: list[bytes] | None, writer: bytes = b"") -> None:
-        """See `CacheOwners`."""
         for first in range(0, 1 if keys is None else len(keys), _KEYS_PER_ITEM_MAX):
             page = keys and keys[first : first + _KEYS_PER_ITEM_MAX]
             if page and sum(map(len, page)) > _BYTES_PER_ITEM_MAX:

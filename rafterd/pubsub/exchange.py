@@ -76,13 +76,11 @@ class MessageExchange(LocalHub):
         self._interest.remove(kind, name)
 
     def confirm(self, reply: Result, slot: ReplySlot, position: int) -> Result:
-        """Answer `reply` when all shards that can be reached know the subscriptions made so far."""
         return self._announcements.confirm(reply, slot, position)
 
     def publish(
         self, kind: int, channel: bytes, message: bytes, slot: ReplySlot, position: int
     ) -> Result:
-        """Send a message to all who listen to a channel; answer how many these are."""
         count = self.subscriptions.deliver(kind, channel, message)
         peers = self._others.listeners(kind, channel)
         if not peers:
@@ -90,13 +88,11 @@ class MessageExchange(LocalHub):
         return self._publications.publish(peers, (kind, channel, message), count, slot, position)
 
     def tell(self, channel: bytes, message: bytes, kind: int = CHANNEL) -> None:
-        """See `MessageHub`."""
         super().tell(channel, message, kind)
         for peer in self._others.listeners(kind, channel):
             self._publications.send(peer, [Item.MESSAGE, UNCOUNTED, kind, channel, message])
 
     def find_names(self, kind: int, pattern: bytes, slot: ReplySlot, position: int) -> Result:
-        """Answer the names of a kind with at least one subscriber that match a pattern."""
         return self._surveys.find_names(
             self._others.subscribed(),
             kind, pattern, lambda found: [*found], slot, position,
@@ -109,7 +105,6 @@ class MessageExchange(LocalHub):
     def count_subscribers(
         self, kind: int, names: list[bytes], slot: ReplySlot, position: int
     ) -> Result:
-        """Answer each of the names, followed by the number of its subscribers."""
         if not names:
             return []
         return self._surveys.count_subscribers(
@@ -143,7 +138,6 @@ class MessageExchange(LocalHub):
             self._peers.post(peer, receivers)
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        """Handle a link that has come up or gone down."""
         peer = node, shard
         is_connected = self._peers.link_changed(peer, is_up)
         self._announcements.link_changed(peer, is_connected)
@@ -155,13 +149,13 @@ class MessageExchange(LocalHub):
             self.caches.link_lost(peer)
 
     def tick(self) -> None:
-        """Answer the commands that have waited too long for other shards. Some times a second."""
+        """Time out the commands that wait for other shards. Call it several times a second."""
         self._announcements.tick()
         self._timers.tick()
         self.caches.tick()
 
     def housekeep(self) -> None:
-        """Withdraw what is not heard here any more. Called once a second."""
+        """Withdraw unused subscriptions. Called once a second."""
         self._announcements.withdraw_idle()
         self.caches.housekeep()
 

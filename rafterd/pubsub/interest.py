@@ -1,4 +1,4 @@
-"""Which channels are heard in which shard, so that messages go only to those that want them.
+"""Records which shards subscribe to which channels, so that messages go only there.
 
 Channels are counted by hash slots, of which there are 16384, and not by name: what shards know of
 each other stays small however many channels there are. A shard may get a message that nobody there
@@ -18,7 +18,7 @@ Peer: TypeAlias = tuple[int, int]
 """A shard as (node, shard)."""
 
 ALL_CHANNELS: Final = SLOT_COUNT
-"""Stands beside the slots for patterns, which may match a channel of any slot."""
+"""A pseudo-slot for patterns, which may match a channel in any slot."""
 _SLOT_MASK: Final = SLOT_COUNT - 1
 _NOBODY: Final[frozenset[Peer]] = frozenset()
 
@@ -30,8 +30,7 @@ def _slot_of(kind: int, name: bytes) -> int:
 class OwnInterest:
     """The slots of the names that have subscribers in this shard, and what the others know of it.
 
-    A slot without names is given up only when it has been so for a while: many clients subscribe to
-    a channel for one answer.
+    An unused slot is withdrawn only after a delay, since many clients subscribe for a single reply.
     """
 
     def __init__(self) -> None:
@@ -42,7 +41,7 @@ class OwnInterest:
 
     @property
     def has_news(self) -> bool:
-        """Whether there is a slot that the others have to hear of."""
+        """Whether a slot still has to be announced."""
         return bool(self._news)
 
     def add(self, kind: int, name: bytes) -> None:

@@ -56,7 +56,7 @@ class Surveys:
         slot: ReplySlot,
         position: int,
     ) -> Result:
-        """Answer what `join` makes of the names that match in this shard and in `peers`."""
+        """Reply with `join` of the matching names in this shard and in `peers`."""
         if self.requests.is_full:
             return _TOO_MANY
         survey = _Survey(slot, position, join)
@@ -80,7 +80,7 @@ class Surveys:
         slot: ReplySlot,
         position: int,
     ) -> Result:
-        """Answer what `join` makes of the subscribers in this shard and in `peers`."""
+        """Reply with `join` of the subscriber counts in this shard and in `peers`."""
         if self.requests.is_full:
             return _TOO_MANY
         survey = _Survey(slot, position, join)

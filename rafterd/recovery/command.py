@@ -39,11 +39,10 @@ _ROW = "{:>6} {:>10} {:>12} {:>12} {:>12}"
 
 
 def run_recovery(config: Config, *, is_dry: bool, is_agreed: bool, is_forced: bool) -> int:
-    """Tell what this node has, ask, and make it the only member of its cluster.
+    """Report this node's data, ask for confirmation, and make it the cluster's only member.
 
-    Returns the exit code. With `is_dry` it only tells. `is_agreed` answers the question, and
-    `is_forced` the one about what speaks against it: groups that are missing or damaged here, and
-    nodes that are not lost.
+    Returns the exit code. `is_dry` only reports. `is_agreed` skips the confirmation, and
+    `is_forced` overrides objections: missing or damaged groups, and nodes that are still reachable.
     """
     if not (is_dry or is_agreed or _is_terminal()):
         complain("rafterd: recover requires confirmation: it needs a terminal, or --yes")
@@ -110,7 +109,7 @@ def _fail(reason: str) -> int:
 
 
 def _is_wanted(node: int, objections: list[str], is_agreed: bool, is_forced: bool) -> bool:
-    """Ask what the options have not answered. Without a terminal, objections end it."""
+    """Prompt for what the options leave open. Without a terminal, any objection aborts."""
     if objections and not is_forced:
         if is_agreed:
             complain("rafterd: nothing was changed; use --force to proceed anyway")
@@ -125,7 +124,7 @@ def _is_terminal() -> bool:
 
 
 def _findings(config: Config, recovery: Recovery) -> Iterator[str]:
-    """Yield what there is of each group, and what a recovery does to it."""
+    """Yield the state of each group, and what recovery will do to it."""
     node = config.node.id
     others = ", ".join(str(record.node) for record in recovery.others)
     yield f"Data of node {node} of cluster {config.cluster.name} in {config.node.data_dir}:"

@@ -1,7 +1,7 @@
-"""What a stopped node has of each group, and the logs with which it goes on alone.
+"""Reads a stopped node's groups, and writes the logs of a single-node cluster.
 
-New logs are written beside the old ones, and become valid when the identity is replaced. So a
-recovery that is broken off at any moment has happened as a whole or not at all.
+The new logs are written beside the old ones, and take effect when the identity is replaced. So an
+interrupted recovery is atomic.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ from rafterd.supervisor.node_identity import identity_from_config
 
 
 class FoundGroup(NamedTuple):
-    """What there is of a group, and the configuration after its last entry.
+    """The stored data of a group, and its membership after the last entry.
 
     `own_id` is the id in raft of the replica that the files belong to, 0 if it is gone.
     `membership` is None for a group that the map does not know, since that has the initial members.
@@ -67,7 +67,6 @@ class FoundGroup(NamedTuple):
 
     @property
     def group(self) -> int:
-        """The group's id."""
         return self.salvaged.group
 
 

@@ -83,11 +83,11 @@ class ForcedSlots(NamedTuple):
 
 
 class AloneMap:
-    """The commands after which the map has a cluster of this node, and all others to come.
+    """The map commands that reduce the cluster to this node, with the others to be replaced.
 
-    `state` is the map after them: this node has a replica of each group. Every other node has a
-    replacement, whose old node has left all groups, so that the leaders let in one after the other.
-    Raises CannotRecover.
+    `state` is the resulting map, in which this node has a replica of each group. Every other node
+    has already left its groups, so the leaders admit the replacements one by one. Raises
+    CannotRecover.
     """
 
     def __init__(
@@ -168,9 +168,9 @@ class AloneMap:
         self._add(GroupSettled(group, placement_of(self.state, group).version))
 
     def _forget(self, node: int) -> None:
-        """Take a node out of the cluster: the only founder, whose configuration names no others.
+        """Remove the sole initial member, whose configuration names no other nodes.
 
-        If it came back empty, it would found a cluster again.
+        If it came back empty, it would bootstrap a new cluster.
         """
         for group in groups_on(self.state, node):
             self._take_over(group)

@@ -1,7 +1,7 @@
-"""Logs and snapshots of groups in parts, for archives: see `rafter_kv.server_commands.images`.
+"""Serves logs and snapshots to archivers in chunks: see `rafter_kv.server_commands.images`.
 
-Nothing is kept between two parts. Whoever reads a snapshot more slowly than newer ones replace it
-finds it gone, and begins with the next. The log behind a snapshot stays as long as the snapshot.
+No state is kept between chunks. A reader whose snapshot is replaced meanwhile starts again with the
+next. The log after a snapshot is kept as long as the snapshot.
 """
 
 from collections.abc import Callable, Mapping
@@ -22,7 +22,7 @@ from rafterd.library.snapshot.taker import IMAGE_NAME
 from rafterd.serving.part_requests import Answer
 
 PART_BYTES: Final = 256 << 10
-"""Of entries in one answer; one entry may be larger."""
+"""The bytes of entries per answer; a single entry may be larger."""
 
 
 class ArchiveParts:

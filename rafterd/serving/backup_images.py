@@ -1,9 +1,9 @@
-"""Images of groups for backups, at the nodes that lead them.
+"""The snapshot data of groups for backups, kept at their leaders.
 
-RAFTER.IMAGE calls `keep` while it is applied. From then on the keys are held still for the time
-that a thread takes to write them into a file. It has no name, so that it goes with the process, and
-it is as large as a snapshot of the group. Clients read it in parts: see `part_requests.py`. When
-nobody has read for IDLE_SECONDS it is dropped, and until then other backups get no image here.
+Applying RAFTER.IMAGE calls `keep`, which freezes the keys while a thread writes them to a file. The
+file is as large as a snapshot, and unnamed, so it disappears with the process. Clients read it in
+chunks: see `part_requests.py`. It is dropped after IDLE_SECONDS without a read; until then other
+backups are refused.
 """
 
 import logging
@@ -29,7 +29,7 @@ logger: Final = logging.getLogger(f"rafter.{__name__}")
 IDLE_SECONDS: Final = 60.0
 PART_BYTES: Final = 256 << 10
 FREE_BYTES_MIN: Final = 256 << 20
-"""An image must not fill the disk: then nobody could write any more."""
+"""Space that a backup leaves free, so that writes can continue."""
 
 
 class SnapshotLender(Protocol):

@@ -84,7 +84,7 @@ def client_limits(config: Config) -> ClientLimits:
 
 
 def watch_settings(config: Config) -> WatchSettings:
-    """Return what is watched of the clients' commands, from the configuration."""
+    """Return the slow log and latency settings from the configuration."""
     client = config.client
     return WatchSettings(
         slow_microseconds=client.slowlog_microseconds,

@@ -1,4 +1,4 @@
-"""The users of a node: first those in the file `client.acl_file`, then what clients make of them.
+"""The users of a node: those of `client.acl_file`, as changed by ACL commands.
 
 All shards find the same list, also one that is started again. From feature level 2 on it no longer
 changes: see `rafterd.cluster_settings`.
@@ -36,7 +36,6 @@ class NodeUsers(UserList):
         """Called with the users of the file after `load` and `save`."""
 
     def read(self) -> bytes:
-        """See `UserList`."""
         return self._shared.read() or b""
 
     def change(self, edit: Callable[[bytes], bytes]) -> None:
@@ -55,7 +54,7 @@ class NodeUsers(UserList):
         return self._load(lambda before: self._read_file() if before is None else before)
 
     def load(self) -> str | None:
-        """Read the file again; return why that cannot be."""
+        """Read the file again; return the error, if any."""
         if not self._config.client.acl_file:
             return NO_FILE
         error = self._load(lambda _: self._read_file())
@@ -64,7 +63,7 @@ class NodeUsers(UserList):
         return error
 
     def save(self, schedule: Callable[[], None], text: bytes | None = None) -> Later | str:
-        """Return what writes the file on a thread; its answer is None, or why that cannot be.
+        """Return an action that writes the file on a thread, and answers None or an error.
 
         `schedule` is called after the answer. `text` is written in place of this list.
         """

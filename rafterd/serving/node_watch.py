@@ -21,7 +21,7 @@ from rafterd.serving.node_redirects import PIN, NodeRedirects
 from rafterd.serving.shard_queries import ShardLinks, ShardQueries
 
 MONITOR_BYTES_MAX = 4 << 20
-"""Bytes that may wait for another shard; lines for its monitors that come then are left out."""
+"""The backlog to another shard above which lines for its monitors are dropped."""
 
 _LINES = "monitored"
 _LOOK = "look"
@@ -66,7 +66,6 @@ class NodeWatch(CommandWatch):
     # Of this shard's connections --------------------------------------------------------------
 
     def use(self, settings: WatchSettings) -> None:
-        """Go by other settings from now on, and by the present monitors."""
         self._shared.set_counter(self._shard, Counter.MONITORS, len(self.monitors))
         super().use(settings)
 
@@ -79,14 +78,12 @@ class NodeWatch(CommandWatch):
         self.poll()
 
     def changed(self, slot: ReplySlot, position: int) -> Result:
-        """Go by the present settings and monitors; answer +OK when all shards of the node do."""
         for at, (value, configured) in enumerate(zip(self.settings, self._configured, strict=True)):
             self._words[at] = 0 if value == configured else value + 2
         self.use(self.settings)
         return self.ask([_LOOK], lambda _answers: OK, slot, position)
 
     def ask(self, query: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
-        """Answer what `join` makes of the answers of all shards of the node."""
 
         def finish(answers: list[Any]) -> None:
             deliver((slot,), (position,), (join(answers),))
@@ -95,7 +92,6 @@ class NodeWatch(CommandWatch):
         return PENDING if self._queries.ask(query, finish) else _TOO_MANY
 
     def answer(self, query: list[Any]) -> Any:  # noqa: ANN401 - each query has its own form
-        """Return what this shard has to say to a query."""
         if query[0] == _LOOK:
             self.poll()
             return None
@@ -121,7 +117,7 @@ class NodeWatch(CommandWatch):
     # Of the other shards ----------------------------------------------------------------------
 
     def poll(self) -> None:
-        """Go by the settings and the monitors of the node. Called some times a second."""
+        """Apply the node's current settings and monitors. Called several times a second."""
         self._redirects.poll()
         words = self._words[: len(self._configured)].tolist()
         settings = WatchSettings(
@@ -154,7 +150,6 @@ class NodeWatch(CommandWatch):
                     self._redirects.receive(shard, item)
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        """Handle a link that has come up or gone down."""
         if node == self._node and not is_up:
             self._queries.link_lost(shard)
             self._redirects.link_lost(shard)

@@ -46,7 +46,6 @@ class QuorumGuard:
     def replace(
         self, node: int, incarnation: int | None, is_forced: bool, slot: ReplySlot, position: int
     ) -> None:
-        """See `FrontEnd.request_replacement`."""
         risk = None if is_forced else Redundancy.replace_risk
         send = partial(self._requests.replace, node, incarnation)
         self._submit(_Request(risk, node, send, slot, position))
@@ -54,7 +53,6 @@ class QuorumGuard:
     def change(
         self, action: str, argument: str, is_forced: bool, slot: ReplySlot, position: int
     ) -> None:
-        """See `FrontEnd.request_node_change`."""
         number = number_in(argument)
         risk = _RISKS.get(action) if number and not is_forced else None
         send = partial(self._nodes.request, action, argument)

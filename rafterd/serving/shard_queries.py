@@ -40,7 +40,7 @@ class ShardQueries:
         call_later: Callable[..., Any],
         schedule: Callable[[], None],
     ) -> None:
-        """`answer` returns what this shard has to say; `schedule` asks for a round, which sends."""
+        """`answer` returns this shard's answer. `schedule` requests a round, which sends."""
         self._node = node
         self._others = others
         self._links = links

@@ -53,7 +53,7 @@ _LOAD_FIELDS = (b"data_bytes", b"writes_per_second", b"commands_per_second")
 
 
 STEPS_OF_ROW = 8
-"""What it takes to look at a group, and to make a field of a row."""
+"""The cost of examining one group, and of building one field of a row."""
 
 
 class MapView(Protocol):

@@ -80,7 +80,7 @@ class DataGroups:
             self._host.first_election.begin()
 
     def _connect(self, group: int, machine: KeyValueMachine) -> None:
-        """Let a state machine use what the shard has for all of them."""
+        """Connect a state machine to the shard's shared services."""
         machine.free_with(self._host.engine.slices.lazy_free)
         machine.may_stop = True
         machine.slices = self._host.engine.slices
@@ -124,7 +124,7 @@ class DataGroups:
         return self._shared.feature_level >= COLLECTIONS_LEVEL
 
     def follow(self, groups: list[int]) -> None:
-        """Ask others who leads these groups, whose replicas are elsewhere now."""
+        """Route these groups, whose replicas have moved away, through other nodes."""
         for group in groups:
             if group not in self._host.services:
                 self._host.router.set_members(group, self._places.holders(group))

@@ -115,13 +115,13 @@ class GroupKeeper:
         return held if generation_of(held) > self._places.version or held > placed > 0 else placed
 
     def places_changed(self, groups: Iterable[int]) -> None:
-        """Look at these groups soon: their replicas are to be elsewhere than before."""
+        """Schedule a check of these groups, whose placement has changed."""
         self._due.update(
             group for group in groups if group in self._groups or group in self._founded
         )
 
     def poll(self) -> None:
-        """Go on with the groups that are due, one after the other. Some times a second."""
+        """Continue with the groups that are due, one at a time. Call it several times a second."""
         if self._due and self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._settle_all())
             self._task.add_done_callback(self._settled)

@@ -1,6 +1,6 @@
 """Publishes the counters of a shard's groups: keys, sessions, memory and pending proposals.
 
-On the way it lets the groups' data rest.
+It also lets the groups pack their idle collections.
 """
 
 from typing import Final
@@ -12,7 +12,7 @@ from rafterd.shard.key_counts import KeyCounts
 from rafterd.shard.memory import ShardMemory
 
 LIVE_BYTES_MAX: Final = 128 << 20
-"""What small collections in use may take in all groups of a shard, for quick access."""
+"""The memory budget of a shard for unpacked small collections."""
 
 
 class GroupMetrics:

@@ -48,7 +48,7 @@ def prepare_process() -> None:
 
 
 def set_objects_aside() -> None:
-    """Spare later garbage collections all objects that exist now, and set their thresholds."""
+    """Freeze all existing objects out of garbage collection, and set its thresholds."""
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)

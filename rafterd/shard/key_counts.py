@@ -38,7 +38,6 @@ class KeyCounts:
         self._counted: dict[int, tuple[float, int]] = {}
 
     def begin(self, now_seconds: float) -> None:
-        """Begin a round."""
         self._now_seconds = now_seconds
         self._counts_left = COUNTS_MAX
         self.outdated.clear()

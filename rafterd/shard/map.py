@@ -73,7 +73,7 @@ class ShardMap:
         on_groups_created: Callable[[range], None],
         loads: Callable[[Collection[int]], Mapping[int, Load]],
     ) -> None:
-        """Build the services. `loads` returns what each group asks of its nodes, in shard 0."""
+        """Build the services. In shard 0, `loads` returns the load of each group."""
         config = boot.config
         self.is_shut_out = False
         self._is_given_up = False
@@ -230,10 +230,10 @@ class ShardMap:
             self._look_whether_removed()
 
     def _look_whether_removed(self) -> None:
-        """Tell the operator when the others have forgotten this node, which hears of it last.
+        """Log that this node was removed from the cluster, which it is the last to learn.
 
-        A node that joins may not know this one either. So it counts only while no node that stays
-        is connected.
+        A joining node may not know it either, so this applies only while no established node is
+        connected.
         """
         leaving = {plan.node for plan in self.layout.plans if plan.stage is Stage.REMOVING}
         shared = self._boot.shared
@@ -249,7 +249,7 @@ class ShardMap:
             )
 
     def _look_whether_given_up(self) -> None:
-        """Take no part until the next start, once a node says that these data count no more."""
+        """Stop taking part until the next start, once a node reports this one as replaced."""
         giving_up = self._exchanger.nodes_giving_us_up()
         if giving_up:
             self._is_given_up = True
@@ -328,7 +328,6 @@ class ShardMap:
                 self.requests.receive(node, shard, message)
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        """Handle a link that has come up or gone down."""
         self._distribution.link_changed(node, shard, is_up)
 
     # State ------------------------------------------------------------------------------------
@@ -364,8 +363,8 @@ class ShardMap:
     def may_lead(self) -> bool:
         """Whether replicas here may stand for election.
 
-        Not on a node that joins, before it has its place. If it was the only founder and comes back
-        empty, it would otherwise take itself for the only member until it has the whole log.
+        Not while the node is joining. A sole initial member that comes back empty would otherwise
+        consider itself the only member until it has the whole log.
         """
         if self._boot.config.cluster.joining is None:
             return True

@@ -113,7 +113,6 @@ class ShardMemory:
             self._services[group].claims.claim = partial(self._claim, group)
 
     def _claim(self, group: int, size_bytes: int) -> int:
-        """See `MemoryClaims.claim`."""
         added = max(0, size_bytes - self._group_bytes.get(group, 0))
         self._counters[Counter.MEMORY_CLAIMED_BYTES] += added - self._claims.pop(group, 0)
         if added:

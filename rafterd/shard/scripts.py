@@ -1,4 +1,4 @@
-"""What scripts of a group know of the node around them: its slots, its subscribers and its log."""
+"""Connects a group's scripts to its slots, to Pub/Sub and to the log."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from rafter_kv.slots import owned_slots
 logger = logging.getLogger(f"rafter.{__name__}")
 
 _LEVELS: Final = (logging.DEBUG, logging.DEBUG, logging.INFO, logging.WARNING)
-"""Of the numbers that redis.log takes."""
+"""The logging levels for the numbers that redis.log takes."""
 
 
 def connect_scripts(

@@ -409,7 +409,6 @@ class ShardServices:
         self._settings.follow()
 
     def link_changed(self, node: int, shard: int, is_up: bool) -> None:
-        """Handle a link that has come up or gone down."""
         if self._leader_exchange is not None and node != self._config.node.id:
             self._leader_exchange.link_changed(node, shard, is_up)
         if self._load_exchange is not None:
@@ -442,7 +441,7 @@ class ShardServices:
             self._map.stop_system_group()
 
     def _places_changed(self, groups: list[int]) -> None:
-        """Follow replicas that are to be elsewhere."""
+        """Handle groups whose placement has changed."""
         self._data_groups.follow([group for group in groups if group != SYSTEM_GROUP])
         self._keeper.places_changed(groups)
 
@@ -468,7 +467,7 @@ class ShardServices:
         )
 
     def _forget_group(self, replica: Replica) -> None:
-        """Count a group no more that has left this shard."""
+        """Forget a group that has left this shard."""
         self.expiration.deadlines.discard(replica.group)
         self._group_metrics.remove(replica.group)
         if replica.group == SYSTEM_GROUP:

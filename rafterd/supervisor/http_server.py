@@ -88,7 +88,6 @@ class HttpServer:
 
     @property
     def connections(self) -> int:
-        """The number of open connections."""
         return len(self._connections)
 
     def next_deadline(self) -> float | None:
@@ -166,7 +165,6 @@ class HttpServer:
 
     @property
     def selector(self) -> selectors.BaseSelector:
-        """The loop's selector."""
         return self._selector
 
 

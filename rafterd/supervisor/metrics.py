@@ -55,7 +55,6 @@ class NodeCollector(Collector):
         self._counts = CountReader(shared, since_reset=False)
 
     def collect(self) -> Iterator[Metric]:
-        """Yield all metrics."""
         cluster, node = self._config.cluster, self._config.node
         build = InfoMetricFamily("rafter_build", "The version, and whether it is compiled.")
         build.add_metric([], {"version": __version__, "compiled": str(is_compiled()).lower()})

@@ -79,7 +79,7 @@ def run_shard_in_child(boot: ShardBoot) -> int:
 _REFUSALS: Final = (
     StorageError, PortError, TlsError, PasswordError, UsersError, MaxmemoryError
 )  # fmt: skip
-"""What ends a start with its reason."""
+"""The exceptions that abort a start with a message."""
 
 
 def run_node(

@@ -110,7 +110,6 @@ class Supervisor:
         return self._drain_deadline is not None
 
     def shard_health(self) -> list[ShardHealth]:
-        """Return the health of each shard."""
         now = time.monotonic()
         return [
             ShardHealth(

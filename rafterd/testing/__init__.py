@@ -1,7 +1,7 @@
-"""Tests of one's own state machines in a simulated world: `simulate`, see docs/guides/library.md.
+"""Tests an application's state machine in a simulation: see docs/guides/library.md.
 
-The world below it serves rafter's own simulator as well: virtual time, a network, clocks, and disks
-that lose what was not synced. Nothing of it is loaded before a simulation begins.
+rafter's own simulator uses the same virtual time, network, clocks and disks. They are imported only
+when a simulation begins.
 """
 
 from rafterd.testing.report import (

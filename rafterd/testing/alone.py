@@ -1,4 +1,4 @@
-"""The commands of a run on one machine without nodes: one at a time, and during a snapshot."""
+"""Replays a run's commands on a single machine: one at a time, and during a snapshot."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ from rafterd.testing.report import Finding, Operation, shown
 def executed_alone(
     make: MachineFactory, machine: Any, ledger: Ledger, operations: Sequence[Operation]
 ) -> Finding | None:
-    """Have a new machine execute one at a time what nodes got several at once.
+    """Replay one at a time the commands that nodes applied in batches; return any difference.
 
-    Returns what is different then. Puts a snapshot from the middle into the ledger.
+    Also stores a snapshot from the middle of the run in the ledger.
     """
     questions: dict[int, list[Operation]] = {}
     for operation in operations:
@@ -53,7 +53,7 @@ def executed_alone(
 
 
 def moved_snapshot(make: MachineFactory, ledger: Ledger) -> Finding | None:
-    """Return what is wrong with a `Capture` that does not hold the state still."""
+    """Return the complaint about a `Capture` whose state changes, if it does."""
     with new_machine(make) as machine:
         if has_own_comparison(machine) or not _is_capture(machine.snapshot()):
             return None
@@ -89,7 +89,7 @@ def _grouped(
     results: tuple[list[bytes], list[bytes]],
     state: bytes,
 ) -> Finding:
-    """Return what is wrong with a machine to which it matters how commands are grouped."""
+    """Return the complaint about a machine whose results depend on batching."""
     names = ("a machine that applied them one at a time", "the nodes")
     begin = step.position - len(step.commands)
     seen = ledger.states.get(step.position)
@@ -116,7 +116,7 @@ def _grouped(
 def _differing_answer(
     make: MachineFactory, machine: Any, steps: Sequence[Step], operations: Sequence[Operation]
 ) -> Finding | None:
-    """Ask a machine that has executed some steps what nodes were asked then."""
+    """Repeat the queries that nodes answered at this position, and return any difference."""
     for operation in operations:
         try:
             answer = unpack_value(pack_value(machine.query(operation.question)))

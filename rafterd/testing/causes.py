@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from rafterd.testing.ledger import Difference
 
 EQUAL_BYTES_SHOWN: Final = 40
-"""Of two long states, before the first byte that differs."""
+"""The context shown before the first differing byte of two long states."""
 ORDER_ADVICE: Final = (
     "the order of a set, or of something else that depends on hashes, differs between processes: "
     "sort it before using it in `apply` or `snapshot`"
@@ -48,7 +48,7 @@ _STANDARD: Final = sysconfig.get_paths()["stdlib"]
 
 
 def explained(difference: Difference, make: MachineFactory, steps: Sequence[Step]) -> Finding:
-    """Return what differs, and why, as far as executing the commands again tells."""
+    """Describe a difference, and its cause as far as replaying reveals it."""
     position = difference.position
     command = next(
         step.commands[position - 1 - (step.position - len(step.commands))]
@@ -119,7 +119,7 @@ def _cause(
 
 
 def lost_in_snapshot(make: MachineFactory, steps: Sequence[Step]) -> tuple[str, list[str]]:
-    """Return what a machine lacks that begins with the snapshot after some steps; else ""."""
+    """Return what a machine loses when restored from a snapshot at this position, or ""."""
     with new_machine(make) as original, new_machine(make) as restored:
         for step in steps:
             execute(original, step.entry, step.commands)
@@ -220,7 +220,7 @@ def calls_in_apply(make: MachineFactory, steps: Sequence[Step]) -> list[tuple[st
 
 @contextlib.contextmanager
 def _real_functions() -> Iterator[None]:
-    """Yield while the functions of the machine are back, which can be told by their names."""
+    """Temporarily restore the real clock and random functions, which have recognizable names."""
     before = time.time, time.time_ns, time.monotonic, time.perf_counter, os.urandom
     (time.time, time.time_ns, time.monotonic, time.perf_counter, os.urandom) = _REAL
     try:

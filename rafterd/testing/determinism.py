@@ -22,7 +22,7 @@ from rafterd.testing.world import World
 
 @contextlib.contextmanager
 def _no_last_words() -> Iterator[None]:
-    """Let the tasks of processes that were killed go without a word."""
+    """Suppress the warnings about the unfinished tasks of killed processes."""
     hook = sys.unraisablehook
     sys.unraisablehook = lambda _unraisable: None
     try:

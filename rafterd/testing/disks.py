@@ -34,7 +34,6 @@ class ProcessFiles:
         return descriptor
 
     def close(self, descriptor: int) -> None:
-        """Close a descriptor."""
         self.disk.close(descriptor)
         self._opened.discard(descriptor)
 
@@ -63,7 +62,7 @@ class Disk:
         """Whether calls have been made to fail, or bits to rot, since the last start."""
 
     def end_jobs(self, loops: list[SimLoop]) -> None:
-        """Let what other threads of dying processes had begun get some way, or all of it."""
+        """Let the in-flight disk jobs of dying processes finish partly or completely."""
         draw = self._world.draw
         jobs = [job for loop in loops for job in loop.jobs.values()]
         draw.shuffle(jobs)
@@ -98,7 +97,6 @@ class SimFlusher:
 
     @property
     def is_busy(self) -> bool:
-        """Whether a job was submitted whose end has not been announced."""
         return self._is_busy
 
     def submit(self, job: Job) -> None:

@@ -23,7 +23,7 @@ from rafterd.testing.replaying import MachineFactory, Step, execute, kept, new_m
 SECONDS_MAX: Final = 60.0
 CLOCK_AHEAD_SECONDS: Final = 400 * 86400.0
 ZONES: Final = {"UTC-13": 13, "UTC+11": -11}
-"""As TZ has them, with what they are ahead of UTC in hours: in one of them it is another day."""
+"""TZ values with their UTC offsets in hours. One of them is always on another date."""
 PROGRAM: Final = (
     "import json, sys; sys.path[:] = json.loads(sys.argv[1]); "
     "from rafterd.testing.elsewhere import main; main()"
@@ -40,9 +40,9 @@ class Executed(NamedTuple):
     steps: Sequence[Step]
     results: Sequence[bytes]
     states: dict[int, bytes]
-    """After how many commands; as `kept` returns them."""
+    """By number of executed commands, as `kept` returns them."""
     snapshot: tuple[int, bytes] | None
-    """A state on the way to begin with, behind its position."""
+    """A position in the run, and the snapshot there."""
 
 
 class Other(NamedTuple):
@@ -52,7 +52,7 @@ class Other(NamedTuple):
     position: int
     begun_at: int
     result: bytes | None
-    """Of the command at `position`, if it is this that differs."""
+    """The result of the command at `position`, if that is what differs."""
     state: bytes
 
 
@@ -110,7 +110,7 @@ def main() -> None:
 
 
 def _set_clocks_ahead() -> None:
-    """Before the module of the machine is loaded, which may take the functions for itself."""
+    """Shift the clocks before the machine's module is imported, since it may bind them."""
     for name in ("time", "monotonic", "perf_counter"):
         function = getattr(time, name)
         setattr(time, name, lambda function=function: function() + CLOCK_AHEAD_SECONDS)

@@ -1,4 +1,4 @@
-"""Descriptors of the fake file system, and what may be wrong with a call through one."""
+"""The descriptors of the fake file system, and their errors."""
 
 import ctypes
 import errno

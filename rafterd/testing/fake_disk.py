@@ -1,4 +1,4 @@
-"""The fault model of the fake file system in plain words; and files, as far as they follow it.
+"""The fault model of the fake file system, and its files.
 
 Bytes
 - A write changes what is read at once, and the disk only with the next successful sync of the
@@ -175,7 +175,7 @@ class File(Node):
         self._pending += others
 
     def _set_others_aside(self, offset: int, length: int) -> list[_Change]:
-        """Take from what is pending, and return, what does not concern the pieces of a write."""
+        """Remove and return the pending changes that do not touch a write's sectors."""
         if any(change.data is None for change in self._pending):
             return []
         pieces = _Change(offset, bytes(length)).pieces()
@@ -326,7 +326,7 @@ class File(Node):
 
 
 def drawing(draw: random.Random | None) -> random.Random:
-    """Return the generator, which only some crash modes can do without."""
+    """Return the random generator, which most crash modes require."""
     if draw is None:
         raise ValueError("this crash mode draws what survives: it needs a generator")
     return draw

@@ -1,4 +1,4 @@
-"""What can be made to go wrong with the fake file system, call by call; and the record of calls.
+"""Fault injection for the fake file system, and its record of calls.
 
 Counting is the key to exhaustive tests: every call that changes something has a number, so that a
 workload can be stopped before each of them in turn, and every call of a method can be made to fail
@@ -96,7 +96,7 @@ class Faults:
         self._failures.append(_Failure(method, nth, number, times, path_predicate))
 
     def clear_failures(self) -> None:
-        """Forget what ``fail`` has asked for and what has not happened yet."""
+        """Cancel the failures that `fail` has scheduled and that have not happened yet."""
         self._failures.clear()
 
     def calls(self, method: str) -> list[Call]:
@@ -106,7 +106,7 @@ class Faults:
         return [call for call in self.journal if call.method == method]
 
     def _called(self, call: Call, *, is_operation: bool) -> None:
-        """Record a call before it does anything; raise what it has to end with."""
+        """Record a call before it acts, and raise any injected error."""
         if self.is_journaled:
             self.journal.append(call)
         if is_operation:

@@ -211,7 +211,6 @@ class FakeFileSystem(Faults):
 
     @_locked
     def close(self, descriptor: int) -> None:
-        """Close a descriptor; its lock goes with it."""
         opened = self._called_on("close", descriptor)
         del self._opened[descriptor]
         node = opened.node
@@ -347,7 +346,6 @@ class FakeFileSystem(Faults):
 
     @_locked
     def make_directory(self, path: Path) -> None:
-        """Create a directory."""
         self._called(Call("make_directory", path), is_operation=True)
         if self._tree.find(path) is not None:
             raise path_error(errno.EEXIST, path)
@@ -370,7 +368,7 @@ class FakeFileSystem(Faults):
 
     @_locked
     def status(self, path: Path) -> FileStatus | None:
-        """Tell what stands at a path."""
+        """Return the status of a path."""
         self._called(Call("status", path), is_operation=False)
         node = self._tree.find(path)
         if node is None:
@@ -381,7 +379,7 @@ class FakeFileSystem(Faults):
 
     @_locked
     def change_mode(self, path: Path, mode: int) -> None:
-        """Look for what stands at a path: all of it is private already, see ``status``."""
+        """Only check that the path exists: everything is private already."""
         del mode
         self._called(Call("change_mode", path), is_operation=False)
         self._tree.node(path)

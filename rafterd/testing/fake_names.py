@@ -69,7 +69,7 @@ class ResolvedPath(NamedTuple):
     way: tuple[tuple[Directory, str | None], ...]
 
     def node(self) -> Node | None:
-        """Return what stands at the place, None if nothing does."""
+        """Return the file or directory there, or None."""
         return self.directory.entries.get(self.name)
 
 
@@ -81,7 +81,7 @@ class Tree:
         self._pending: list[NameOperation] = []
 
     def place(self, path: Path) -> ResolvedPath:
-        """Return where a path leads; only its last name may stand for nothing."""
+        """Resolve a path, of which only the last component may be missing."""
         names = _names_on(path)
         if not names:
             raise path_error(errno.EBUSY, path)
@@ -99,14 +99,14 @@ class Tree:
         return ResolvedPath(directory, name, tuple(way))
 
     def node(self, path: Path) -> Node:
-        """Return what stands at a path; ENOENT if there is nothing."""
+        """Return the file or directory at a path; raises ENOENT."""
         found = self._look_up(path)
         if isinstance(found, int):
             raise path_error(found, path)
         return found
 
     def find(self, path: Path) -> Node | None:
-        """Return what stands at a path, or None."""
+        """Return the file or directory at a path, or None."""
         found = self._look_up(path)
         if not isinstance(found, int):
             return found
@@ -115,7 +115,7 @@ class Tree:
         return None
 
     def _look_up(self, path: Path) -> Node | int:
-        """Return what stands at a path, or the number of the error. All tests spend time here."""
+        """Return the node at a path, or an errno. This is the hot path of all tests."""
         node: Node = self.root
         for name in _names_on(path):
             if not isinstance(node, Directory):
@@ -141,7 +141,7 @@ class Tree:
         return node
 
     def walk(self, path: Path) -> Iterator[tuple[str, Node]]:
-        """Yield all that stands below a path, each with its name from there, in a path's order."""
+        """Yield everything below a path with its relative name, in path order."""
         above: list[tuple[str, Node]] = [("", self.node(path))]
         while above:
             name, node = above.pop()
@@ -165,7 +165,6 @@ class Tree:
         return list(found)
 
     def apply(self, operation: NameOperation) -> None:
-        """Change names."""
         for directory, name, node in operation.changes:
             before = directory.entries.get(name)
             if before is not None:

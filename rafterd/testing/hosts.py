@@ -35,7 +35,7 @@ DATA: Final = Path("/disk/data")
 SYNC_SECONDS: Final = (0.5e-3, 5e-3)
 SEGMENT_BYTES: Final = 64 << 10
 SNAPSHOT_ENTRIES: Final = 12
-"""After so many a snapshot is taken: nodes that were away for a while get one."""
+"""Entries between snapshots; small, so that lagging nodes receive one."""
 
 Client = Callable[["Host", Group], Coroutine[Any, Any, None]]
 """What a program does with its group once it is open."""
@@ -85,7 +85,7 @@ class Host:
         self.group: Group | None = None
         """Open from when the program has caught up with its own log until it ends."""
         self.loop: SimLoop | None = None
-        """That of the program, None while there is none."""
+        """The program's event loop; None while it is down."""
         self._world = world
         self._network = network
         self._ledger = ledger

@@ -1,4 +1,4 @@
-"""All seeds of a simulation, and what is to be seen once their runs are over."""
+"""Runs all seeds of a simulation, and the checks after each run."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def judged(
     questions: Callable[[Random], object] | None,
     check: Callable[[History], None] | None,
 ) -> Report:
-    """Do what `rafterd.testing.simulate` promises."""
+    """Implement `rafterd.testing.simulate`."""
     with new_machine(make):
         pass  # what it raises is for the caller
     report = Report()

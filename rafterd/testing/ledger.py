@@ -40,12 +40,12 @@ class Difference(NamedTuple):
     names: tuple[str, str]
     """Which machines these are."""
     results: tuple[bytes, bytes] | None
-    """Of the last command, if it is these that differ; else the states do."""
+    """The results of the last command, if they differ; otherwise the states do."""
     states: tuple[bytes, bytes]
     begun_at: int = 0
-    """The first one began with a snapshot that had so many commands."""
+    """The number of commands in the snapshot from which the first machine started."""
     is_elsewhere: bool = False
-    """The first one is in another process, where hashes and clocks are others."""
+    """Whether the first machine is in another process, with other hashes and clocks."""
 
 
 class MachineHost(Protocol):
@@ -73,7 +73,7 @@ def numbered(number: int, command: bytes) -> bytes:
 class Ledger:
     """The commands that were executed in a run, with their results and the states after them.
 
-    `found` hears what is wrong, and `differ` of machines that differ. Both are told once.
+    `found` receives a problem, and `differ` a pair of diverged machines. Each is called once.
     """
 
     def __init__(
@@ -84,11 +84,11 @@ class Ledger:
         self.numbers: list[int] = []
         self.results: list[bytes] = []
         self.states: dict[int, _Seen] = {}
-        """By the number of commands that led there; not after each one if states are large."""
+        """By number of executed commands. Large states are only sampled."""
         self.snapshot: tuple[int, bytes] | None = None
-        """One from the middle of the run, behind how many commands it has."""
+        """A position in the middle of the run, and the snapshot there."""
         self.has_small_states = True
-        """Whether a state may be looked at whenever there is a reason."""
+        """Whether states are small enough to compare at every opportunity."""
         self.found = found
         self.differ = differ
         self._places: dict[int, int] = {}
@@ -139,7 +139,7 @@ class Ledger:
             self.has_small_states = len(state) <= KEPT_BYTES_MAX
 
     def compare(self, machine: WatchedMachine) -> None:
-        """Compare the state of a machine with that of the first one that was there."""
+        """Compare a machine's state with that of the first machine to reach this position."""
         seen = self.states.get(machine.position)
         if seen is None:
             return
@@ -170,7 +170,7 @@ class WatchedMachine:
         self._place = place
 
     def apply(self, commands: Sequence[bytes]) -> list[Any]:
-        """Execute commands, and return each result behind the position of its command."""
+        """Execute commands, and return each result with its command's position."""
         return self._execute(0, commands)
 
     def _execute(self, entry: int, numbered_commands: Sequence[bytes]) -> list[Any]:
@@ -189,7 +189,7 @@ class WatchedMachine:
         ]
 
     def query(self, question: Any) -> Any:
-        """Answer a question, if there is one, behind the number of commands executed so far."""
+        """Return the number of executed commands, and the answer to the query, if any."""
         if not question:
             return [self.position, None]
         is_small = self._ledger.has_small_states
@@ -207,7 +207,7 @@ class WatchedMachine:
         return [self.position, unpack_value(pack_value(answer))]
 
     def snapshot(self) -> Iterable[bytes] | Capture:
-        """Return the snapshot of the user's machine behind the position."""
+        """Return the position, followed by the snapshot of the application's machine."""
         header = self.position.to_bytes(NUMBER_BYTES, "big")
         with self._blamed("snapshot", lambda: f"the state after command {self.position}"):
             state = self.machine.snapshot()
@@ -233,7 +233,7 @@ class WatchedMachine:
         close(self.machine)
 
     def changed_while_read(self) -> None:
-        """Report a snapshot that does not hold still."""
+        """Report a snapshot that changed while it was read."""
         self._ledger.found(changed_while_written(self.name))
 
     def _blamed(self, method: str, on_what: Callable[[], str]) -> _Blame:
@@ -270,7 +270,7 @@ class _Blame:
 
 
 def changed_while_written(name: str) -> Finding:
-    """Return what is wrong with a machine whose `Capture` does not hold the state still."""
+    """Return the complaint about a machine whose `Capture` changes."""
     return Finding(
         f"a snapshot of {name} has changed while it was written",
         cause="the `Capture` reads what `apply` changes: copy it in `snapshot`",
@@ -287,7 +287,7 @@ def _told_without_us(error: Exception) -> list[str]:
 
 
 class _WatchedCapture:
-    """A state held still; it is seen whether it is."""
+    """A capture that is checked for changes."""
 
     def __init__(
         self, header: bytes, state: Capture, expected: bytes, machine: WatchedMachine

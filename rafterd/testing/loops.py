@@ -74,8 +74,7 @@ class SimLoop(asyncio.AbstractEventLoop):
     def end_tasks(self) -> None:
         """Close the coroutines of this process that have not ended, at the end of the simulation.
 
-        Whoever still holds the simulation would otherwise have them end later, when nobody expects
-        it.
+        Otherwise they would be finalized at some later, unexpected time.
         """
         tasks, self._tasks = self._tasks, []
         for task in tasks:
@@ -111,7 +110,7 @@ class SimLoop(asyncio.AbstractEventLoop):
     # ---- turns --------------------------------------------------------------------------------
 
     def _plan(self) -> None:
-        """See that the next turn is planned, no later than it is due."""
+        """Schedule the next iteration no later than it is due."""
         if self.is_dead or self._is_in_turn:
             return
         if self._ready:
@@ -218,7 +217,6 @@ class SimLoop(asyncio.AbstractEventLoop):
     # ---- futures and tasks --------------------------------------------------------------------
 
     def create_future(self) -> asyncio.Future[Any]:
-        """Return a future of this loop."""
         return asyncio.Future(loop=self)
 
     def create_task(  # type: ignore[override]
@@ -228,7 +226,6 @@ class SimLoop(asyncio.AbstractEventLoop):
         name: str | None = None,
         context: Context | None = None,
     ) -> asyncio.Task[Result]:
-        """Run a coroutine."""
         task = asyncio.Task(coro, loop=self, name=name, context=context)
         self._tasks.append(task)
         return task
@@ -258,7 +255,7 @@ class SimLoop(asyncio.AbstractEventLoop):
     def run_in_executor(  # type: ignore[override]
         self, _executor: object, func: Callable[..., Result], *args: Any
     ) -> asyncio.Future[Result]:
-        """Run a function all at once, some time later; its end is heard of on the loop."""
+        """Run a function atomically after a delay, and deliver its result on the loop."""
         future: asyncio.Future[Result] = self.create_future()
 
         def run() -> None:

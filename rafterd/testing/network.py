@@ -1,7 +1,7 @@
 """The simulated network: hosts, listeners and stream connections, and what can happen to them.
 
-Streams are TCP's: bytes of one connection arrive in order and once, or the connection breaks. A cut
-from one host to another holds up what goes that way, until it is healed or an end loses patience.
+Streams behave like TCP: bytes arrive once and in order, or the connection breaks. A partition
+delays traffic in its direction until it heals or the sender times out.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from rafterd.testing.world import World
 
 MachineFactory = asyncio.Future[tuple[asyncio.Transport, asyncio.Protocol]]
 PATIENCE_SECONDS = 10.0
-"""How long what is held up may be: then the sender's kernel gives the connection up."""
+"""How long data may be delayed before the sender's kernel drops the connection."""
 KNOCK_SECONDS = 1.0
-"""When a kernel asks again for a connection, if nobody answers; the next time twice as late."""
+"""The first retry of an unanswered connection attempt; the delay then doubles."""
 
 
 class Server:
@@ -32,7 +32,6 @@ class Server:
         self.sockets = (self,)
 
     def getsockname(self) -> Address:
-        """Return the address."""
         return self._listener.address
 
     def setsockopt(self, *_: int) -> None:
@@ -43,7 +42,6 @@ class Server:
         return
 
     def close(self) -> None:
-        """Stop listening."""
         self._network.unlisten(self._listener)
 
     async def wait_closed(self) -> None:
@@ -52,7 +50,7 @@ class Server:
 
 
 class Listener:
-    """Somebody who accepts at an address."""
+    """A listening socket."""
 
     def __init__(
         self, loop: Process, factory: Callable[[], asyncio.Protocol], address: Address
@@ -135,9 +133,9 @@ class Network:
         address: Address,
         made: MachineFactory,
     ) -> None:
-        """Connect a process to an address; `made` hears of it.
+        """Connect a process to an address, and resolve `made`.
 
-        A host that is down is asked again, as long as `made` is waited for.
+        A host that is down is retried as long as `made` is awaited.
         """
         self._port = 40_000 + (self._port - 39_999) % 20_000
         source = (loop.host, self._port)
@@ -244,7 +242,7 @@ class Network:
             self.reset(receiver)
 
     def reset(self, transport: SimTransport) -> None:
-        """Let one end hear that the other is no more, behind all that was sent to it."""
+        """Reset one end of a connection, after the data that was already sent to it."""
         delay = self._delay(transport.remote[0], transport.local[0])
         at = max(transport.arrives_at, self.world.now + delay)
         self.world.at(at, self._reset, transport)
@@ -272,11 +270,11 @@ class Network:
     # ---- what can happen ----------------------------------------------------------------------
 
     def cut(self, source: str, target: str) -> None:
-        """Let nothing through from one host to another; cuts count."""
+        """Block traffic from one host to another. Cuts are reference-counted."""
         self._cuts[source, target] = self._cuts.get((source, target), 0) + 1
 
     def heal(self, source: str, target: str) -> None:
-        """Take one cut back; what was held up arrives."""
+        """Remove one cut; delayed data then arrives."""
         count = self._cuts.get((source, target), 0) - 1
         if count > 0:
             self._cuts[source, target] = count
@@ -317,7 +315,7 @@ class Network:
         self._down.add(host)
 
     def host_up(self, host: str) -> None:
-        """Let a host be there again; what it knows of no more is reset."""
+        """Bring a host back, and reset the connections that it has forgotten."""
         self._down.discard(host)
         for transport in list(self._transports.values()):
             if transport.remote[0] == host and transport.other.is_broken:

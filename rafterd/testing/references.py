@@ -1,7 +1,6 @@
 """Name a function so that another process finds it: by module and name, or by its place in a file.
 
-What a lambda or an inner function has taken from around it goes along if it is plain data, or can
-be named itself.
+The closure of a lambda or inner function is included if it is plain data or can be named too.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from typing import Any, Final
 
 MAIN: Final = "__main__"
 MAIN_ELSEWHERE: Final = "__rafter_main__"
-"""What a program's first module is called where it is not the program."""
+"""The name under which another process imports the program's main module."""
 
 
 is_elsewhere = False
@@ -30,11 +29,11 @@ class Unnamed(Exception):
 
 
 class NotHere(BaseException):
-    """A module asks for a simulation while a process loads it that only executes commands."""
+    """A module starts a simulation while a replay process imports it."""
 
 
 def name_of(value: Any) -> list[Any]:
-    """Return what `named` makes the same of in another process. Raises Unnamed."""
+    """Return a reference that `named` resolves in another process. Raises Unnamed."""
     if value is None or isinstance(value, bool | int | float | str | bytes):
         return ["data", value]
     if isinstance(value, tuple | list):
@@ -75,7 +74,7 @@ def _place_of(function: FunctionType) -> list[Any]:
 
 
 def named(name: list[Any]) -> Any:
-    """Return what `name_of` was asked to name. Loads its module; raises what that raises."""
+    """Resolve a reference from `name_of`, importing its module."""
     kind, *rest = name
     if kind == "data":
         return rest[0]

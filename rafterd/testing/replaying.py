@@ -44,7 +44,7 @@ def close(machine: Any) -> None:
 
 
 def state_of(machine: Any) -> bytes:
-    """Return what is equal in machines with equal states.
+    """Return a value that is equal for machines in the same state.
 
     That is the snapshot, or what a method `comparable` of the machine returns.
     """

@@ -1,4 +1,4 @@
-"""What a simulation tells: the history that a check gets, and the story of a run that failed."""
+"""The results of a simulation: the history for checks, and the report of a failed run."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ class Finding:
 
 
 class SimulationFailed(AssertionError):
-    """A machine, or a check, did not stand a simulation. The text tells the story of the run."""
+    """A machine or a check has failed in a simulation. The text describes the run."""
 
     def __init__(
         self, seed: int, finding: Finding, story: Sequence[str], commands: Sequence[bytes]
@@ -116,7 +116,7 @@ class SimulationFailed(AssertionError):
 
 @dataclass(slots=True)
 class Report:
-    """What was tried, when nothing was found."""
+    """What a successful simulation covered."""
 
     seeds: list[int] = field(default_factory=list)
     commands: int = 0
@@ -128,7 +128,6 @@ class Report:
     """Virtual time."""
 
     def __str__(self) -> str:
-        """Return it in a few lines."""
         faults = ", ".join(f"{fault.value} {count}" for fault, count in self.faults.items())
         return (
             f"{len(self.seeds)} seeds, {self.commands} commands, {self.questions} answers, "
@@ -137,7 +136,7 @@ class Report:
 
 
 def shown(value: object) -> str:
-    """Return a value as a report shows it: not all of a long one."""
+    """Format a value for a report, truncated if it is long."""
     text = repr(value)
     if len(text) <= SHOWN_CHARACTERS:
         return text

@@ -32,7 +32,7 @@ CLIENT_SECONDS: Final = (0.02, 0.5)
 CALL_SECONDS: Final = 2.0
 QUESTION_CHANCE: Final = 0.3
 QUESTIONS_AGAIN: Final = 5
-"""So many are asked again at the end, on every node."""
+"""The number of queries that are repeated on every node at the end."""
 FAULT_SECONDS: Final = 3.0
 SETTLE_SECONDS: Final = 30.0
 SETTLE_STEP_SECONDS: Final = 0.1
@@ -81,7 +81,6 @@ class Run:
         self._ledger = Ledger(self._found, self._differ)
 
     def run(self) -> RunResult:
-        """Run to the end."""
         with determined_by(self._world), _outside_of_loops():
             state = random.getstate()
             random.seed(self.seed)
@@ -218,7 +217,7 @@ class Run:
 
     @property
     def story(self) -> list[str]:
-        """What has happened, the last lines of it."""
+        """The last lines of the run's event log."""
         left_out = len(self._story) - STORY_LINES_MAX
         if left_out <= 0:
             return self._story
@@ -241,7 +240,7 @@ class Run:
 
 @contextlib.contextmanager
 def _outside_of_loops() -> Iterator[None]:
-    """Let a test that runs in an event loop itself have it again afterwards."""
+    """Set aside the caller's running event loop, and restore it afterwards."""
     running = events._get_running_loop()
     events._set_running_loop(None)
     try:
@@ -251,7 +250,7 @@ def _outside_of_loops() -> Iterator[None]:
 
 
 def _end(hosts: list[Host]) -> None:
-    """End all programs, and let nothing stay of them."""
+    """Stop all programs, and release their resources."""
     while hosts:
         host = hosts.pop()
         host.kill()

@@ -34,7 +34,7 @@ class Carrier(Protocol):
         """Bring bytes, or the end of the stream, to the other end."""
 
     def reset(self, transport: SimTransport) -> None:
-        """Let one end hear that the other is no more."""
+        """Notify one end that the other is gone."""
 
     def parts(self, data: bytes) -> Iterator[bytes]:
         """Return what arrived as its reader gets it."""
@@ -131,11 +131,10 @@ class SimTransport(asyncio.Transport):
         self.write(b"".join(list_of_data))
 
     def can_write_eof(self) -> bool:
-        """Return True."""
         return True
 
     def write_eof(self) -> None:
-        """End the stream behind what was written."""
+        """End the stream after the buffered data."""
         if not self._is_end_written:
             self._is_end_written = True
             self._end_when_sent()
@@ -150,11 +149,9 @@ class SimTransport(asyncio.Transport):
         self._high = HIGH_BYTES if high is None else high
 
     def is_closing(self) -> bool:
-        """Return whether the connection is closed, or about to be."""
         return self._is_closing or self._is_lost
 
     def is_reading(self) -> bool:
-        """Return whether the protocol gets what arrives."""
         return self._is_reading
 
     def pause_reading(self) -> None:
@@ -168,7 +165,7 @@ class SimTransport(asyncio.Transport):
             self.loop.call_soon(self._read)
 
     def close(self) -> None:
-        """Close the connection behind what was written."""
+        """Close the connection after the buffered data."""
         if self._is_closing or self._is_lost:
             return
         self._is_closing = True
@@ -187,7 +184,7 @@ class SimTransport(asyncio.Transport):
     # ---- sending ------------------------------------------------------------------------------
 
     def flush(self) -> None:
-        """Hand to the network what may be on its way."""
+        """Pass as much buffered data to the network as the window allows."""
         if self._is_lost or not self._out:
             return
         room = WINDOW_BYTES - self._on_the_way
@@ -200,7 +197,7 @@ class SimTransport(asyncio.Transport):
         self._end_when_sent()
 
     def _end_when_sent(self) -> None:
-        """Say the end of the stream once all is sent; a close is over then."""
+        """Send the end of the stream once the buffer is empty, which completes a close."""
         if self._out or not (self._is_closing or self._is_end_written) or self._is_lost:
             return
         self.network.send(self, None)
@@ -250,7 +247,7 @@ class SimTransport(asyncio.Transport):
                 self.protocol.data_received(part)
 
     def broken(self, error: Exception) -> None:
-        """Hear from the network that the connection is no more."""
+        """Handle a reset from the network."""
         self.is_broken = True
         if not self._is_lost:
             self._is_closing = True

@@ -37,7 +37,7 @@ class Process(Protocol):
 
 
 class Violation(Exception):
-    """What must never be was seen: the run ends here."""
+    """An invariant was violated, which ends the run."""
 
 
 class Trace:
@@ -49,7 +49,6 @@ class Trace:
         self.lines = 0
 
     def add(self, now_seconds: float, line: str) -> None:
-        """Add a line."""
         text = f"{now_seconds:.6f} {line}"
         self.lines += 1
         self._hash.update(text.encode())
@@ -70,7 +69,7 @@ class World:
         self.now = 0.0
         """Seconds since the beginning."""
         self.clocks: HostClocks | None = None
-        """Those of the host whose code runs, as far as it matters; None for the world's own."""
+        """The clocks of the host whose code is running; None for the world's own."""
         self.draw = random.Random(seed)
         self.trace = Trace(show)
         self.tally: Tally[str] = Tally()
@@ -118,7 +117,7 @@ class World:
         self._is_failed = None
 
     def violated(self, what: str) -> None:
-        """End the run: what must never be was seen. May be called where exceptions are lost."""
+        """End the run with a violation. Safe to call where exceptions would be swallowed."""
         if self._is_failed is None:
             self.note(f"VIOLATION {what}")
             self._is_failed = Violation(what)
@@ -129,7 +128,7 @@ class World:
             raise self._is_failed
 
     def violated_by(self, what: str, error: BaseException) -> None:
-        """End the run for an error that no fault explains; it tells where it comes from."""
+        """End the run with an error that no fault explains, and report its origin."""
         where = "".join(traceback.format_exception(error))
         self.violated(f"{what}\n{where}")
 
@@ -142,7 +141,7 @@ class World:
         return self.draw.random() < probability
 
     def between(self, low: float, high: float) -> float:
-        """Draw a number, small ones more often: of each order of magnitude alike."""
+        """Draw a number from a log-uniform distribution."""
         number: float = low * (high / low) ** self.draw.random()
         return number
 

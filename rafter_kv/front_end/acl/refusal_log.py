@@ -1,4 +1,4 @@
-"""What ACL LOG shows of one shard: wrong passwords, and commands that users may not execute."""
+"""The ACL LOG of one shard: failed logins and denied commands."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any, Final
 ENTRIES_MAX: Final = 128
 OBJECT_BYTES_MAX: Final = 128
 JOINED_MS: Final = 60_000
-"""The same refusal counts up an entry that is not older."""
+"""A repeated refusal within this time increments the existing entry."""
 
 
 @dataclass(slots=True)
@@ -32,7 +32,7 @@ class Refusal:
 
 
 class RefusalLog:
-    """Keeps the last entries. The numbers of shards of a node differ, as in the slow log."""
+    """Keeps the newest entries. Their IDs are unique within a node, as in the slow log."""
 
     __slots__ = ("_entries", "_next", "_step")
 
@@ -67,5 +67,4 @@ class RefusalLog:
         return [astuple(entry) for entry in self._entries]
 
     def clear(self) -> None:
-        """Forget all entries."""
         self._entries.clear()

@@ -43,7 +43,7 @@ class User(NamedTuple):
 
     @property
     def is_restricted(self) -> bool:
-        """Whether its commands have to be looked at."""
+        """Whether its commands need permission checks."""
         return not (
             self.commands is None and self.matches_key is None and self.matches_channel is None
         )
@@ -69,11 +69,11 @@ class User(NamedTuple):
 
     @property
     def definition(self) -> tuple[object, ...]:
-        """What tells whether another user of this name is the same."""
+        """A value that is equal for identically defined users."""
         return self.name, self.is_on, self.needs_no_password, self.passwords, self.permissions
 
     def accepts(self, attempt: bytes) -> bool:
-        """Tell whether a client with this password is the user."""
+        """Return whether a password is valid for this user."""
         if not self.is_on or len(attempt) > PASSWORD_BYTES_MAX:
             return False
         digest = digest_of(attempt)
@@ -83,7 +83,7 @@ class User(NamedTuple):
 
 
 def digest_of(password: bytes) -> bytes:
-    """Return a password as lists of users have it, in those of Redis as well."""
+    """Return a password's hash as ACL files store it."""
     return sha256(password).hexdigest().encode()
 
 

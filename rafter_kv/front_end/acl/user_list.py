@@ -42,9 +42,8 @@ class UserList:
         self.cluster: ClusterSettings | None = None
 
     def read(self) -> bytes:
-        """Return the text."""
         return self._text
 
     def change(self, edit: Callable[[bytes], bytes]) -> None:
-        """Put what `edit` makes of the text in its place. What it raises changes nothing."""
+        """Replace the text with the result of `edit`. If that raises, nothing changes."""
         self._text = edit(self._text)

@@ -1,4 +1,4 @@
-"""What a command says that waits for keys, such as BLPOP, and how it is called."""
+"""The interface between blocking commands, such as BLPOP, and the code that wakes them."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ class AwaitedKeys(NamedTuple):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class KeyWaiter:
-    """A command that waits, as its connection and `KeyWaits` know it.
+    """A blocked command, as seen by its connection and by `KeyWaits`.
 
-    `places` has its keys by group; `number`, and the time at which it began, belong to `KeyWaits`.
-    It ends with the `release` of its connection.
+    `places` has its keys by group. `KeyWaits` owns `number` and the start time. It ends by
+    releasing its connection.
     """
 
     __slots__ = ("began_seconds", "number", "places")
@@ -61,7 +61,7 @@ class KeyWaiter:
         raise NotImplementedError
 
     def queue(self, group: int) -> None:
-        """Take note that no key of this group was ready, and that the leader will call."""
+        """Record that no key of this group is ready, and that its leader will wake the command."""
         raise NotImplementedError
 
     def hurry(self) -> None:
@@ -73,7 +73,7 @@ class KeyWaiter:
         raise NotImplementedError
 
     def expire(self) -> None:
-        """Go on without a ready key: the time is over. Called by the connection."""
+        """Time out. Called by the connection."""
         raise NotImplementedError
 
     def unblock(self, result: Result) -> bool:
@@ -91,9 +91,9 @@ class KeyWaiter:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class KeyWaits:
-    """The commands of one shard's clients that wait for keys.
+    """The blocked commands of one shard's clients.
 
-    They are called first come first served for each key, also after a change of leader.
+    They are woken in arrival order for each key, even after a leader change.
     """
 
     __slots__ = ()
@@ -104,9 +104,9 @@ class KeyWaits:
         return FEATURE_LEVEL
 
     def begin(self, waiter: KeyWaiter, group: int) -> None:
-        """Let a command wait for its keys in one group, or ask again; it keeps its place."""
+        """Register a command with one group. Registering again keeps its position."""
         raise NotImplementedError
 
     def end(self, waiter: KeyWaiter) -> None:
-        """Let a command wait no longer, in any group. If it begins again, it keeps its age."""
+        """Unregister a command from all groups. If it registers again, it keeps its age."""
         raise NotImplementedError

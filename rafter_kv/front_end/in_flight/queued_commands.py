@@ -7,7 +7,7 @@ from typing import Final
 COMMANDS_MAX: Final = 1 << 16
 """Commands of one transaction."""
 _ARGUMENT_BYTES: Final = 48
-"""What an argument takes besides its bytes."""
+"""The memory overhead per argument."""
 
 
 class QueuedCommands:

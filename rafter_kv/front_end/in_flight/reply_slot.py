@@ -1,4 +1,4 @@
-"""Where the replies of commands gather until they can go out in the order of the commands.
+"""Collects the replies to commands until they can be sent in order.
 
 A connection makes one `ReplySlot` for each read. The result of a command goes into
 `slot.replies[position]`; then `slot.waiting` is reduced by one, and at zero `slot.complete()` is
@@ -28,8 +28,8 @@ from rafter_kv.slot_table import MOVED
 Combine: TypeAlias = Callable[[list[Result]], Result]
 
 PENDING: Final[str] = b"+PENDING".decode()
-"""Stands for a reply that is put into the slot later. Compared by identity: a decoded string is
-another object than any literal."""
+"""A placeholder for a reply that is delivered later. Compared by identity: a decoded string is
+never the same object as a literal."""
 REPLY_LOST: Final = Outcome(
     Status.UNKNOWN, "-TIMEOUT The transaction was executed, but this reply is lost"
 )
@@ -37,7 +37,7 @@ REPLY_LOST: Final = Outcome(
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class CommandSource:
-    """A connection, as the commands and reply slots know it that came from there.
+    """A connection, as seen by its commands and reply slots.
 
     `protocol` is 2 or 3, the version that replies are encoded in. `answers_for_shard` says that the
     connection came in on a shard's own port: see `rafter_kv.dispatch.keyless`. While it
@@ -69,14 +69,14 @@ class CommandSource:
         raise NotImplementedError
 
     def hold(self) -> None:
-        """Execute no command behind the present one until `release`."""
+        """Execute no later command until `release`."""
         raise NotImplementedError
 
     def block(self, waiter: KeyWaiter, timeout_seconds: float | None) -> None:
-        """Do as `hold` for a command that waits, perhaps for ever.
+        """Do as `hold` for a blocking command.
 
-        Tell it to begin when the commands before it are answered, when its time is over, and when
-        the client has gone.
+        The waiter is notified when earlier commands are answered, at its timeout, and when the
+        client disconnects.
         """
         raise NotImplementedError
 
@@ -97,13 +97,13 @@ class CommandSource:
         raise NotImplementedError
 
     def release(self) -> None:
-        """Go on with the commands that `hold` has kept back, in their order."""
+        """Resume the commands that `hold` has deferred, in order."""
         raise NotImplementedError
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Replies(Completion):
-    """Results that are complete together: the part of a slot that groups know."""
+    """Results that complete together: the part of a reply slot that groups use."""
 
     __slots__ = ("connection", "protocol")
 
@@ -136,15 +136,14 @@ class Replies(Completion):
 
 
 class ReplySlot(Replies):
-    """The replies of one read chunk. Made and read by the connection, filled by the front end.
+    """The replies to one read from a socket. The connection owns it; the front end fills it.
 
-    A result that arrives when the connection is gone is dropped by `complete`; filling it stays
-    allowed. `is_last` closes the connection behind the replies.
+    It may still be filled after the client disconnects. `is_last` closes the connection after the
+    replies.
 
-    For statistics it knows the name of its commands, or their `commands` once they differ; an empty
-    one stands for what is no command. For those who watch commands it has the `requests`, of which
-    the first `len(replies)` are its own, and the `database` that they began in; see
-    `rafter_kv.connection.shown_commands`.
+    For statistics, `command` is the common name of its commands, or `commands` lists them if they
+    differ; an invalid request has an empty name. For MONITOR and the slow log, its commands are the
+    first `len(replies)` of `requests`, starting in `database`.
     """
 
     __slots__ = (
@@ -184,7 +183,7 @@ class ReplySlot(Replies):
             self.command = None
 
     def shorten(self, position: int) -> None:
-        """Keep of a large command only what those see who watch: others free it in parts."""
+        """Keep only the logged form of a large command, so that it can be freed incrementally."""
         self.requests[position] = shortened(self.requests[position])
 
     def sent_up_to(self, end: int) -> None:
@@ -200,13 +199,12 @@ class ReplySlot(Replies):
         return isinstance(reply, Encoder) and reply.is_suspended
 
     def names(self) -> list[bytes]:
-        """Return the name of each command, an empty one for what is none."""
+        """Return the name of each command; empty for an invalid request."""
         if self.commands is not None:
             return self.commands
         return [self.command or b""] * len(self.replies)
 
     def complete(self) -> None:
-        """Tell the connection that every reply is there."""
         self.connection.slot_completed(self)
 
 
@@ -222,19 +220,18 @@ class SilentSlot(ReplySlot):
         self.silent_count = silent_count
 
     def complete(self) -> None:
-        """Tell the connection that every reply is there, without those that nobody wants."""
+        """Drop the unwanted replies, and notify the connection."""
         for position in range(min(self.silent_count, len(self.replies))):
             self.replies[position] = Encoded(b"")
         super().complete()
 
 
 class Gather(Replies):
-    """The parts of one command that went to several groups. Has the form of a ReplySlot.
+    """Collects the parts of one command that went to several groups.
 
-    `combine` makes the one result of the parts', which are in the order of submission, and
-    `complete` puts it in the parent's position. If it is PENDING, `combine` has sent further parts,
-    with a Gather of their own for the same position. An error in any part makes the result an error
-    (see `joined_error`): what the other groups did stays done.
+    `combine` merges their results, in submission order, and `complete` stores that in the parent.
+    PENDING means that `combine` has sent further parts with a new Gather. An error in any part
+    fails the command (see `joined_error`), but the other parts stay executed.
     """
 
     __slots__ = ("_combine", "_is_write", "_parent", "_position")
@@ -270,11 +267,9 @@ class RepeatedGather(Gather):
     ask: Callable[[], object]
 
     def replans(self) -> bool:
-        """See `Replies`."""
         return True
 
     def complete(self) -> None:
-        """See `Gather`."""
         if MOVED in self.replies:
             self.ask()
         else:
@@ -282,11 +277,11 @@ class RepeatedGather(Gather):
 
 
 def joined_error(results: list[Result], is_write: bool) -> str | None:
-    """Return the error for a command whose parts ended like this; None if none of them failed.
+    """Return the error for a command with these partial results; None if all succeeded.
 
-    Every error but -TIMEOUT says that nothing was executed, and many clients then send the command
-    again by themselves. So the first of the parts' errors stands for a write only if all parts
-    failed alike; a read changes nothing, and may always be sent again.
+    Every error except -TIMEOUT promises that nothing was executed, and many clients then retry. So
+    a write returns a part's error only if all parts failed in the same way. A read can always be
+    retried.
     """
     errors = [result for result in results if isinstance(result, str) and is_error(result)]
     if not errors:
@@ -314,7 +309,7 @@ def combine_arrays(results: list[Result]) -> Result:
 
 
 def combine_one(results: list[Result]) -> Result:
-    """Choose among answers `[keys, key]`, each as likely as its group has keys: RANDOMKEY."""
+    """Pick one of the `[count, key]` results, weighted by count: RANDOMKEY."""
     found = [result for result in results if isinstance(result, list) and len(result) == 2]
     if not found:
         return None
@@ -324,7 +319,7 @@ def combine_one(results: list[Result]) -> Result:
 
 
 def combine_ok(results: list[Result]) -> Result:
-    """Every group said +OK, since an error does not come here: FLUSHALL."""
+    """Return OK; errors are handled earlier: FLUSHALL."""
     assert all(type(result) is str for result in results)
     return OK
 
@@ -341,9 +336,7 @@ class Answers(Replies):
         self._take = take
 
     def replans(self) -> bool:
-        """See `Replies`."""
         return True
 
     def complete(self) -> None:
-        """See `Replies`."""
         self._take(self.replies)

@@ -1,4 +1,4 @@
-"""The way of transactions over several groups to their leaders."""
+"""The channels that carry cross-group transactions to group leaders."""
 
 from __future__ import annotations
 
@@ -25,7 +25,6 @@ class StepResults(Replies):
         self._take = take
 
     def complete(self) -> None:
-        """Hand the results on."""
         self._take(self._group, self.replies)
 
 
@@ -43,17 +42,17 @@ class TransactionLanes:
         self.executing_bytes = 0
         """Of the values that were copied and are being worked on."""
         self.conflict_ms: dict[int, int] = {}
-        """By group, when it last refused to hold keys at once."""
+        """By group, the time of its last lock conflict."""
 
     def take(self) -> int:
-        """Return a free lane, or 0 if there are as many transactions as there may be.
+        """Return a free lane, or 0 at the limit of concurrent transactions.
 
         Groups whose slots change from now on answer its requests for locks with MOVED.
         """
         raise NotImplementedError
 
     def give_back(self, lane: int) -> None:
-        """Let others have a lane, when all that was submitted on it is answered."""
+        """Release a lane once all its requests are answered."""
         raise NotImplementedError
 
     def new_number(self) -> int:
@@ -80,5 +79,5 @@ class TransactionLanes:
         raise NotImplementedError
 
     def forget(self, coordinator: int, number: int) -> None:
-        """Tell a group some time that a transaction which it has decided is finished everywhere."""
+        """Eventually tell a coordinator group that all participants have finished a transaction."""
         raise NotImplementedError

@@ -19,7 +19,7 @@ MICROSECONDS: Final = 1
 REJECTED: Final = 2
 FAILED: Final = 3
 BUCKETS_AT: Final = 4
-"""Where the histogram of times begins in a row; before it stand the four words above."""
+"""The offset of the latency histogram in a row, after the four counters above."""
 BUCKETS: Final = 108
 ROW_WORDS: Final = BUCKETS_AT + BUCKETS
 
@@ -63,7 +63,7 @@ NEVER: Final = 1 << 62
 class ClientStatistics:
     """The counts of one shard; they only grow. `changes` grows with any of them.
 
-    `watched_microseconds` is how long a command has to take for somebody to want to see it.
+    Commands that take at least `watched_microseconds` are reported to observers.
     """
 
     __slots__ = (
@@ -102,7 +102,7 @@ class ClientStatistics:
     def count(self, slot: ReplySlot, now_seconds: float) -> bool:
         """Count the commands of a slot whose replies are written now.
 
-        Return whether somebody wants to see them: see `rafter_kv.connection.shown_commands`.
+        Return whether an observer wants them: see `rafter_kv.connection.shown_commands`.
         """
         self.changes += 1
         microseconds: i64 = i64((now_seconds - slot.began_seconds) * 1_000_000.0)
@@ -164,7 +164,7 @@ class ClientStatistics:
 
 
 def bucket_of(microseconds: i64) -> i64:
-    """Return the bucket of a time. Four of them double it, so each is a quarter wide or less."""
+    """Return the histogram bucket of a duration. There are four buckets per doubling."""
     mantissa = microseconds
     if mantissa < 0:
         mantissa = 0

@@ -1,4 +1,4 @@
-"""What SLOWLOG, LATENCY, MONITOR and ACL LOG know of the commands of a shard's clients."""
+"""The per-shard state of SLOWLOG, LATENCY, MONITOR and ACL LOG."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ FORGET_SLOW_COMMANDS: Final = "forget-slow-commands"
 LATENCIES: Final = "latencies"
 """for each event its name, the longest time, and the samples"""
 FORGET_LATENCIES: Final = "forget-latencies"
-"""events, none for all: those that there were"""
+"""events, or none for all: resets them, and returns those that existed"""
 PAUSE: Final = "pause"
 """until_seconds, holds_all: see `ClientPause.begin`"""
 UNPAUSE: Final = "unpause"
@@ -45,7 +45,7 @@ REFUSALS: Final = "refusals"
 """the entries of ACL LOG: see `Refusal`"""
 FORGET_REFUSALS: Final = "forget-refusals"
 USE_USERS: Final = "use-users"
-"""whether clients of changed users stay: go by the list of users as it is"""
+"""whether clients of changed users stay connected: applies the current user list"""
 # These are for one shard, which does it for all.
 LOAD_USERS: Final = "load-users"
 """why the file of users cannot be read again, or None"""
@@ -54,7 +54,7 @@ SAVE_USERS: Final = "save-users"
 
 
 class Later:
-    """An answer that takes long: `begin` is given what to call with it."""
+    """An asynchronous answer: `begin` receives the callback for it."""
 
     __slots__ = ("begin",)
 
@@ -76,7 +76,7 @@ class WatchSettings(NamedTuple):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class CommandWatch:
-    """Watches the commands of one shard. `rafterd` has a subclass that knows the node's others."""
+    """Observes the commands of one shard. The subclass in `rafterd` also reaches the others."""
 
     __slots__ = (
         "answers",
@@ -116,7 +116,7 @@ class CommandWatch:
         return bool(self.monitors)
 
     def use(self, settings: WatchSettings) -> None:
-        """Go by other settings from now on, and by the present monitors."""
+        """Apply new settings and the current set of monitors."""
         self.settings = settings
         self.slow_log.resize(settings.slow_log_entries)
         watched = NEVER
@@ -132,27 +132,27 @@ class CommandWatch:
         return self.changed(slot, position)
 
     def end_monitor(self, connection: Subscriber) -> None:
-        """Show no more commands to a connection; it may never have seen any."""
+        """Stop showing commands to a connection, if it is a monitor."""
         if connection in self.monitors:
             del self.monitors[connection]
             self.use(self.settings)
 
     def change(self, settings: WatchSettings, slot: ReplySlot, position: int) -> Result:
-        """Go by other settings, and answer +OK when all shards of the node do."""
+        """Apply new settings, and reply +OK once all shards of the node have."""
         self.settings = settings
         return self.changed(slot, position)
 
     def changed(self, _slot: ReplySlot, _position: int) -> Result:
-        """Go by the present settings and monitors; answer +OK when all shards of the node do."""
+        """Apply the current settings and monitors; reply +OK once all shards of the node have."""
         self.use(self.settings)
         return OK
 
     def ask(self, query: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
-        """Answer what `join` makes of the answers of all shards of the node."""
+        """Query all shards of the node, and reply with `join` of their answers."""
         return self.ask_own(query, join, slot, position)
 
     def ask_own(self, query: list[Any], join: Join, slot: ReplySlot, position: int) -> Result:
-        """Answer what `join` makes of the answer of this shard."""
+        """Query only this shard, and reply with `join` of its answer."""
         answer = self.answer(query)
         if not isinstance(answer, Later):
             return join([answer])
@@ -160,7 +160,7 @@ class CommandWatch:
         return PENDING
 
     def answer(self, query: list[Any]) -> Any:  # noqa: ANN401 - each query has its own form
-        """Return what this shard has to say to a query; it may be `Later`."""
+        """Return this shard's answer to a query, which may be a `Later`."""
         about, arguments = query[0], query[1:]
         if about == SLOW_COMMANDS:
             return [list(entry) for entry in self.slow_log.last(arguments[0])]

@@ -1,4 +1,4 @@
-"""The latency history of one shard: when commands took long, as LATENCY tells it."""
+"""The latency spikes of one shard, as LATENCY reports them."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class LatencyHistory:
         self._longest: dict[bytes, int] = {}
 
     def add(self, event: bytes, milliseconds: int) -> None:
-        """Add a time; of those in one second the longest counts."""
+        """Record a duration. Only the longest of each second is kept."""
         second = int(time.time())
         samples = self._samples.setdefault(event, deque(maxlen=SAMPLES_MAX))
         if samples and samples[-1][0] == second:
@@ -42,7 +42,7 @@ class LatencyHistory:
         ]
 
     def forget(self, events: Sequence[bytes]) -> list[bytes]:
-        """Forget some events, or all if none is named; return those that there were."""
+        """Reset the named events, or all; return those that existed."""
         known = [event for event in self._samples if not events or event in events]
         for event in known:
             del self._samples[event], self._longest[event]

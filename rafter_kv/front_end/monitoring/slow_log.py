@@ -10,9 +10,9 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 ENTRIES_MAX: Final = 4096
-"""What one shard may be asked to keep, of some 4 KiB at most."""
+"""The largest allowed length per shard. An entry takes up to about 4 KiB."""
 TIME_MAX: Final = 1 << 50
-"""What a setting may say, in micro- or milliseconds."""
+"""The largest allowed threshold, in microseconds or milliseconds."""
 ARGUMENTS_MAX: Final = 32
 ARGUMENT_BYTES_MAX: Final = 128
 
@@ -34,7 +34,7 @@ class SlowCommand(NamedTuple):
 class SlowLog:
     """Keeps the last `entries_max` entries. Their numbers only grow, and begin with `first`.
 
-    Shards of a node count in steps of their number, so that no two entries have the same one.
+    IDs advance by the number of shards, so they are unique within a node.
     """
 
     __slots__ = ("_entries", "_next", "_step")
@@ -48,7 +48,6 @@ class SlowLog:
         return len(self._entries)
 
     def add(self, arguments: Sequence[bytes], microseconds: int, address: str, name: bytes) -> None:
-        """Add a command that took a time."""
         number = self._next
         self._next += self._step
         now = time.time_ns() // 1000
@@ -67,12 +66,11 @@ class SlowLog:
             self._entries = deque(self._entries, entries_max)
 
     def clear(self) -> None:
-        """Forget all entries."""
         self._entries.clear()
 
 
 def shortened(arguments: Sequence[bytes]) -> list[bytes]:
-    """Return a command as the log keeps it: some arguments, and the begin of long ones."""
+    """Return a command as the log stores it, with its arguments limited in number and length."""
     surplus = len(arguments) - ARGUMENTS_MAX
     kept = arguments if surplus <= 0 else arguments[: ARGUMENTS_MAX - 1]
     short = [

@@ -26,25 +26,20 @@ class BlockingNode(_Caller):
     """The administrative calls of a `Node`."""
 
     def status(self) -> list[GroupStatus]:
-        """See `Node.status`."""
         return self._call(list[GroupStatus], "status")
 
     def metrics(self) -> Mapping[str, float]:
-        """See `Node.metrics`."""
         return self._call(dict[str, Any], "metrics")
 
     def delete_group(self, number: int, *, timeout: float = 60.0) -> None:
-        """See `Node.delete_group`."""
         self._call(object, "delete_group", number=number, timeout=timeout)
 
     def replace_node(
         self, node: int, *, by: int | None = None, address: str = "", timeout: float = 60.0
     ) -> None:
-        """See `Node.replace_node`."""
         self._call(object, "replace_node", node=node, by=by, address=address, timeout=timeout)
 
     def reload_certificates(self) -> None:
-        """See `Node.reload_certificates`."""
         self._call(object, "reload_certificates")
 
 
@@ -53,26 +48,21 @@ class BlockingGroup(_Caller):
 
     @property
     def leader(self) -> int | None:
-        """See `Group.leader`."""
         leader = self._call(object, "leader")
         return leader if isinstance(leader, int) else None
 
     @property
     def members(self) -> Membership:
-        """See `Group.members`."""
         return self._call(Membership, "members")
 
     def status(self) -> GroupStatus:
-        """See `Group.status`."""
         return self._call(GroupStatus, "status")
 
     def propose(self, command: bytes, *, timeout: float = 5.0) -> Result:
-        """See `Group.propose`."""
         result = self._call(object, "propose", command=check_command(command), timeout=timeout)
         return cast("Result", result)
 
     def read(self, question: object, *, stale: bool = False, timeout: float = 5.0) -> Result:
-        """See `Group.read`."""
         answer = self._call(object, "read", question=question, stale=stale, timeout=timeout)
         return cast("Result", answer)
 
@@ -91,25 +81,19 @@ class BlockingGroup(_Caller):
         raise NotImplementedError
 
     def add(self, node: int, address: str, *, learner: bool = False, timeout: float = 60.0) -> None:
-        """See `Group.add`."""
         self._call(object, "add", node=node, address=address, learner=learner, timeout=timeout)
 
     def remove(self, node: int, *, timeout: float = 60.0) -> None:
-        """See `Group.remove`."""
         self._call(object, "remove", node=node, timeout=timeout)
 
     def transfer(self, to: int | None = None, *, timeout: float = 10.0) -> int:
-        """See `Group.transfer`."""
         return self._call(int, "transfer", to=to, timeout=timeout)
 
     def snapshot(self, *, timeout: float = 60.0) -> SnapshotInfo:
-        """See `Group.snapshot`."""
         return self._call(SnapshotInfo, "snapshot", timeout=timeout)
 
     def export(self, path: Path, *, timeout: float = 60.0) -> SnapshotInfo:
-        """See `Group.export`."""
         return self._call(SnapshotInfo, "export", path=str(Path(path).absolute()), timeout=timeout)
 
     def check(self, *, timeout: float = 60.0) -> Comparison:
-        """See `Group.check`."""
         return self._call(Comparison, "check", timeout=timeout)

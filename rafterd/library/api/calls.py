@@ -36,11 +36,10 @@ class Call(Completion):
         self._patient_until = patient_until
 
     def is_patient(self, now_seconds: float, /) -> bool:
-        """See `Completion`."""
         return now_seconds < self._patient_until and not self.future.done()
 
     def complete(self) -> None:
-        """Hand over the result; perhaps nobody waits for it any more."""
+        """Deliver the result, unless the caller has stopped waiting."""
         self._budget.give_back(self._size_bytes)
         if not self.future.done():
             self.future.set_result(self.replies[0])
@@ -79,9 +78,9 @@ async def in_time(seconds: float, error: GroupError) -> AsyncIterator[None]:
 
 
 class ByteBudget:
-    """Bounds what waits to be executed, in bytes. Callers get space in order of arrival.
+    """Bounds the bytes of pending calls. Callers are admitted in arrival order.
 
-    A call that is larger than all space is let in alone.
+    A call that exceeds the whole budget is admitted alone.
     """
 
     def __init__(self, bytes_max: int) -> None:
@@ -104,7 +103,7 @@ class ByteBudget:
             raise
 
     def give_back(self, size_bytes: int) -> None:
-        """Let others in."""
+        """Return bytes to the budget, and admit waiting callers."""
         self._taken_bytes -= size_bytes
         while self._waiting:
             size_bytes, let_in = self._waiting[0]

@@ -34,7 +34,7 @@ class _Settings(HostConfig, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Tls:
-    """The files with which nodes know each other; `rafterd cert` makes them."""
+    """The certificates with which nodes authenticate each other; `rafterd cert` creates them."""
 
     certificate: Path
     key: Path

@@ -1,4 +1,4 @@
-"""What can go wrong with a call, by what is known of its outcome."""
+"""The errors of calls, by what they say about the outcome."""
 
 
 class GroupError(Exception):

@@ -1,4 +1,4 @@
-"""What a program can hear of its node: `async for event in node.events()`."""
+"""The events of a node: `async for event in node.events()`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import TypeAlias
 from rafterd.library.host.events import GroupEvent
 
 QUEUED_MAX = 1024
-"""Events that wait for one reader; the oldest go first."""
+"""The queue length per reader. Beyond it, the oldest events are dropped."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class EventStream(AsyncIterator[Event]):
         self._lost = 0
 
     def put(self, event: Event | None) -> None:
-        """Add an event; None ends the stream behind those that wait."""
+        """Add an event. None ends the stream after the queued events."""
         if self._queue.qsize() >= QUEUED_MAX:
             self._queue.get_nowait()
             self._lost += 1
@@ -80,7 +80,7 @@ class EventStream(AsyncIterator[Event]):
 
 
 class Notices:
-    """Hands events to all streams that somebody still has. On the loop of the node."""
+    """Delivers events to all streams that are still referenced. On the node's loop."""
 
     def __init__(self, check_loop: Callable[[], None] = lambda: None) -> None:
         self._check_loop = check_loop
@@ -96,12 +96,12 @@ class Notices:
         return stream
 
     def tell(self, event: Event) -> None:
-        """Let every reader have an event."""
+        """Deliver an event to every reader."""
         for stream in self._streams:
             stream.put(event)
 
     def close(self) -> None:
-        """End all streams behind what is in them."""
+        """End all streams after their queued events."""
         self._is_closed = True
         for stream in self._streams:
             stream.put(None)

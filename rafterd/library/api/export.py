@@ -1,4 +1,4 @@
-"""States that leave a node as files, and begin other groups."""
+"""Exports a group's state to files, from which another group can start."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from rafterd.library.snapshot.taker import IMAGE_NAME
 def read_export(path: Path) -> Iterator[bytes]:
     """Yield the state that `Group.export` has written to `path`, in chunks for `Machine.restore`.
 
-    Every chunk is verified. Raises `rafter_storage.errors.StorageError` for what is no export, or
-    is damaged.
+    Every chunk is verified. Raises `rafter_storage.errors.StorageError` if it is not a valid
+    export.
     """
     files = REAL_FILE_SYSTEM
     with SnapshotReader(files, SnapshotInfo(path, read_manifest(files, path))) as reader:

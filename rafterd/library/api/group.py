@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 COMMAND_BYTES_MAX = 16 << 20
 CALL_BYTES = 512
-"""What a call takes besides its command, about."""
+"""The approximate memory overhead per call."""
 CONFIRM_SECONDS = 5.0
 """The timeout of one attempt to confirm that this node leads."""
 
@@ -82,7 +82,7 @@ class GroupNode(Protocol):
         """Copy the newest snapshot of a group to a directory. Raises StorageError."""
 
     async def next_look(self) -> None:
-        """Wait until the node has looked again at what has changed. Raises NodeClosed."""
+        """Wait for the node's next poll. Raises NodeClosed."""
 
 
 class Group:
@@ -317,7 +317,7 @@ class Group:
                 await self._node.next_look()
 
     async def _comes_soon(self, is_there: Callable[[], bool]) -> bool:
-        """Wait a while for something that was asked for; False if it has to be asked for again."""
+        """Wait briefly for a request to take effect; return False if it must be repeated."""
         for _ in range(10):
             if is_there():
                 return True
@@ -353,7 +353,7 @@ class Group:
         *,
         is_write: bool,
     ) -> Any:  # noqa: ANN401 - a result of any kind
-        """Send a command to the leader, again as long as it was certainly not executed."""
+        """Send a command to the leader, retrying as long as it was certainly not executed."""
         self._node.check_loop()
         size_bytes = CALL_BYTES + sum(map(len, command))
         loop, room = asyncio.get_running_loop(), self._node.room

@@ -13,16 +13,16 @@ from typing import Any, Protocol, TypeAlias, runtime_checkable
 Result: TypeAlias = (
     bytes | str | int | float | bool | list[Any] | tuple[Any, ...] | dict[Any, Any] | None
 )
-"""What a machine may return, also within lists and dicts: it is packed by msgpack.
+"""A value that a machine may return, possibly nested in lists and dicts; msgpack encodes it.
 
-So a tuple arrives as a list, an int has 64 bits, and all may take 16 MiB. For another result the
-caller gets a GroupError that says so.
+So a tuple arrives as a list, integers have 64 bits, and the total may be 16 MiB. Any other result
+gives the caller a GroupError.
 """
 
 
 @runtime_checkable
 class Capture(Protocol):
-    """A state held still for a snapshot, while the machine goes on."""
+    """A point-in-time view of the state, for a snapshot that is written while the machine runs."""
 
     def chunks(self) -> Iterable[bytes]:
         """Return the state in chunks. Called once, on another thread than `apply`."""
@@ -68,7 +68,7 @@ class DurableMachine(Protocol):
     """A state machine on disk, such as an SQLite database.
 
     It stores the index of the last command with the state, in one transaction. So after a restart
-    it goes on where it was; only commands behind `applied_index` are applied.
+    it resumes from there; only commands after `applied_index` are applied.
     """
 
     def applied_index(self) -> int:

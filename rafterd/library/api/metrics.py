@@ -1,4 +1,4 @@
-"""The counters of a node by the names that programs see."""
+"""A node's counters under their public names."""
 
 from __future__ import annotations
 

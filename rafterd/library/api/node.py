@@ -52,12 +52,10 @@ class Node:
     # Start and end ----------------------------------------------------------------------------
 
     async def __aenter__(self) -> Self:
-        """Start."""
         await self.start()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Close."""
         await self.close()
 
     async def start(self) -> None:
@@ -185,9 +183,9 @@ class Node:
         return Group(self, number)
 
     async def close_group(self, number: int) -> None:
-        """Take no further part in a group; its data stay, and it can be opened again.
+        """Stop taking part in a group. Its data stays, and it can be opened again.
 
-        The other members have to do without this one meanwhile.
+        Meanwhile the group has one member fewer available.
         """
         self.check_loop()
         if self._runtime is not None and not self._runtime.is_closed:
@@ -285,36 +283,29 @@ class Node:
             )
 
     def submit(self, number: int, command: list[bytes], is_write: bool, call: Call) -> None:
-        """Send a command to the leader of a group. Raises NodeClosed and GroupFailed."""
         runtime = self.runtime
         if number in runtime.replicas.failures:
             raise GroupFailed(f"group {number}: {runtime.replicas.failures[number]}")
         runtime.submit(number, command, is_write, call)
 
     def replica_of(self, number: int) -> Replica:
-        """Return this node's replica of a group. Raises GroupFailed."""
         return self.runtime.replicas.find(number)
 
     def machine_of(self, number: int) -> SessionMachine:
-        """Return the machine of this node's replica of a group. Raises GroupFailed."""
         machine = self.replica_of(number).machine
         assert isinstance(machine, SessionMachine), "a node has no others"
         return machine
 
     def leader_of(self, number: int) -> int | None:
-        """Return the node that leads a group, None while that is not known."""
         return (self._runtime or self.runtime).shared.route(number)[0] or None
 
     def ask_to_lead(self, node: int, number: int) -> bool:
-        """Ask a node to take a group over; False if it cannot be reached."""
         return self.runtime.host.leadership.request_takeover(node, number)
 
     def ask_snapshot(self, number: int) -> None:
-        """Have a snapshot of a group taken soon."""
         self.runtime.host.snapshots.request(number)
 
     async def export(self, number: int, path: Path) -> None:
-        """Copy the newest snapshot of a group to a directory. Raises StorageError."""
         store = self.runtime.host.snapshot_store
         info = store.newest(number)
         if info is None:
@@ -323,7 +314,6 @@ class Node:
             await self.runtime.loop.run_in_executor(None, export_snapshot, info, path)
 
     async def next_look(self) -> None:
-        """Wait until this node has looked again at what has changed. Raises NodeClosed."""
         await self.runtime.next_look()
 
     # Monitoring -------------------------------------------------------------------------------

@@ -43,7 +43,7 @@ logger = logging.getLogger(f"rafter.{__name__}")
 POLL_TICKS = 2
 HOUSEKEEP_SECONDS = 1.0
 TICKS_BEHIND_MAX = 2
-"""After a longer pause time goes on from now, instead of catching up."""
+"""After a longer pause, the missed ticks are skipped."""
 HANDOVER_SECONDS = 2.0
 """How long a closing node waits for others to take over its leaderships."""
 ITEMS_VERSION = 4
@@ -118,7 +118,7 @@ class Runtime:
         self._tick()
 
     async def hand_over(self) -> None:
-        """Let other nodes lead, as far as they can, so that no election is needed."""
+        """Transfer leaderships where possible, so that no election is needed."""
         leadership = self.host.leadership
         deadline_seconds = self.loop.time() + HANDOVER_SECONDS
         if self._failure is None:
@@ -248,14 +248,12 @@ class Runtime:
         return voters[group % len(voters)] if voters else 0
 
     def receive_admin(self, node: int, _shard: int, items: list[Any]) -> None:
-        """See `HostOwner`."""
         self.gossip.receive(node, items)
 
     def receive_map(self, node: int, shard: int, items: list[Any]) -> None:
         """Ignore the items: only servers have a cluster map."""
 
     def link_changed(self, node: int, _shard: int, is_up: bool) -> None:
-        """See `HostOwner`."""
         self.gossip.link_changed(node, is_up)
         self._notices.tell(PeerUp(node) if is_up else PeerDown(node))
 

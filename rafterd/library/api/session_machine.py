@@ -1,4 +1,4 @@
-"""What stands between the log of a group and the machine of a user.
+"""The adapter between a group's log and the application's state machine.
 
 Routers repeat a batch of commands when its outcome is in doubt; sessions see to it that it is
 executed once. The entries have the form of those of the key-value groups, so the same routers and
@@ -53,7 +53,7 @@ ROLE: Final = b"role"
 CHECK: Final = (FOUND, b"")
 
 FAILED: Final = "-MACHINE"
-"""Begins an error that concerns the machine of the user; a repetition would not help."""
+"""The prefix of errors from the application's machine, which a retry would not fix."""
 REASON_LENGTH_MAX: Final = 1000
 
 _WRITES: Final = {COMMAND: 2, WANT: 4, FOUND: 2}
@@ -77,7 +77,7 @@ def contained() -> Iterator[None]:
 
 
 class MachineError(CorruptionError):
-    """The machine of a user cannot go on.
+    """The application's state machine has failed.
 
     As with a damaged log, this replica is out of service until the next start, and no other.
     """
@@ -90,7 +90,7 @@ class MachineError(CorruptionError):
 
 
 class Wanted(NamedTuple):
-    """What a node is to be in the group: "voter", "learner", or "" for nothing."""
+    """A node's desired role in the group: "voter", "learner", or "" for none."""
 
     address: str
     role: str
@@ -104,7 +104,7 @@ class _Prepared(NamedTuple):
 
 
 class _FailedCapture:
-    """Stands for the state when the machine could not hold it still."""
+    """Replaces the capture when the machine's `snapshot` has raised."""
 
     def __init__(self, error: Exception) -> None:
         self._error = error
@@ -131,10 +131,10 @@ def pack_nodes(nodes: Iterable[int]) -> bytes:
 
 
 class SessionMachine(ServedMachine):
-    """Implements `rafter_core.StateMachine` for the machine of a user.
+    """Implements `rafter_core.StateMachine` for the application's machine.
 
-    `initial_members` are those that this node was told; an entry says who they are for all.
-    `on_wanted` hears what a node is to be, from entries and from snapshots.
+    `initial_members` are those configured on this node; a log entry fixes them for all. `on_wanted`
+    receives each desired role, from entries and snapshots.
     """
 
     def __init__(
@@ -148,9 +148,9 @@ class SessionMachine(ServedMachine):
         self.machine = machine
         self.wanted: dict[int, Wanted] = {}
         self.initial_members = b""
-        """As the log says, empty until it does."""
+        """The initial members according to the log; empty until it has them."""
         self.configured_members = pack_nodes(initial_members)
-        """By this node's own program."""
+        """The initial members according to this node's program."""
         self.snapshot_failure = ""
         """What the machine raised in the last snapshot, empty if it raised nothing."""
         self._on_wanted = on_wanted
@@ -173,7 +173,7 @@ class SessionMachine(ServedMachine):
     # Applying ---------------------------------------------------------------------------------
 
     def open(self) -> int:
-        """Start from nothing: sessions are in the snapshot, and in the log behind it."""
+        """Start empty: sessions are in the snapshot and the log after it."""
         return 0
 
     def update(self, updates: list[Update]) -> list[object]:
@@ -276,7 +276,7 @@ class SessionMachine(ServedMachine):
     def _with_reads(self, batch: Batch, outcome: BatchOutcome) -> BatchOutcome:
         """Return the outcome with a result for each command, those of reads among the others.
 
-        All commands of a batch are in flight together, so reads may come behind the writes.
+        All commands of a batch are in flight together, so reads may come after the writes.
         """
         positions = batch.write_positions
         if positions is None or outcome.status not in (BatchStatus.RUN, BatchStatus.DUPLICATE):
@@ -334,7 +334,7 @@ class SessionMachine(ServedMachine):
     # Snapshots --------------------------------------------------------------------------------
 
     def prepare_snapshot(self) -> object:
-        """Hold the state still, between two entries."""
+        """Freeze the state, between two entries."""
         sessions = [
             [
                 identity,
@@ -363,9 +363,9 @@ class SessionMachine(ServedMachine):
             return _Prepared(header, _FailedCapture(error))
 
     def save_snapshot(self, prepared: object) -> Generator[bytes, None, None]:
-        """Yield the header behind its length, then the chunks of the user's machine.
+        """Yield the length-prefixed header, then the chunks of the application's machine.
 
-        What the machine raises goes on to the caller, and stays in `snapshot_failure`.
+        The machine's exceptions propagate, and are kept in `snapshot_failure`.
         """
         assert isinstance(prepared, _Prepared), "that was not prepared here"
         try:
@@ -438,7 +438,7 @@ def _reason(error: BaseException) -> str:
 
 
 def _packed_result(result: object) -> bytes | str:
-    """Return what a command has led to, for the program that proposed it."""
+    """Return a command's encoded result, for the program that proposed it."""
     try:
         return pack_value(result)
     except ValueRefused as error:
@@ -456,7 +456,7 @@ def first_header(index: int, members: Iterable[int]) -> bytes:
 
 
 def split_header(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:
-    """Return the header of a snapshot, and the state of the user's machine behind it."""
+    """Split a snapshot into its header and the application's state."""
     buffered = b""
     for chunk in chunks:
         buffered += chunk

@@ -59,7 +59,6 @@ class NodeClient(BlockingNode):
         return ClientGroup(self, number)
 
     def rebuild_group(self, number: int, *, timeout: float = 60.0) -> ClientGroup:
-        """See `Node.rebuild_group`."""
         self._call(object, "rebuild_group", number=number, timeout=timeout)
         return self.group(number)
 

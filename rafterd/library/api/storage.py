@@ -19,7 +19,7 @@ from rafterd.library.placement import shard_of_group
 from rafterd.library.settings import HostConfig
 
 _KIND = "rafter library"
-"""Of the id of the cluster: a server does not take such a directory for its own, nor its nodes."""
+"""Part of the cluster ID, so that a server rejects library directories and library nodes."""
 
 
 class OpenedStorage(NamedTuple):

@@ -199,7 +199,6 @@ class SyncNode(BlockingNode):
         threaded: bool = False,
         timeout: float = 60.0,
     ) -> SyncGroup:
-        """See `Node.create_group`."""
         return self._open(
             "create_group", number, make=make, members=members, threaded=threaded, timeout=timeout
         )
@@ -207,15 +206,12 @@ class SyncNode(BlockingNode):
     def join_group(
         self, number: int, make: MakeMachine, *, threaded: bool = False, timeout: float = 60.0
     ) -> SyncGroup:
-        """See `Node.join_group`."""
         return self._open("join_group", number, make=make, threaded=threaded, timeout=timeout)
 
     def rebuild_group(self, number: int, *, timeout: float = 60.0) -> SyncGroup:
-        """See `Node.rebuild_group`."""
         return self._open("rebuild_group", number, timeout=timeout)
 
     def close_group(self, number: int) -> None:
-        """See `Node.close_group`."""
         self._thread.call(lambda: self._node.close_group(number))
 
     def events(self) -> Iterator[Event]:

@@ -1,7 +1,7 @@
-"""Values on their way between a program and the machines of its groups.
+"""Encodes the values that pass between a program and its state machines.
 
-They travel packed, also within a process: so every node sees the same value, and whoever asks
-shares no object with the machine.
+They are encoded even within a process, so every node sees the same value, and a caller shares no
+object with the machine.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ VALUE_BYTES_MAX = 16 << 20
 
 
 class ValueRefused(ValueError):
-    """A value cannot travel; the text says why."""
+    """A value cannot be encoded."""
 
 
 def pack_value(value: object) -> bytes:

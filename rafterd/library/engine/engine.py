@@ -19,7 +19,7 @@ something to others, such as votes and append responses, also leave only then.
 
 A snapshot of the leader is durable before the engine hears of it. Its Ready goes to the log as any
 other, while the state machine recovers from the snapshot on another thread. Messages of that Ready
-and of those behind it are held until both are done.
+and of later ones are held until both are done.
 """
 
 import asyncio
@@ -141,7 +141,7 @@ class Engine(RoundScheduler):
         self.mark(replica)
 
     def release(self, replica: Replica) -> None:
-        """Run a replica no more. While `is_writing`, its log must not be opened again."""
+        """Stop running a replica. While `is_writing`, its log must not be reopened."""
         group = replica.group
         if self.replicas.get(group) is replica:
             del self.replicas[group]
@@ -182,12 +182,10 @@ class Engine(RoundScheduler):
             self._loop.call_soon(self._scheduled_round)
 
     def schedule_flush(self) -> None:
-        """See `RoundScheduler`."""
         if not self._is_flush_ahead:
             self.schedule()
 
     def call_later(self, seconds: float, callback: Callable[[], object]) -> Callable[[], object]:
-        """See `RoundScheduler`."""
         timer: Any = self._loop.call_later(seconds, callback)  # uvloop's is no TimerHandle
         cancel: Callable[[], object] = timer.cancel
         return cancel
@@ -288,9 +286,9 @@ class Engine(RoundScheduler):
     # Other nodes ------------------------------------------------------------------------------
 
     def report_unreachable(self, node: int, shard: int) -> None:
-        """Tell the groups that lie on the shard (node, shard) that messages to it were lost.
+        """Report lost messages to the groups on the shard (node, shard).
 
-        Those that sleep are disturbed only if it led them, or if their quorum is gone.
+        A sleeping group is woken only if that shard led it, or if it has lost its quorum.
         """
         for replica in self._replicas_on(node, shard):
             if replica.node.is_quiesced:
@@ -300,7 +298,7 @@ class Engine(RoundScheduler):
             self._mark_awake(replica)
 
     def report_silence(self, node: int, shard: int, ticks: int) -> None:
-        """Tell the groups that lie on the shard (node, shard) how long nothing has come from it."""
+        """Report to the groups on the shard (node, shard) how long it has been silent."""
         for replica in self._replicas_on(node, shard):
             replica.node.report_silence(replica.id_on(node), ticks)
             self._mark_awake(replica)
@@ -343,7 +341,7 @@ class Engine(RoundScheduler):
             self.mark(replica)
 
     def snapshot_installed(self, replica: Replica, position: LogPosition) -> None:
-        """Go on with a replica whose machine has recovered from the snapshot at `position`."""
+        """Resume a replica whose machine has loaded the snapshot at `position`."""
         if self._is_stopped or replica.is_condemned or position.index != replica.installing_index:
             # In the last case a newer snapshot has arrived, and is installed next.
             return
@@ -352,7 +350,7 @@ class Engine(RoundScheduler):
         self.mark(replica)
 
     def change(self, change: GroupChange, on_end: Callable[[bool], None]) -> None:
-        """Change what a group's log knows beside its entries.
+        """Change the metadata of a group's log.
 
         `on_end(True)` is called once that is durable, `on_end(False)` if before that the group goes
         out of service or its log is replaced by a snapshot, and neither if the engine stops.
@@ -474,7 +472,7 @@ class Engine(RoundScheduler):
         return not replica.is_leader and self._log.is_overrun(len(self.replicas))
 
     def _wait_for_rest(self, replica: Replica) -> None:
-        """Have the next round wait a little for what this round has left of a replica's work."""
+        """Delay the next round briefly for a replica's unfinished work."""
         if not self._rest:
             self._rest_turns = REST_TURNS_MAX
             self._rest_end_seconds = self._now_seconds() + REST_SECONDS_MAX
@@ -510,16 +508,14 @@ class Engine(RoundScheduler):
     # The log ----------------------------------------------------------------------------------
 
     def housekeep(self) -> None:
-        """Try again what found the disk full, or failed. Called about once a second."""
+        """Retry the work that failed or found the disk full. Called about once a second."""
         self._send_farewells()
         self._log.housekeep()
 
     def take_sync_times(self) -> tuple[list[float], int]:
-        """See `LogWriter.take_sync_times`."""
         return self._log.take_sync_times()
 
     def probe_disk(self) -> None:
-        """See `LogWriter.probe`."""
         if not self._is_stopped:
             self._log.probe()
 
@@ -549,7 +545,7 @@ class Engine(RoundScheduler):
             self._round()
 
     def _release(self, released: list[PendingReady]) -> None:
-        """Go on with Readys that are durable, unless their replica installs a snapshot."""
+        """Process the Readys that are durable, unless their replica is installing a snapshot."""
         for pending in released:
             replica = pending.replica
             if replica.is_condemned:

@@ -12,7 +12,7 @@ from rafterd.library.engine.raft_sender import RaftSender
 _SIGNS_OF_ELECTIONS: Final = (
     MessageKind.PRE_VOTE, MessageKind.VOTE, MessageKind.APPEND, MessageKind.HEARTBEAT,
 )  # fmt: skip
-"""What members of a group send that have noticed that their leader is gone."""
+"""The message types that show that a member has noticed the loss of its leader."""
 
 
 class Farewells:

@@ -14,9 +14,9 @@ from time import perf_counter
 from typing import Final, Protocol
 
 INLINE_SECONDS_MAX: Final = 0.005
-"""How long a job may keep the loop from everything else."""
+"""How long a job may block the event loop."""
 SLOW_DISK_SECONDS: Final = 1.0
-"""How long the thread has all jobs after a job that took longer than that."""
+"""After a slower job, all jobs run on the thread for this long."""
 
 
 class Job(Protocol):
@@ -34,7 +34,7 @@ class Flusher(Protocol):
     """Runs one job at a time, and then calls an `OnDone` on the loop. Called by `LogWriter`."""
 
     job_seconds: float
-    """What the last job took."""
+    """The duration of the last job."""
 
     @property
     def is_busy(self) -> bool:
@@ -64,7 +64,6 @@ class InlineFlusher:
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_done: OnDone) -> None:
         self.job_seconds = 0.0
-        """What the last job took."""
         self._loop = loop
         self._on_done = on_done
         self._busy = False
@@ -72,7 +71,6 @@ class InlineFlusher:
 
     @property
     def is_busy(self) -> bool:
-        """Whether a job's end has not been announced."""
         return self._busy
 
     def submit(self, job: Job) -> None:
@@ -105,7 +103,6 @@ class ThreadFlusher:
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_done: OnDone) -> None:
         self.job_seconds = 0.0
-        """What the last job took."""
         self._loop = loop
         self._on_done = on_done
         self._busy = False
@@ -116,7 +113,6 @@ class ThreadFlusher:
 
     @property
     def is_busy(self) -> bool:
-        """Whether a job's end has not been announced."""
         return self._busy
 
     def submit(self, job: Job) -> None:
@@ -149,8 +145,8 @@ class ThreadFlusher:
 class AutoFlusher:
     """Runs short jobs on the loop while the disk is quick, and all others on a thread.
 
-    That the disk is slow shows when a job has taken too long: so the loop is kept for longer than
-    INLINE_SECONDS_MAX at most once in SLOW_DISK_SECONDS.
+    A slow disk is detected when a job takes too long. So the loop is blocked for more than
+    INLINE_SECONDS_MAX at most once per SLOW_DISK_SECONDS.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, on_done: OnDone) -> None:
@@ -163,7 +159,6 @@ class AutoFlusher:
 
     @property
     def is_busy(self) -> bool:
-        """Whether a job's end has not been announced."""
         return self._flusher.is_busy
 
     def submit(self, job: Job) -> None:

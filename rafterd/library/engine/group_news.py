@@ -1,4 +1,4 @@
-"""News of groups: what shard 0 of each node tells shard 0 of all others.
+"""Per-group updates that shard 0 of each node broadcasts to shard 0 of the others.
 
 A node that connects is told all that there is to know, and then each change. An idle cluster sends
 nothing.
@@ -20,11 +20,10 @@ from rafterd.library.shared import WORD_MASK
 
 
 class GroupNews:
-    """Sends and receives the news of one name. On the event loop of shard 0.
+    """Sends and receives the updates of one kind. On the event loop of shard 0.
 
-    `numbers_of(group)` returns what there is to tell of a group, always `width` integers, and
-    `known_groups()` the groups of which there is anything to tell. `telling` are the connected
-    nodes that have sent an item: older versions send none.
+    `numbers_of(group)` returns a group's `width` integers, and `known_groups()` the groups that
+    have any. `telling` are the connected nodes that have sent an item; older versions send none.
     """
 
     def __init__(
@@ -53,18 +52,18 @@ class GroupNews:
         self.telling: set[int] = set()
 
     def add(self, groups: Iterable[int]) -> None:
-        """Have all connected nodes told of these groups with the next `send`."""
+        """Include these groups in the next `send` to all connected nodes."""
         changed = {*groups}
         for unsent in self._unsent.values():
             unsent.update(changed)
 
     def connected(self, node: int) -> None:
-        """Have a node told of all groups, and ask it for what it knows."""
+        """Send a node all groups, and request its own."""
         self._unsent[node] = {*self._known_groups()}
         self._to_request.add(node)
 
     def disconnected(self, node: int) -> None:
-        """Forget a node. What it has told counts no more: the caller deletes it."""
+        """Forget a node. The caller deletes what it has reported."""
         self._unsent.pop(node, None)
         for nodes in (self._to_request, self._to_answer, self.telling):
             nodes.discard(node)

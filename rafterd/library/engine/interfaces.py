@@ -65,7 +65,7 @@ class SnapshotHandler(Protocol):
     """
 
     def send(self, group: int, message: Message) -> None:
-        """Bring the snapshot that `message` speaks of to its receiver, and the message with it.
+        """Send `message` to its receiver, together with the snapshot that it announces.
 
         `Engine.report_snapshot` is called when that has ended, and never from within this call.
         """
@@ -83,5 +83,5 @@ batch, a late write, a refusal. A simulation draws it (after FoundationDB's macr
 
 
 def never(_point: str) -> bool:
-    """Take the usual way everywhere, as production does."""
+    """Take the normal path everywhere, as in production."""
     return False

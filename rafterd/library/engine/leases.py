@@ -17,17 +17,17 @@ from collections.abc import Callable
 from typing import Final
 
 CATCH_UP_TICKS_MAX: Final = 3
-"""How many ticks that are overdue a shard may run at once, besides the one that is due."""
+"""How many overdue ticks a shard may run at once, besides the current one."""
 
 SLOW, FAST = 9, 11
-"""The clocks of two nodes, each a tenth wrong."""
+"""The rates of two clocks that are each 10% off."""
 
 LATE_TICKS: Final = 1
-"""By how much a tick may at least be late before it costs the leases."""
+"""The minimum lateness of a tick that is tolerated without voiding leases."""
 
 
 def _safe_ticks(election_timeout_ticks: int) -> float:
-    """Return for how many ticks of a leader's clock no follower votes after it was sent to."""
+    """Return how many leader ticks a follower surely withholds its vote after a heartbeat."""
     return max(0, election_timeout_ticks - 1 - CATCH_UP_TICKS_MAX) * SLOW / FAST
 
 
@@ -43,7 +43,7 @@ def lease_timeout_ticks_min(heartbeat_ticks: int) -> int:
 
 
 class LeaseGuard:
-    """Compares the time that has passed with the time that the groups of a shard were told of."""
+    """Compares elapsed time with the ticks that a shard's groups have received."""
 
     __slots__ = ("_now_seconds", "_tick_seconds", "_ticked_seconds", "_unticked_seconds_max")
 
@@ -53,7 +53,7 @@ class LeaseGuard:
         tick_seconds: float,
         now_seconds: Callable[[], float],
     ) -> None:
-        """Begin at the present time. `now_seconds` must not stand still, whatever is stopped."""
+        """`now_seconds` must keep running while the process or machine is suspended."""
         self._now_seconds = now_seconds
         self._tick_seconds = tick_seconds
         spare_ticks = _safe_ticks(election_timeout_ticks) - lease_ticks(election_timeout_ticks)

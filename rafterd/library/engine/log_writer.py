@@ -1,8 +1,7 @@
-"""What waits for the log of a shard, and when it is written.
+"""Group commit: collects the pending writes to a shard's log.
 
-While one job runs, everything else that must be written gathers here and becomes the next job: one
-write and one sync for all groups. When nothing was written for a while, the log puts itself in
-order.
+While one job runs, further writes accumulate for the next: one write and one sync for all groups.
+Log maintenance runs when the log is idle.
 """
 
 import asyncio
@@ -26,8 +25,8 @@ from rafterd.library.engine.replica import Replica
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
 IDLE_SECONDS: Final = 0.02
-"""How long nothing is written before housekeeping has the disk: a write that came meanwhile would
-wait for it, and a client that has just written is likely to go on."""
+"""How long the log must be idle before maintenance starts. A write would have to wait for it,
+and a client that has just written will probably write again."""
 WAITING_MAX: Final = 16_384
 WAITING_PER_GROUP: Final = 64
 """Together they limit the Readys of followers that wait behind a hung disk."""
@@ -114,15 +113,15 @@ class LogWriter:
     # What waits -------------------------------------------------------------------------------
 
     def add(self, pending: PendingReady) -> None:
-        """Take a Ready along with the next job; `begin` or `complete` returns it when it may go on.
+        """Add a Ready to the next job. `begin` or `complete` returns it once it may proceed.
 
-        Also a Ready without records of its own, if it speaks of entries that are being synced.
+        A Ready without records also waits, if it refers to entries that are being synced.
         """
         self._must_sync = self._must_sync or must_be_written(pending.ready)
         self._waiting.append(pending)
 
     def add_change(self, change: GroupChange, on_end: Callable[[bool], None]) -> None:
-        """Take a change of a group's log along; see `Engine.change`."""
+        """Add a metadata change to the next job; see `Engine.change`."""
         self._changes.append(_PendingChange(change, on_end))
 
     def drop_changes(self, group: int) -> None:
@@ -213,7 +212,7 @@ class LogWriter:
     # Housekeeping -----------------------------------------------------------------------------
 
     def _begin_housekeeping(self) -> None:
-        """Let the log put itself in order once nothing was written for a while."""
+        """Start log maintenance once the log has been idle for a while."""
         if self._is_idle_timed:
             return
         store = self._store
@@ -239,7 +238,7 @@ class LogWriter:
         return chore is not None
 
     def housekeep(self) -> None:
-        """Try again what found the disk full, or failed. Called about once a second."""
+        """Retry the work that failed or found the disk full. Called about once a second."""
         self._store.resume()
         self._log_full_disk()
         if not self._flusher.is_busy and self._stalled is not None:

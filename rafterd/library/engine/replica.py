@@ -39,7 +39,7 @@ class LeaderListener(Protocol):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Proposal:
-    """What a service attaches to an entry that it proposes: it hears of the entry's end here.
+    """The callbacks that a service attaches to a proposed entry.
 
     Called by `Replica`. Implemented for entries of commands by
     `rafterd.library.routing.group_service.ProposedEntry`.
@@ -567,7 +567,7 @@ class Replica:
     def _confirm_reads(self) -> None:
         """Answer confirmed reads whose index has been applied.
 
-        A read never waits for entries behind its index, so the reads that stay are in order.
+        A read never waits for entries after its index, so the reads that stay are in order.
         """
         applied = self.node.applied
         reads = self._reads

@@ -1,4 +1,4 @@
-"""The configuration of a node in the words of the parts that a host is made of."""
+"""Derives the configurations of a host's components from that of the node."""
 
 from rafter_core import Config as CoreConfig
 from rafter_core import ReadMode

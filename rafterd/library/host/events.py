@@ -1,4 +1,4 @@
-"""What happens to the groups of a host, as its owner is told. Programs read it as well."""
+"""The group events that a host reports to its owner, and to programs."""
 
 from __future__ import annotations
 

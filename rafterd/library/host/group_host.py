@@ -297,7 +297,7 @@ class GroupHost(EngineOwner):
         self.router.tick()
 
     def look_at_clock(self) -> None:
-        """Notice a clock that leapt. Some times a second."""
+        """Detect a clock jump. Call it several times a second."""
         if self.clock.poll():
             self._time_leapt()
 

@@ -35,12 +35,12 @@ from rafterd.library.routing.router import Router
 logger = logging.getLogger(f"rafter.{__name__}")
 
 WRITE_SECONDS = 0.001
-"""How often it is seen whether a write has ended that a group has to wait for."""
+"""The polling interval while a group waits for a write to end."""
 REPLAY_SECONDS_MAX = 0.05
 """The longest pause between two checks whether a group has replayed its log."""
 
 MakeListener = Callable[[RecoveredReplica[Machine]], ReplicaListener]
-"""Returns what hears of the entries and reads of a replica."""
+"""Returns the listener for a replica's entries and reads."""
 
 
 class Groups:
@@ -274,7 +274,7 @@ class Groups:
         self._end_poll()
 
     async def next_look(self) -> None:
-        """Wait until it was seen again what has changed, or until the host ends."""
+        """Wait for the next poll, or until the host stops."""
         if not self._is_ended:
             await asyncio.shield(self._poll)
 
@@ -320,10 +320,9 @@ class Groups:
     # Closing ----------------------------------------------------------------------------------
 
     async def close(self, group: int) -> None:
-        """Take no further part in a group; its data stay, and it can be opened again.
+        """Stop taking part in a group. Its data stays, and it can be opened again.
 
-        The other members have to do without this one meanwhile. A caller that is cancelled does not
-        stop it.
+        Cancelling the caller does not stop the closing.
         """
         replica = self._engine.replicas.get(group)
         if replica is not None and group not in self._closing:
@@ -364,7 +363,7 @@ class Groups:
         logger.info(LogEvent("replica removed", group=group))
 
     def end(self) -> None:
-        """Let nobody wait for anything to change: the host does not go on."""
+        """Wake all waiters, because the host is stopping."""
         if not self._is_ended:
             self._is_ended = True
             self._end_poll()
@@ -379,7 +378,7 @@ class Groups:
 
 
 def _close_machine(replica: Replica) -> None:
-    """Let a state machine release what it has. What it raises concerns nobody else."""
+    """Close a state machine, without letting its exceptions propagate."""
     try:
         replica.machine.close()
     except Exception:

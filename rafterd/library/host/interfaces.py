@@ -39,10 +39,10 @@ class HostOwner(Protocol):
         """Return whether replicas here may stand for election, as far as they know their groups."""
 
     def is_welcome(self) -> bool:
-        """Return whether all others had the time to say that."""
+        """Return whether all other nodes have had time to reject this one."""
 
     def preferred_leader(self, group: int) -> int:
-        """Return the node that a group is to be led by whenever it can, 0 if that is open."""
+        """Return a group's preferred leader, or 0 if it has none."""
 
     def receive_admin(self, node: int, shard: int, items: list[Any]) -> None:
         """Take items of the channel ADMIN which are not the host's own. Raises PayloadError."""

@@ -202,7 +202,7 @@ class Leadership:
         self._engine.for_each_of((replica,), self._hand_over)
 
     def transfer(self, replica: Replica, node: int) -> None:
-        """As the leader of a group, have another member lead it if that can be."""
+        """As the leader, transfer leadership to another member if possible."""
         _transfer(replica, node)
 
     def has_successors(self) -> bool:

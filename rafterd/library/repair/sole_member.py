@@ -1,7 +1,7 @@
 """The log entries that make this node the only member of a group.
 
 Raft changes a membership by a majority, which is gone. So these entries are written to the log of a
-stopped node as committed, behind all that it has. A start applies them like any others, and so does
+stopped node as committed, after its last entry. A start applies them like any others, and so does
 every node that gets the log later.
 """
 
@@ -62,7 +62,7 @@ def without_others(
 
 
 def rewritten(group: Salvaged, own_id: int, proposals: Sequence[Proposal]) -> GroupCopy:
-    """Return a group with entries for `proposals` behind its last one, and all of it committed."""
+    """Return a group with `proposals` appended to its log, and all of it committed."""
     term = max(group.hard_state.term, group.last_term) + TERMS_AHEAD
     begin = group.log.last_index() + 1
     added = [

@@ -1,1 +1,1 @@
-"""The way of a client's command: from its connection to the leader of its group, and back."""
+"""Routes a client's command to the leader of its group, and the result back."""

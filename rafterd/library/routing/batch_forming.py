@@ -1,4 +1,4 @@
-"""Which of the commands that wait for a group travel together."""
+"""Chooses which waiting commands form a batch."""
 
 from collections.abc import Callable
 from itertools import chain
@@ -12,10 +12,10 @@ from rafterd.library.routing.outbound import OutboundBatch, Route
 BATCH_COMMANDS_MAX: Final = 4096
 BATCH_BYTES_MAX: Final = 1 << 20
 READS_UNWEIGHED_MAX: Final = 256
-"""Batches with reads of no more commands fit a frame anyway, or their keys are extraordinary."""
+"""Read batches up to this size are not measured: they fit a frame unless their keys are huge."""
 NO_WRITES: Final = pack_commands([])
 _ARGUMENT_BYTES: Final = 32
-"""To pack an argument takes as long as to copy so many bytes."""
+"""Packing one argument costs as much as copying this many bytes."""
 
 
 Boundary = Callable[[list[list[bytes]], int], int]

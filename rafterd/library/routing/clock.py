@@ -74,7 +74,7 @@ class Clock:
         return is_leap
 
     def epoch_after(self, time_ms: int) -> int:
-        """Return the epoch by a clock that is not behind `time_ms`, which has been reached."""
+        """Return the epoch of a clock that shows at least `time_ms`, a time that has passed."""
         least_ms = time_ms - self.elapsed_ms() - LEAP_MILLISECONDS_MIN
         if self.epoch_ms >= least_ms:
             return self.epoch_ms

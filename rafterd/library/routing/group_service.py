@@ -78,7 +78,7 @@ def _commands(requests: Iterable[Request]) -> int:
 class ProposedEntry(Proposal):
     """One entry of commands, and the requests that wait for it.
 
-    Reads `before` are evaluated right before the entry is applied, reads `after` behind it.
+    Reads `before` are evaluated right before the entry is applied, reads `after` after it.
     """
 
     __slots__ = (
@@ -147,7 +147,7 @@ class ProposedEntry(Proposal):
         service.entry_applied(self.writes)
 
     def lost(self) -> None:
-        """Turn the reads away; whether the writes are executed is for the next leader to say."""
+        """Refuse the reads. The next leader decides whether the writes are executed."""
         service = self.service
         self._end()
         for request in self.before:
@@ -518,9 +518,9 @@ class GroupService(ReplicaListener):
     def with_keepalives(
         self, work: Generator[int, None, Any], requests: list[Request], start: int = 0
     ) -> Generator[int, None, Any]:
-        """Do what takes long, and return its result. Its routers are sent empty pages of a reply.
+        """Run long work and return its result, sending its routers empty reply pages meanwhile.
 
-        So they neither give up what is being executed, nor send it again.
+        That keeps them from timing out or resending the request.
         """
         slices = 0
         while True:

@@ -13,9 +13,9 @@ from typing import Final
 from rafterd.library.routing.clock import LEAP_MILLISECONDS_MIN, Clock
 
 SLOWNESS: Final = 100
-"""In how many milliseconds the time approaches the wall-clock time by one."""
+"""The group's time converges on wall-clock time by 1 ms in this many."""
 STEP_MILLISECONDS_MAX: Final = 1000
-"""The time between two steps counts up to this: a group that sleeps takes no steps."""
+"""The most time that one step counts, since a sleeping group takes no steps."""
 
 
 class GroupTime:

@@ -23,7 +23,7 @@ logger: Final = logging.getLogger(f"rafter.{__name__}")
 
 AT_ONCE_BYTES_MAX: Final = 256 << 10
 _ITEM_BYTES: Final = 1024
-"""What a waiting request counts besides its commands."""
+"""The overhead per waiting request."""
 
 
 class InboundRequests:

@@ -250,7 +250,7 @@ class Route:
             self.is_held = False
 
     def deny(self, node: int, term: int) -> None:
-        """Remember that `node` has denied to lead in `term`.
+        """Remember that `node` has said that it does not lead in `term`.
 
         It may still win a later term, for example the term that it named in its refusal.
         """
@@ -333,11 +333,10 @@ class Route:
 def poison_reads(outstanding: deque[OutboundBatch]) -> None:
     """Mark the reads that a repetition could evaluate after a later write of their own connection.
 
-    A batch that is sent again may turn out to be executed already, and so may the batches behind
-    it: its reads would then see writes that the same connection sent after them. Such a read,
-    pipelined before a write and caught by a change of leader, is answered with an error instead of
-    a wrong value. Batches that were never sent, or turned away each time, cannot have been
-    executed.
+    A batch that is sent again may turn out to be executed already, and so may later batches: its
+    reads would then see writes that the same connection sent after them. Such a read, pipelined
+    before a write and caught by a change of leader, is answered with an error instead of a wrong
+    value. Batches that were never sent, or turned away each time, cannot have been executed.
     """
     later_writers: set[int] = set()
     for outbound in reversed(outstanding):

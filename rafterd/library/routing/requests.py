@@ -26,7 +26,7 @@ BRIEF_LOCK: Final = 0
 key, followed by the transaction that has the lock; or by this, if the lock is young."""
 RESULTS_BYTES_PER_ITEM = 512 << 10
 _VALUE_BYTES: Final = 512
-"""What a value of an array counts besides its content: each is unpacked into an object."""
+"""The overhead per array element, each of which becomes an object."""
 
 
 class ReplyStatus(IntEnum):
@@ -123,7 +123,7 @@ class Request:
         self.has_scripts = False
 
     def join(self, later: "Request") -> None:
-        """Stand for a later attempt of the same batch as well, which may have another sequence."""
+        """Merge a later attempt of the same batch, which may have another sequence."""
         self.attempt = later.attempt
         self.batch = later.batch.with_commands(self.batch.commands)
 
@@ -283,7 +283,7 @@ def encode_reply(reply: Reply) -> tuple[list[Any], Reply | None]:
 
 
 def _first_item_count(results: list[Any]) -> int:
-    """Return how many results go in one item. Those further behind are not looked at."""
+    """Return how many results fit in one item, without examining the rest."""
     if len(results) > 1:
         size_bytes = 0
         for count, result in enumerate(results):

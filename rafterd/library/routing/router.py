@@ -61,7 +61,7 @@ BATCHES_OUTSTANDING_MAX: Final = 2
 UNITS_OUTSTANDING_MAX: Final = 32
 """Batches of a group that may be in flight while some wait that have to be batches of their own."""
 ATTEMPTS_BY_TIME: Final = 4
-"""How often within its timeout a request is sent for want of an answer."""
+"""How often an unanswered request is sent within its timeout."""
 LONG_REPLY_SHARE: Final = 0.1
 """A reply whose pages have come for this part of the timeout is long: it delays other commands."""
 
@@ -524,7 +524,7 @@ class Router:
         """Begin a new session: under the present session `outbound` will never be executed.
 
         The group has forgotten the session, as it was idle for too long, or cannot accept it.
-        Batches that were certainly not executed move to the new session. That includes all behind a
+        Batches that were certainly not executed move to the new session. That includes all after a
         batch that was never executed.
         """
         route = outbound.route
@@ -641,7 +641,7 @@ class Router:
         return False
 
     def _time_out(self, route: Route) -> None:
-        """Answer all outstanding batches of a group and leave its session behind."""
+        """Answer all outstanding batches of a group, and abandon its session."""
         for outbound in list(route.outstanding):
             is_unknown = outbound.unresolved and not outbound.is_read
             self._fail(outbound, UNKNOWN_OUTCOME if is_unknown else self._unanswered(route))

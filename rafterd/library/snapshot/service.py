@@ -52,7 +52,7 @@ class Recovered(NamedTuple, Generic[Machine]):
     position: LogPosition
     membership: Membership | None
     machine_index: int = 0
-    """Up to where the machine has the log by itself: it keeps its state on disk."""
+    """The index that a machine with its own durable state has already applied."""
 
 
 def open_snapshots(

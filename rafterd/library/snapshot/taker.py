@@ -34,7 +34,7 @@ from rafterd.library.engine.replica import LogPosition, Replica
 logger: Final = logging.getLogger(f"rafter.{__name__}")
 
 IMAGE_NAME = "image"
-"""The one file of a snapshot: what the state machine's `save_snapshot` yields."""
+"""The only file of a snapshot, with the output of `save_snapshot`."""
 
 RETRY_SECONDS = 10.0
 """How long a group whose snapshot failed waits before the next try: a full disk stays full."""
@@ -287,7 +287,7 @@ class SnapshotTaker:
         logger.error(failure, exc_info=trace)
 
     def _cut(self, info: SnapshotInfo) -> GroupChange:
-        """Return the change that makes the log name a new snapshot, and cuts the log for it."""
+        """Return the change that records a new snapshot in the log, and compacts the log."""
         store, group = self._store, info.group
         compact_to = store.compactable_index(group)
         read_index = store.oldest_read_index(group)
