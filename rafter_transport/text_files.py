@@ -22,7 +22,7 @@ class EncodingError(ValueError):
         self.line = line
 
 
-def split_database(data: bytes) -> bytes:
+def without_byte_order_mark(data: bytes) -> bytes:
     """Return `data` without the byte-order mark that some editors put before UTF-8."""
     return data.removeprefix(codecs.BOM_UTF8)
 
@@ -47,7 +47,7 @@ def decode_text(data: bytes) -> str:
     if wide is not None:
         raise EncodingError(f"it is saved as {wide}: save it as UTF-8")
     try:
-        return split_database(data).decode()
+        return without_byte_order_mark(data).decode()
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
         raise EncodingError(

@@ -7,7 +7,7 @@ from typing import Final
 from rafter_kv.front_end.acl.user import DEFAULT_USER, User
 from rafter_kv.server_commands.table import COMMANDS
 from rafter_kv.server_commands.user_rules import RulesError, parse_users
-from rafter_transport.text_files import split_database, wide_encoding
+from rafter_transport.text_files import wide_encoding, without_byte_order_mark
 from rafterd.config.schema import Config
 from rafterd.config.secret_file import SecretFileError, read_secret_file
 
@@ -35,7 +35,7 @@ def read_users(config: Config, *, reader: int | None = None) -> dict[bytes, User
         wide = wide_encoding(data)
         if wide is not None:
             raise UsersError(f"{what}: is saved as {wide}: save it as UTF-8")
-        users = parse_users(split_database(data), COMMANDS)
+        users = parse_users(without_byte_order_mark(data), COMMANDS)
     except SecretFileError as error:
         raise UsersError(str(error)) from error
     except RulesError as error:

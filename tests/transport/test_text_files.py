@@ -3,8 +3,8 @@ import pytest
 from rafter_transport.text_files import (
     EncodingError,
     decode_text,
-    split_database,
     wide_encoding,
+    without_byte_order_mark,
 )
 
 TEXT = '[node]\ndata_dir = "größe"\n'
@@ -14,7 +14,7 @@ def test_utf_8_is_read_with_and_without_a_byte_order_mark() -> None:
     for encoding in ("utf-8", "utf-8-sig"):
         data = TEXT.encode(encoding)
         assert decode_text(data) == TEXT
-        assert split_database(data) == TEXT.encode()
+        assert without_byte_order_mark(data) == TEXT.encode()
 
 
 @pytest.mark.parametrize(
