@@ -75,7 +75,7 @@ class Archive:
 
 
 @pytest.mark.timeout(300)
-def test_each_moment_comes_back_however_the_cluster_and_the_archiver_fared(tmp_path: Path) -> None:
+def test_every_restore_point_survives_cluster_and_archiver_failures(tmp_path: Path) -> None:
     with running_cluster(
         tmp_path / "old", 3, groups=5, extra={"snapshot": "log_bytes = 200000"}
     ) as cluster:

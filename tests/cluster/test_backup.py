@@ -139,7 +139,7 @@ def money_moves(cluster: Cluster) -> Iterator[None]:
 
 
 @pytest.mark.timeout(300)
-def test_a_backup_is_of_one_moment_and_comes_back_in_a_cluster_of_another_shape(
+def test_a_backup_is_consistent_and_restores_into_a_different_topology(
     tmp_path: Path,
 ) -> None:
     path = tmp_path / "backup"
@@ -185,9 +185,7 @@ def test_a_backup_is_of_one_moment_and_comes_back_in_a_cluster_of_another_shape(
         assert b"the cluster is not empty" in again.stderr
 
 
-def test_one_backup_at_a_time_and_one_that_ended_lets_the_next_begin(
-    three_nodes: Cluster, tmp_path: Path
-) -> None:
+def test_backups_run_one_at_a_time(three_nodes: Cluster, tmp_path: Path) -> None:
     path = tmp_path / "backup"
     with ExitStack() as stack:
         client = stack.enter_context(Client([Endpoint(HOST, three_nodes[1].client_port)]))
@@ -201,7 +199,7 @@ def test_one_backup_at_a_time_and_one_that_ended_lets_the_next_begin(
     assert done.returncode == 0, done.stderr
 
 
-def test_a_node_that_dies_with_an_image_ends_the_backup_and_not_the_cluster(tmp_path: Path) -> None:
+def test_a_node_crash_during_a_backup_fails_only_the_backup(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, groups=3) as cluster:
         leader = wait_for(lambda: cluster.leader_of(1), "group 1 has a leader")
         survivor = Endpoint(HOST, cluster[leader % 3 + 1].client_port)

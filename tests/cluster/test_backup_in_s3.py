@@ -27,7 +27,7 @@ def settings_of(unit: str) -> str:
 
 
 @pytest.mark.long
-def test_backups_go_into_s3_and_come_back_by_hand_and_each_night(
+def test_manual_and_nightly_backups_to_s3_can_be_restored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "s3").mkdir()

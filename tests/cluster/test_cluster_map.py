@@ -42,7 +42,7 @@ def has_caught_up(node: Node, other: Node) -> bool:
     return node.metric(name) >= other.metric(name) > 0
 
 
-def test_a_node_that_moved_is_found_again_also_by_nodes_that_did_not_see_it_move(
+def test_a_moved_node_is_found_even_by_nodes_that_missed_the_move(
     tmp_path: Path,
 ) -> None:
     with running_cluster(tmp_path, 3, shards=1, groups=2, shards_of_node={3: 2}) as cluster:

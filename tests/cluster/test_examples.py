@@ -32,7 +32,7 @@ def run(name: str, directory: Path) -> list[str]:
     return done.stdout.splitlines()
 
 
-def test_the_counter_counts_on_all_nodes_and_goes_on_after_a_restart(tmp_path: Path) -> None:
+def test_the_counter_example_resumes_after_a_restart(tmp_path: Path) -> None:
     assert {f"node {node} reads: 15" for node in (1, 2, 3)} <= {*run("counter", tmp_path)}
     lines = run("counter", tmp_path)
     assert {line.rpartition(" ")[2] for line in lines if "added" in line} == {"20", "25", "30"}
@@ -58,7 +58,7 @@ def is_listening(port: int) -> bool:
         return client.connect_ex(("127.0.0.1", port)) == 0
 
 
-def test_a_web_server_with_a_node_inside_serves_what_another_one_was_told(tmp_path: Path) -> None:
+def test_web_servers_with_embedded_nodes_share_their_writes(tmp_path: Path) -> None:
     pytest.importorskip("starlette")
     pytest.importorskip("uvicorn")
     server = subprocess.Popen([sys.executable, EXAMPLES / "http_kv.py"], cwd=tmp_path)

@@ -60,7 +60,7 @@ def is_settled(cluster: Cluster) -> bool:
     return True
 
 
-def test_every_node_knows_every_leader_and_hears_of_the_next(five_nodes: Cluster) -> None:
+def test_every_node_learns_every_leader_and_each_change(five_nodes: Cluster) -> None:
     wait_for(lambda: is_settled(five_nodes), "all nodes know all leaders")
     ended = wait_for(lambda: five_nodes.leader_of(1), "group 1 has a leader")
     five_nodes[ended].kill()

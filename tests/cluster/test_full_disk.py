@@ -70,9 +70,7 @@ def _status_says_so(client: redis.Redis) -> bool:
     return bool(status.shards[0]["disk_full"])
 
 
-def test_a_node_outlives_its_full_disk_says_so_once_and_goes_on_when_there_is_room(
-    tmp_path: Path, disk: Path
-) -> None:
+def test_a_node_survives_a_full_disk_logs_it_once_and_recovers(tmp_path: Path, disk: Path) -> None:
     (tmp_path / "cluster").mkdir()
     (tmp_path / "cluster" / "n1").symlink_to(disk / "n1")
     extra = {"storage": "segment_bytes = 8388608"}

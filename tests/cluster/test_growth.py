@@ -137,7 +137,7 @@ def test_one_node_grows_to_three_and_five_and_shrinks_with_kills_at_every_step(
 
 
 @pytest.mark.timeout(300)
-def test_a_replica_that_moves_survives_kills_of_all_who_take_part(tmp_path: Path) -> None:
+def test_a_replica_move_survives_kills_of_every_participant(tmp_path: Path) -> None:
     """Each node is killed in turn while node 3 is drained, and once while it is removed."""
     with running_cluster(tmp_path, 3, groups=4) as cluster:
         with redis.Redis(port=cluster[1].client_port, socket_timeout=20) as client:
@@ -157,7 +157,7 @@ def test_a_replica_that_moves_survives_kills_of_all_who_take_part(tmp_path: Path
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_the_first_node_can_lose_its_disk_once_it_joins_as_the_others_do(tmp_path: Path) -> None:
+def test_the_first_node_can_rejoin_with_a_token_after_losing_its_disk(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, groups=2) as cluster:
         first = cluster[1]
         join(cluster, tmp_path)

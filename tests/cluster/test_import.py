@@ -21,7 +21,7 @@ def _record(key: bytes, value: Value) -> bytes:
     return bytes((kind,)) + string(key) + b"".join(pieces)
 
 
-def test_an_import_goes_on_when_a_node_dies(tmp_path: Path) -> None:
+def test_an_import_continues_when_a_node_dies(tmp_path: Path) -> None:
     texts = {b"text:%d" % number: b"x%d" % number for number in range(4000)}
     hashes = {b"hash:%d" % number: {b"field": b"%d" % number} for number in range(1000)}
     records = [_record(key, text) for key, text in texts.items()]

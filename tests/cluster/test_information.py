@@ -112,7 +112,7 @@ def test_commands_errors_hits_and_misses_are_counted_as_redis_does(
     assert ours == theirs
 
 
-def test_info_has_what_monitors_read_and_the_sections_of_redis(node: Cluster) -> None:
+def test_info_has_the_sections_of_redis_and_the_fields_for_monitoring(node: Cluster) -> None:
     with connect(node[1].client_port, 2) as client:
         client.set_response_callback("INFO", lambda reply, **_: reply)
         for section, names in READ_BY_MONITORS.items():

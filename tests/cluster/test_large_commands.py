@@ -24,7 +24,7 @@ def terms(cluster: Cluster) -> list[int]:
     return [dict(zip(group[::2], group[1::2], strict=True))[b"term"] for group in groups]
 
 
-def test_commands_of_many_keys_are_right_on_every_node_and_cost_no_leader(tmp_path: Path) -> None:
+def test_many_key_commands_are_correct_on_every_node_and_cause_no_election(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, groups=4) as cluster:
         before = terms(cluster)
         for node in [*cluster][: scaled(1, 3)]:

@@ -26,7 +26,7 @@ def leader_changes(cluster: Cluster) -> list[tuple[int, int]]:
     return [(int(group), int(to)) for node in cluster for group, to in pattern.findall(node.log())]
 
 
-def test_nodes_that_stop_together_do_not_pass_the_groups_round(tmp_path: Path) -> None:
+def test_nodes_that_stop_together_do_not_pass_leadership_around(tmp_path: Path) -> None:
     """Two of them handed every group back and forth until their time was up."""
     with running_cluster(tmp_path, 3, groups=GROUPS) as cluster:
         before = len(leader_changes(cluster))
@@ -86,7 +86,7 @@ def test_a_rolling_restart_fails_no_request_and_ends_with_leaders_spread(tmp_pat
         assert counted["rafter_raft_leaders_lost_total"] == 0
 
 
-def test_a_group_is_led_by_whom_a_client_names(tmp_path: Path) -> None:
+def test_leadership_moves_to_the_requested_node(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, shards=2, groups=GROUPS, replication=2) as cluster:
         for node in cluster:
             with connect(node.client_port) as client:

@@ -114,7 +114,7 @@ def programs(cluster: tuple[list[Program], Network]) -> list[Program]:
     return cluster[0]
 
 
-def test_a_program_that_is_killed_costs_nothing_and_takes_part_again(
+def test_a_killed_program_loses_nothing_and_rejoins(
     programs: list[Program],
 ) -> None:
     total = 0
@@ -136,7 +136,7 @@ def test_a_program_that_is_killed_costs_nothing_and_takes_part_again(
     assert [program.stop() for program in programs] == [0, 0, 0]
 
 
-def test_a_program_that_stood_still_has_no_old_answers(programs: list[Program]) -> None:
+def test_a_paused_program_serves_no_stale_reads(programs: list[Program]) -> None:
     assert int(programs[0].ask("1")) == 1
     for number, silent in enumerate(programs):
         silent.process.send_signal(signal.SIGSTOP)

@@ -44,6 +44,6 @@ def test_the_reference_has_every_exported_name() -> None:
     assert [name for name in names if f"`{name}`" not in reference] == []
 
 
-def test_every_other_block_is_python_that_this_version_takes() -> None:
+def test_all_other_code_blocks_are_valid_for_this_version() -> None:
     for block in blocks():
         compile(block, str(MANUAL), "exec")

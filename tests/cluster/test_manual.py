@@ -64,14 +64,14 @@ def test_the_service_is_installed_with_a_configuration_that_is_accepted(tmp_path
 
 
 @pytest.mark.skipif(shutil.which("journalctl") is None, reason="journalctl is not installed")
-def test_the_journal_is_asked_in_words_that_it_knows(tmp_path: Path) -> None:
+def test_the_journalctl_commands_are_valid(tmp_path: Path) -> None:
     ours = f'journalctl() {{ command journalctl --directory "{tmp_path}" "$@"; }}'
     # A journal without a line knows no start of the machine.
     recipe = example("deployment", "journalctl").replace(" -b ", " ")
     assert run_shell(f"{ours}\n{recipe}", tmp_path).splitlines() == ["-- No entries --"] * 2
 
 
-def test_the_users_of_the_file_log_in_and_do_what_they_may(tmp_path: Path) -> None:
+def test_users_from_the_acl_file_log_in_with_their_permissions(tmp_path: Path) -> None:
     users = tmp_path / "users.acl"
     users.touch(mode=0o600)
     users.write_text(example("users", "user app"), encoding="utf-8")
@@ -317,7 +317,7 @@ def test_a_node_joins_and_leaves(tmp_path: Path) -> None:
         assert settled(cluster, 1)
 
 
-def test_a_lost_node_is_replaced_and_the_last_one_goes_on_alone(tmp_path: Path) -> None:
+def test_a_lost_node_is_replaced_and_the_last_node_recovers_alone(tmp_path: Path) -> None:
     replace = example("membership", "rafter-cli node replace")
     recover = example("recovery", "systemctl stop")
     with running_cluster(tmp_path, 3, groups=2) as cluster:

@@ -46,7 +46,7 @@ def test_clients_get_in_with_the_password_at_every_node(guarded: Cluster) -> Non
         assert everywhere.get("key:7") == b"7"
 
 
-def test_nobody_gets_in_without_it(guarded: Cluster) -> None:
+def test_clients_without_the_password_are_refused(guarded: Cluster) -> None:
     for node in guarded:
         for password in (None, "wrong"):
             client = redis.Redis(port=node.client_port, password=password, retry=NO_RETRY)
@@ -72,7 +72,7 @@ def test_redis_cli_and_rafter_cli_take_it_from_the_environment(guarded: Cluster)
         assert done.returncode == code, done.stderr
 
 
-def test_it_is_in_no_log_metric_or_answer(guarded: Cluster) -> None:
+def test_the_password_appears_in_no_log_metric_or_reply(guarded: Cluster) -> None:
     for node in guarded:
         with redis.Redis(port=node.client_port, password=SECRET) as client:
             answers = [client.info("everything"), client.config_get("*"), client.client_list()]

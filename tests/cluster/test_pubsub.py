@@ -47,7 +47,7 @@ def take_sharded(subscriber: ClusterPubSub) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-def test_a_message_is_heard_wherever_it_is_published(cluster: Cluster, protocol: int) -> None:
+def test_a_message_is_delivered_wherever_it_is_published(cluster: Cluster, protocol: int) -> None:
     ports = shard_ports(cluster)
     with ExitStack() as stack:
         clients = [stack.enter_context(closing(connect(port, protocol))) for port in ports]
@@ -68,7 +68,7 @@ def test_a_message_is_heard_wherever_it_is_published(cluster: Cluster, protocol:
         assert clients[0].pubsub_numpat() == 1
 
 
-def test_whatever_follows_a_confirmation_is_heard(cluster: Cluster) -> None:
+def test_messages_after_the_confirmation_are_delivered(cluster: Cluster) -> None:
     """Each channel is new, so each subscription has to be announced first."""
     ports = shard_ports(cluster)
     with ExitStack() as stack:
@@ -113,7 +113,7 @@ def test_cluster_clients_use_shard_channels(cluster: Cluster) -> None:
             assert take_sharded(subscriber)["channel"] == f"shard {number}".encode()
 
 
-def test_subscribers_go_on_when_a_node_is_lost(tmp_path: Path) -> None:
+def test_subscriptions_survive_the_loss_of_a_node(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, shards=1, groups=3) as cluster, ExitStack() as stack:
         wait_until_connected(cluster)
         clients = {
@@ -139,7 +139,7 @@ def test_subscribers_go_on_when_a_node_is_lost(tmp_path: Path) -> None:
         assert take(subscriber)["data"] == b"again"
 
 
-def test_changes_of_keys_are_told_on_every_node_once(tmp_path: Path) -> None:
+def test_keyspace_events_reach_every_node_once(tmp_path: Path) -> None:
     extra = {"client": 'notify_keyspace_events = "E$x"'}
     with (
         running_cluster(tmp_path, 3, shards=2, groups=5, extra=extra) as cluster,

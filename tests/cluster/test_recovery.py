@@ -67,7 +67,7 @@ def shut_out(node: Node) -> bool:
     return "move its data directory away and start it again, empty" in node.log()
 
 
-def test_the_last_of_three_goes_on_alone_and_two_empty_nodes_join_it(tmp_path: Path) -> None:
+def test_the_last_of_three_nodes_recovers_and_two_empty_nodes_join_it(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, shards=2, groups=4, extra=OPTIONS) as cluster:
         last, lost = cluster[1], [cluster[2], cluster[3]]
         with Workload([node.client_port for node in cluster], writers=6, pipeline=4) as workload:
@@ -101,7 +101,7 @@ def test_the_last_of_three_goes_on_alone_and_two_empty_nodes_join_it(tmp_path: P
 
 
 @pytest.mark.long
-def test_one_of_two_survivors_of_five_goes_on_and_the_other_joins_it_empty(tmp_path: Path) -> None:
+def test_one_of_two_survivors_recovers_and_the_other_rejoins_empty(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 5, groups=5, replication=3, extra=OPTIONS) as cluster:
         first, other = cluster[1], cluster[5]
         fill(first.client_port, 200, 10)
@@ -141,7 +141,7 @@ def test_one_of_two_survivors_of_five_goes_on_and_the_other_joins_it_empty(tmp_p
 
 
 @pytest.mark.long
-def test_lost_nodes_that_come_back_with_their_data_do_not_go_on_by_themselves(
+def test_lost_nodes_that_return_with_their_data_do_not_form_a_cluster(
     tmp_path: Path,
 ) -> None:
     with running_cluster(tmp_path, 3, groups=2, extra=OPTIONS) as cluster:
@@ -183,7 +183,7 @@ class Transactions(threading.Thread):
 
 
 @pytest.mark.long
-def test_transactions_that_only_some_logs_have_are_ended_and_no_key_stays_held(
+def test_recovery_resolves_partial_transactions_and_unlocks_their_keys(
     tmp_path: Path,
 ) -> None:
     with running_cluster(tmp_path, 3, shards=2, groups=6, extra=OPTIONS) as cluster:

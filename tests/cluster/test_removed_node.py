@@ -14,7 +14,7 @@ from tests.cluster.kit import running_cluster
 from tests.support.waiting import wait_for
 
 
-def test_a_removed_node_says_so_wherever_it_is_asked(tmp_path: Path) -> None:
+def test_a_removed_node_reports_its_removal_on_every_interface(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, groups=2) as cluster:
         removed = join(cluster, tmp_path)
         # A node is also briefly not ready whenever it gains a replica.

@@ -46,7 +46,7 @@ def fill(port: int, keys: int, value_bytes: int, tag: str = "k") -> dict[str, st
     return written
 
 
-def test_a_node_cuts_its_log_and_starts_from_its_snapshots(tmp_path: Path) -> None:
+def test_a_node_compacts_its_log_and_starts_from_its_snapshots(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, shards=2, groups=4, extra=OPTIONS) as cluster:
         node = cluster[1]
         written: dict[str, str] = {}
@@ -194,7 +194,7 @@ def sender_of(cluster: Cluster) -> Node:
 
 
 @pytest.mark.long
-def test_kills_of_the_receiver_all_along_cost_a_snapshot_nearly_nothing(
+def test_a_snapshot_transfer_resumes_after_repeated_kills_of_the_receiver(
     tmp_path: Path,
 ) -> None:
     """Bug 32: a receiver that restarts in mid-transfer. It goes on where it was.

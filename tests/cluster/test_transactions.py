@@ -61,7 +61,7 @@ def test_a_large_transaction_is_executed_whole(cluster: Cluster) -> None:
     client.close()
 
 
-def test_clients_that_watch_a_counter_lose_no_step(cluster: Cluster) -> None:
+def test_clients_that_watch_a_counter_lose_no_increment(cluster: Cluster) -> None:
     ports = [node.client_port for node in cluster]
 
     def count(port: int) -> None:
@@ -109,7 +109,7 @@ def test_a_watched_key_that_expires_has_changed(cluster: Cluster) -> None:
     client.close()
 
 
-def test_steps_are_counted_once_while_the_leader_changes(tmp_path: Path) -> None:
+def test_increments_apply_once_during_leader_changes(tmp_path: Path) -> None:
     """A step is in doubt when the answer is -TIMEOUT; all others are there exactly once."""
     with running_cluster(tmp_path, 3, groups=1) as cluster:
         client = connect(cluster[1].client_port)

@@ -120,7 +120,7 @@ def test_no_money_is_lost_or_made_while_a_node_dies(
         client.close()
 
 
-def test_commands_of_any_keys_do_what_they_do_on_one_server(cluster: Cluster) -> None:
+def test_cross_group_commands_behave_as_on_one_server(cluster: Cluster) -> None:
     client: Any = connect(next(iter(cluster)).client_port)
     assert client.mset({f"m:{number}": number for number in range(8)})
     assert not client.msetnx({"m:1": 9, "m:new": 9})
@@ -160,7 +160,7 @@ def start_and_let_block(thread: threading.Thread, client: Any) -> None:
     wait_for(lambda: client.info("clients")["blocked_clients"], "the client is blocked")
 
 
-def test_an_element_moves_between_groups_to_who_waits_for_it(cluster: Cluster) -> None:
+def test_an_element_moves_between_groups_to_a_blocked_client(cluster: Cluster) -> None:
     port = next(iter(cluster)).client_port
     client: Any = connect(port)
     found: list[Any] = []
@@ -228,7 +228,7 @@ def test_scripts_may_use_any_keys_declared_or_not(cluster: Cluster) -> None:
     client.close()
 
 
-def test_what_scripts_publish_is_heard_once_wherever_they_run(cluster: Cluster) -> None:
+def test_script_messages_are_delivered_once_wherever_the_script_runs(cluster: Cluster) -> None:
     client: Any = connect(next(iter(cluster)).client_port)
     subscriber = client.pubsub(ignore_subscribe_messages=True)
     subscriber.subscribe("news")

@@ -200,7 +200,7 @@ def with_data_of(commit: str, directory: Path) -> Cluster:
     return cluster
 
 
-def test_data_open_whose_log_has_a_long_batch_in_one_entry(tmp_path: Path) -> None:
+def test_old_data_with_a_long_batch_in_one_entry_opens(tmp_path: Path) -> None:
     """The snapshot has the first hash, the list and a long result; the log has the rest."""
     cluster = with_data_of("2fb380e", tmp_path)
     try:
@@ -214,7 +214,7 @@ def test_data_open_whose_log_has_a_long_batch_in_one_entry(tmp_path: Path) -> No
         cluster.stop()
 
 
-def test_data_open_whose_sorted_sets_do_not_tell_their_encoding(tmp_path: Path) -> None:
+def test_old_data_without_sorted_set_encodings_opens(tmp_path: Path) -> None:
     """The snapshot has the sets of {a}; the log has those of {b}, and a RENAME between groups."""
     cluster = with_data_of("0cb0c60", tmp_path)
     small, large = ("{a}small", "{b}small"), ("{a}large", "{b}large")
@@ -233,7 +233,7 @@ def test_data_open_whose_sorted_sets_do_not_tell_their_encoding(tmp_path: Path) 
         cluster.stop()
 
 
-def test_data_open_whose_streams_do_not_tell_the_deleted_ends_of_chunks(tmp_path: Path) -> None:
+def test_old_data_without_deleted_stream_chunk_ends_opens(tmp_path: Path) -> None:
     """The snapshot has the stream of {a}, and the log that of {b}."""
     cluster = with_data_of("4c3add6", tmp_path)
     entries = [(b"%d-0" % number, {b"f": b"v"}) for number in range(1, 150) if number != 100]

@@ -31,7 +31,7 @@ def analyze(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 @needs_systemd_analyze
-def test_the_unit_is_verified_without_a_word(tmp_path: Path) -> None:
+def test_the_unit_verifies_without_warnings(tmp_path: Path) -> None:
     text = UNIT.read_text(encoding="utf-8")
     assert text.count("ExecStart=/opt/rafter/bin/rafterd ") == 1
     copy = tmp_path / UNIT.name
@@ -41,7 +41,7 @@ def test_the_unit_is_verified_without_a_word(tmp_path: Path) -> None:
 
 
 @needs_systemd_analyze
-def test_the_units_of_backups_are_verified_without_a_word(tmp_path: Path) -> None:
+def test_the_backup_units_verify_without_warnings(tmp_path: Path) -> None:
     for name in ("rafter-archive.service", "rafter-backup.service", "rafter-backup.timer"):
         text = (UNIT.parent / name).read_text(encoding="utf-8")
         copy = tmp_path / name
@@ -70,7 +70,7 @@ def test_the_unit_is_not_given_up_when_starts_fail_for_a_while() -> None:
     assert "StartLimitIntervalSec=0" in head.splitlines()
 
 
-def test_a_shard_that_the_kernel_ends_for_want_of_memory_takes_no_other_with_it() -> None:
+def test_an_oom_kill_of_one_shard_spares_the_others() -> None:
     # By default the service manager would stop the whole node.
     assert "OOMPolicy=continue" in UNIT.read_text(encoding="utf-8").splitlines()
 
@@ -98,5 +98,5 @@ def test_the_unit_has_room_for_the_largest_node() -> None:
     assert bound("LimitNOFILE") >= 2 * (config.client.connections_max + config.peer.connections_max)
 
 
-def test_what_carries_no_priority_is_an_error_in_the_journal() -> None:
+def test_output_without_a_priority_is_logged_as_an_error() -> None:
     assert "SyslogLevel=err" in UNIT.read_text(encoding="utf-8").splitlines()

@@ -74,7 +74,7 @@ def test_no_value_can_forge_a_line(written: Written, form: str) -> None:
 
 
 @pytest.mark.parametrize("form", ["logfmt", "json"])
-def test_no_value_can_command_a_terminal(written: Written, form: str) -> None:
+def test_no_value_can_inject_terminal_escapes(written: Written, form: str) -> None:
     logs.configure("info", form, {}, written.descriptor)
     logging.getLogger("x").info(LogEvent("größe", key="\x9b31mred\u202e", other="größe"))
     line = written()
@@ -130,7 +130,7 @@ def test_the_journal_gets_priorities_and_keeps_its_own_time(
     assert written() == f"<{priority}>level={level} event=hello logger=x\n"
 
 
-def test_a_journal_that_is_not_ours_is_none(
+def test_an_inherited_journal_variable_is_ignored(
     written: Written, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("JOURNAL_STREAM", "1:2")

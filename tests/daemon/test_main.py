@@ -52,7 +52,7 @@ def test_config_show_names_a_variable_that_sets_nothing() -> None:
     assert tomllib.loads(result.stdout)["node"]["id"] == 1
 
 
-def test_config_check_warns_of_a_time_that_clients_do_not_wait(tmp_path: Path) -> None:
+def test_config_check_warns_of_a_timeout_above_that_of_clients(tmp_path: Path) -> None:
     path = tmp_path / "patient.toml"
     path.write_text("[client]\nrequest_timeout_seconds = 5\n")
     result = run("config", "check", str(path))
@@ -153,7 +153,7 @@ def test_the_supervisor_side_loads_no_event_loop() -> None:
     assert result.stdout == "[]\n"
 
 
-def test_restore_says_what_does_it() -> None:
+def test_restore_points_to_the_right_command() -> None:
     result = run("restore", "--any", "file")
     assert result.exit_code == 2
     assert "start the nodes, then run `rafter-cli restore FILE`" in result.stderr

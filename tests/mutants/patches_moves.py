@@ -68,7 +68,7 @@ MUTANTS = (
                 "False",
             ),
         ),
-        Script((KEEPING + "test_a_replica_goes_with_its_data_and_never_comes_back",)),
+        Script((KEEPING + "test_a_removed_replica_loses_its_data_and_never_returns",)),
     ),
     Mutant(
         "removed-by-an-old-map",
@@ -92,7 +92,7 @@ MUTANTS = (
                 "progress is None",
             ),
         ),
-        Script((REPLACING + "test_a_learner_to_which_a_snapshot_is_on_its_way_does_not_vote",)),
+        Script((REPLACING + "test_a_learner_that_awaits_a_snapshot_does_not_vote",)),
     ),
     Mutant(
         "leaves-before-the-new-one-votes",
@@ -128,7 +128,7 @@ MUTANTS = (
                 "if False:",
             ),
         ),
-        Script((PLANNER + "test_a_plan_ends_when_a_group_is_not_where_it_has_left_it",)),
+        Script((PLANNER + "test_a_plan_is_discarded_when_a_group_moves_unexpectedly",)),
     ),
     Mutant(
         "data-of-a-replica-stay",

@@ -220,7 +220,7 @@ MUTANTS = (
         "tickets-begin-anew",
         "an answer to the process before a restart is taken for one to a new request",
         (Change("rafterd.library.routing.router:Router.__init__", "random_bits(62)", "0"),),
-        Script((ROUTER + "test_tickets_of_two_processes_do_not_meet",)),
+        Script((ROUTER + "test_tickets_of_two_processes_do_not_collide",)),
     ),
     Mutant(
         "overtaken-read-repeated",

@@ -75,7 +75,7 @@ MUTANTS = (
                 "",
             ),
         ),
-        Script((HELD_KEYS + "test_commands_on_held_keys_wait_until_the_transaction_is_finished",)),
+        Script((HELD_KEYS + "test_commands_on_locked_keys_wait_for_the_transaction",)),
     ),
     Mutant(
         "held-keys-ignored",
@@ -87,7 +87,7 @@ MUTANTS = (
                 "",
             ),
         ),
-        Script((HELD_KEYS + "test_a_new_leader_learns_from_its_state_machine_what_is_held",)),
+        Script((HELD_KEYS + "test_a_new_leader_restores_locks_from_its_state_machine",)),
     ),
     Mutant(
         "hold-waits-for-itself",
@@ -99,7 +99,7 @@ MUTANTS = (
                 "is_known = False",
             ),
         ),
-        Script((HELD_KEYS + "test_keys_stay_held_while_an_attempt_of_the_hold_may_come",)),
+        Script((HELD_KEYS + "test_keys_stay_locked_while_a_retry_of_the_prepare_may_arrive",)),
     ),
     Mutant(
         "holds-not-inherited",
@@ -111,7 +111,7 @@ MUTANTS = (
                 "pass",
             ),
         ),
-        Script((HELD_KEYS + "test_a_new_leader_learns_from_its_state_machine_what_is_held",)),
+        Script((HELD_KEYS + "test_a_new_leader_restores_locks_from_its_state_machine",)),
     ),
     Mutant(
         "refusal-not-repeated",

@@ -134,7 +134,7 @@ def test_other_nodes_get_the_committed_map_once_for_each_link() -> None:
     assert sent == [(2, 0, STATE.version), (2, 0, LATER.version)]
 
 
-def test_nodes_that_are_told_of_news_get_each_newer_map_once() -> None:
+def test_subscribed_nodes_get_each_newer_map_once() -> None:
     bench = Bench(0)
     bench.distribution.publish(STATE, is_committed=True)
     for node in (2, 3):

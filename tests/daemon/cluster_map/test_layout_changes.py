@@ -50,7 +50,7 @@ def refusal(state: MapState, command: LayoutCommand) -> str:
     return text
 
 
-def test_nothing_changes_while_a_node_of_an_older_version_may_have_to_apply_it() -> None:
+def test_the_layout_is_frozen_while_an_older_node_may_have_to_apply_it() -> None:
     older = FOUNDED._replace(feature_level=0)
     assert "upgrade or start them first" in refusal(older, AddNode(5, "h5", 5))
 
@@ -90,7 +90,7 @@ def test_a_node_that_is_being_replaced_is_not_put_back_into_its_groups() -> None
     assert do(state, GroupUnsettled(1, 0)) is state
 
 
-def test_a_move_can_be_given_another_aim_before_it_is_settled() -> None:
+def test_a_move_can_be_retargeted_before_it_is_settled() -> None:
     state = do(FOUNDED, PlaceGroup(1, [2, 4, 1]), PlaceGroup(1, [2, 3, 1]))
     assert placement_of(state, 1) == Placement(
         1, 11, [2, 3, 1], [replica_id(4, 10)], is_settled=False
@@ -119,7 +119,7 @@ def test_another_preferred_leader_moves_no_replica() -> None:
         (SetReplication(5), "need as many nodes, and there are 4"),
     ],
 )
-def test_what_cannot_be_is_refused(command: LayoutCommand, reason: str) -> None:
+def test_invalid_changes_are_refused(command: LayoutCommand, reason: str) -> None:
     assert reason in refusal(FOUNDED, command)
 
 

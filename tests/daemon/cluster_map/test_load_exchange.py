@@ -78,7 +78,7 @@ def pass_period(nodes: list[Node]) -> None:
             node.exchange.tick()
 
 
-def test_all_nodes_come_to_know_a_load_that_lasts() -> None:
+def test_all_nodes_learn_of_a_sustained_load() -> None:
     first, second = nodes = make_nodes()
     for _ in range(int(10 * SMOOTHING_SECONDS / PERIOD_SECONDS)):
         first.use(2, 700 * MIB, 30_000, 60_000)
@@ -111,7 +111,7 @@ def test_an_idle_cluster_sends_nothing() -> None:
     assert [node.sent for node in nodes] == sent
 
 
-def test_a_node_that_connects_is_told_all_and_one_that_is_lost_counts_no_more() -> None:
+def test_a_new_peer_gets_all_loads_and_a_lost_peer_is_forgotten() -> None:
     first, second = nodes = make_nodes()
     second.link(1, is_up=False)
     first.use(3, 900 * MIB, 0)
@@ -128,7 +128,7 @@ def test_a_node_that_connects_is_told_all_and_one_that_is_lost_counts_no_more() 
     assert 3 not in second.exchange.loads(())
 
 
-def test_each_group_is_looked_at_once_in_a_period_however_many_there_are() -> None:
+def test_each_group_is_polled_once_per_period() -> None:
     (node,) = nodes = make_nodes(1, 3 * GROUPS_PER_TICK)
     last = 3 * GROUPS_PER_TICK
     pass_period(nodes)
@@ -141,14 +141,14 @@ def test_each_group_is_looked_at_once_in_a_period_however_many_there_are() -> No
 @pytest.mark.parametrize(
     "item", [["loads", 0], ["loads", 0, [1, 2, 3]], ["loads", 0, [1, 2, 3, -1]]]
 )
-def test_what_is_no_report_of_loads_is_refused(item: list[Any]) -> None:
+def test_malformed_load_reports_are_refused(item: list[Any]) -> None:
     nodes = make_nodes()
     with pytest.raises(PayloadError):
         nodes[0].exchange.receive(2, [item])
     nodes[0].exchange.receive(2, [["another", 0, "thing"]])
 
 
-def test_loads_count_only_if_all_nodes_tell_theirs() -> None:
+def test_loads_count_only_if_all_nodes_report_theirs() -> None:
     first, second = nodes = make_nodes()
     first.use(1, 900 * MIB, 0)
     pass_period(nodes)

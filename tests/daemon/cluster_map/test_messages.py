@@ -55,7 +55,7 @@ def test_a_publication_is_the_same_after_encoding_and_decoding(publication: Publ
     st.lists(st.dictionaries(st.integers(1, 12), st.sampled_from([[1], [2, 3]])), max_size=6),
     st.integers(1, 4),
 )
-def test_a_reader_makes_the_same_of_each_map_whatever_came_before(
+def test_decoding_a_map_does_not_depend_on_earlier_maps(
     maps: list[dict[int, list[int]]], compared: int
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
@@ -68,7 +68,7 @@ def test_a_reader_makes_the_same_of_each_map_whatever_came_before(
             assert reader.read(unpack(pack_item(publication.to_wire()))) == publication
 
 
-def test_a_reader_refuses_what_is_no_placement_and_goes_on() -> None:
+def test_a_reader_refuses_an_invalid_placement_and_stays_usable() -> None:
     reader = MessageReader()
     for rows in ([[1, 5, [1]]], [[1, 5, [1]], "x"], [[1, 5, [1], [], 7]], [[1, 5, [2]]]):
         item = ["map", 1, [], [], 1, [1, 0, rows]]

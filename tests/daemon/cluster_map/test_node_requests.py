@@ -63,7 +63,7 @@ def test_a_new_node_gets_the_next_id_a_token_and_some_nodes_to_join(tmp_path: Pa
     assert (token.cluster_id, token.founders) == (bench.config.cluster_id, (1, 2, 3))
 
 
-def test_a_node_that_is_there_can_get_its_token_again(tmp_path: Path) -> None:
+def test_an_existing_node_can_get_its_token_again(tmp_path: Path) -> None:
     bench = Bench(tmp_path, NODES)
     node, text, joined = bench.ask("token", "1")
     assert read_token(text.decode()).address == "10.0.0.1:17379"
@@ -78,7 +78,7 @@ def test_a_new_node_joins_nodes_that_stay(tmp_path: Path) -> None:
     assert joined == [b"2@10.0.0.2:17379", b"4@10.0.0.4:17379", b"5@10.0.0.5:17379"]
 
 
-def test_a_new_node_has_nodes_to_join_before_the_map_knows_who_has_come(tmp_path: Path) -> None:
+def test_a_new_node_gets_seed_nodes_before_any_has_connected(tmp_path: Path) -> None:
     founded = [NodeRecord(node, 0, f"10.0.0.{node}", 17379) for node in (1, 2)]
     assert Bench(tmp_path, founded).ask("token", "2")[2] == [b"1@10.0.0.1:17379"]
 
@@ -110,7 +110,7 @@ def test_stages_and_replication_are_numbers(tmp_path: Path) -> None:
         ("add", "0.0.0.0:17379", "other nodes cannot connect to 0.0.0.0:17379"),
     ],
 )
-def test_what_makes_no_sense_is_refused_at_once(
+def test_invalid_requests_are_refused_at_once(
     tmp_path: Path, action: str, argument: str, reason: str
 ) -> None:
     bench = Bench(tmp_path, NODES)

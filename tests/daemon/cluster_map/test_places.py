@@ -12,7 +12,7 @@ from tests.daemon.shard_kit import make_config
 NEW = replica_id(4, 7)
 
 
-def test_groups_are_where_the_founders_put_them_until_the_map_moves_them(tmp_path: Path) -> None:
+def test_groups_keep_their_initial_placement_until_the_map_moves_them(tmp_path: Path) -> None:
     places = Places(make_config(tmp_path, nodes=3, groups=4, cluster__replication=2))
     assert (places.members(1), places.holders(1), places.own_replica(1)) == ((2, 3), (2, 3), 0)
     assert (places.preferred_leader(3), places.own_replica(3)) == (1, 1)

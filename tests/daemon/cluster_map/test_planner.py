@@ -38,7 +38,7 @@ def joined(state: MapState, node: int) -> MapState:
     return state._replace(nodes={**state.nodes, node: record})
 
 
-def test_a_cluster_stays_as_it_was_founded_even_if_it_is_uneven() -> None:
+def test_an_unchanged_cluster_keeps_its_initial_placement_even_if_uneven() -> None:
     assert Planner(600, Clock()).next_change(FOUNDED, {1, 2}) is None
 
 
@@ -80,7 +80,7 @@ def test_a_group_without_a_majority_stays_since_nobody_else_has_its_data() -> No
     assert planner.next_change(FOUNDED, {2}) is None
 
 
-def test_a_move_gets_another_aim_if_the_new_node_is_lost() -> None:
+def test_a_move_is_retargeted_if_the_new_node_is_lost() -> None:
     clock = Clock()
     planner = Planner(600, clock)
     nodes = {node: NodeRecord(node, 10 * node, f"h{node}", 5) for node in range(1, 6)}
@@ -93,7 +93,7 @@ def test_a_move_gets_another_aim_if_the_new_node_is_lost() -> None:
     assert 4 not in command.nodes
 
 
-def test_the_only_replica_gets_another_aim_if_the_new_node_is_lost() -> None:
+def test_the_only_replica_is_retargeted_if_the_new_node_is_lost() -> None:
     clock = Clock()
     planner = Planner(600, clock)
     nodes = {node: NodeRecord(node, 10 * node, f"h{node}", 5) for node in (1, 2, 3)}
@@ -136,7 +136,7 @@ def run(planner: Planner, state: MapState) -> tuple[MapState, int]:
     raise AssertionError("moves do not end")
 
 
-def test_groups_that_are_loaded_are_exchanged_once_that_has_lasted_and_never_back() -> None:
+def test_groups_under_sustained_load_are_swapped_once() -> None:
     clock, loads = Clock(), dict[int, Load]()
     planner = Planner(600, clock, lambda _: loads)
     state = placed(GROWN, {1: 1, 2: 1, 3: 2, 4: 2})
@@ -153,7 +153,7 @@ def test_groups_that_are_loaded_are_exchanged_once_that_has_lasted_and_never_bac
         assert run(planner, state) == (state, 0)
 
 
-def test_a_plan_ends_when_a_group_is_not_where_it_has_left_it() -> None:
+def test_a_plan_is_discarded_when_a_group_moves_unexpectedly() -> None:
     planner = Planner(600, Clock())
     assert planner.next_change(GROWN, {1, 2}) == PlaceGroup(1, [2])
     state = placed(GROWN, {2: 2, 3: 2})

@@ -306,7 +306,7 @@ def test_a_group_that_has_moved_away_from_the_node_does_not_hold_up_its_replacem
     assert members(leader) == (1, 3)
 
 
-def test_a_learner_to_which_a_snapshot_is_on_its_way_does_not_vote() -> None:
+def test_a_learner_that_awaits_a_snapshot_does_not_vote() -> None:
     trio = Trio()
     leader = trio.without_node_2()
     applied = leader.replica.node.applied

@@ -64,7 +64,7 @@ def test_all_nodes_are_members_and_an_odd_number_votes(nodes: int, expected: Mem
     assert system.membership == expected
 
 
-def test_founders_keep_their_votes() -> None:
+def test_initial_members_keep_their_votes() -> None:
     system = System(4, Membership((1, 2, 3, 4)))
     system.work(map_of(1, 2, 3, 4))
     assert system.membership == Membership((1, 2, 3, 4))

@@ -106,7 +106,7 @@ def test_impossible_members_are_refused(initial: str, text: str) -> None:
     assert text in complaints(cluster__initial=initial)["cluster.initial"]
 
 
-def test_a_node_that_is_listed_twice_is_the_one_thing_said() -> None:
+def test_a_duplicate_node_is_reported_as_the_only_error() -> None:
     initial = "1@127.0.0.1:17379,1@127.0.0.1:17479,3@127.0.0.1:17579"
     found = complaints(cluster__initial=initial, cluster__replication="3")
     assert found.keys() == {"cluster.initial"}
@@ -141,7 +141,7 @@ def test_a_client_listener_beyond_loopback_has_tls_or_must_be_called_insecure(li
     accepted(client__listen=listen, client__tls_certificate="crt", client__tls_key="key")
 
 
-def test_the_files_of_tls_come_together() -> None:
+def test_tls_files_must_be_configured_together() -> None:
     accepted(**PEER_TLS)
     for missing in PEER_TLS:
         found = complaints(**{key: value for key, value in PEER_TLS.items() if key != missing})
@@ -155,7 +155,7 @@ def test_the_files_of_tls_come_together() -> None:
     assert "client.tls_key" in complaints(client__tls_certificate="crt", client__tls_key="a\0b")
 
 
-def test_a_name_of_nodes_has_the_id_in_it() -> None:
+def test_the_node_name_pattern_must_contain_the_id() -> None:
     accepted(peer__tls_name="n{id}.blue.example.org")
     for wrong in ("node", "{id}-{id}", "node {id}"):
         assert "host name" in complaints(peer__tls_name=wrong)["peer.tls_name"]
@@ -241,7 +241,7 @@ def test_maxmemory_takes_the_units_of_redis(text: str, size: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "much", "-1", "1pb", "1.5", "1i", "0%", "101%", "%"])
-def test_maxmemory_is_nothing_else_than_a_size_or_a_share(text: str) -> None:
+def test_maxmemory_must_be_a_size_or_a_percentage(text: str) -> None:
     with pytest.raises(
         ConfigError, match=r'"off", a size such as "500mb" or "4gb", or a percentage'
     ):

@@ -34,7 +34,7 @@ def test_any_string_survives_toml(text: str) -> None:
     assert tomllib.loads(document)["node"]["data_dir"] == config.node.data_dir
 
 
-def test_a_password_is_not_shown_and_nobody_starts_with_what_stands_for_it(tmp_path: Path) -> None:
+def test_passwords_are_hidden_and_the_placeholder_is_refused(tmp_path: Path) -> None:
     loaded = load_config(overrides={"client.requirepass": "hidden"})
     text = to_toml(loaded.config, loaded.origins)
     assert "hidden" not in text
@@ -44,7 +44,7 @@ def test_a_password_is_not_shown_and_nobody_starts_with_what_stands_for_it(tmp_p
         load_config(path)
 
 
-def test_what_is_not_a_default_names_its_origin() -> None:
+def test_non_default_values_show_their_origin() -> None:
     loaded = load_config(environment={"RAFTERD_NODE__ID": "7"})
     lines = to_toml(loaded.config, loaded.origins).splitlines()
     assert "id = 7  # environment RAFTERD_NODE__ID" in lines

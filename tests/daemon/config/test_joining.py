@@ -62,7 +62,9 @@ def test_a_token_completes_the_configuration_of_a_node_that_joins() -> None:
         ),
     ],
 )
-def test_what_does_not_fit_the_token_is_named(settings: dict[str, str], complaint: str) -> None:
+def test_settings_that_contradict_the_token_are_reported(
+    settings: dict[str, str], complaint: str
+) -> None:
     with pytest.raises(ConfigError) as caught:
         load(**settings)
     assert complaint.replace("'' ;", '"";') in str(caught.value).replace("''", '""')

@@ -173,7 +173,7 @@ def test_an_impossible_value_says_what_is_allowed(write: Write, toml: str, compl
 @pytest.mark.parametrize(
     "toml", ["[node", "id = 1\nid = 2", "a = " + "[" * 100_000, "\x00", "[node]\n[node]"]
 )
-def test_what_is_not_toml_is_refused_with_the_place(write: Write, toml: str) -> None:
+def test_invalid_toml_is_refused_with_its_line(write: Write, toml: str) -> None:
     (problem,) = problems_of(write(toml))
     assert "is not valid TOML" in problem
 
@@ -188,7 +188,7 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
     assert "the limit for a configuration" in problems_of(tmp_path / "huge")[0]
 
 
-def test_a_file_is_read_as_editors_save_it_or_the_cause_is_named(write: Write) -> None:
+def test_common_editor_encodings_are_read_or_the_cause_is_reported(write: Write) -> None:
     text = '[node]\nid = 2\ndata_dir = "größe"\n'
     path = write("")
     path.write_bytes(text.replace("\n", "\r\n").encode("utf-8-sig"))
@@ -204,7 +204,7 @@ def test_a_file_is_read_as_editors_save_it_or_the_cause_is_named(write: Write) -
     ]
 
 
-def test_a_line_keeps_its_number_behind_unusual_characters(write: Write) -> None:
+def test_line_numbers_are_right_after_unusual_characters(write: Write) -> None:
     (problem,) = problems_of(write("# a\u2028b\x85c\n[node]\nid = 0\n"))
     assert ":3: node.id: found 0" in problem
 
@@ -225,7 +225,7 @@ def test_a_tilde_in_a_path_is_the_home_directory(
 
 
 @pytest.mark.parametrize("key", ["client.listen", "cluster.initial", "client.announce_host"])
-def test_what_is_allowed_is_said_once(key: str) -> None:
+def test_the_allowed_values_are_listed_once(key: str) -> None:
     (problem,) = problems_of(overrides={key: "a b"})
     assert problem.count("allowed:") == 1
 
@@ -294,7 +294,7 @@ def test_zero_shards_are_one_for_each_core_within_the_cpu_limit(
         "[client]\nrequirepass = 'hidden'\nrequirepass_file = 'x'",
     ],
 )
-def test_a_password_is_in_no_complaint(write: Write, toml: str) -> None:
+def test_errors_never_contain_a_password(write: Write, toml: str) -> None:
     (problem,) = problems_of(write(toml + "\n"))
     assert "pass" in problem
     assert "hidden" not in problem

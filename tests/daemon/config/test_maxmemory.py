@@ -47,13 +47,13 @@ def test_without_cgroups_the_machine_counts(tmp_path: Path) -> None:
     assert available_bytes(tmp_path / "none", tmp_path) == MACHINE_BYTES
 
 
-def test_a_share_is_one_of_what_the_processes_leave() -> None:
+def test_a_percentage_excludes_the_memory_of_the_processes() -> None:
     config = load_config(overrides={"node.maxmemory": "50%", "node.shards": "3"}).config
     expected = (available_bytes() - 3 * SHARD_BYTES) // 2
     assert with_maxmemory(config).node.maxmemory_bytes == expected
 
 
-def test_a_share_of_nothing_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_percentage_is_refused_if_no_memory_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("rafterd.config.maxmemory.available_bytes", lambda: 2 * SHARD_BYTES)
     config = load_config(overrides={"node.maxmemory": "50%", "node.shards": "2"}).config
     with pytest.raises(

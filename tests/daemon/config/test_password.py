@@ -28,7 +28,7 @@ def test_without_a_file_nothing_changes() -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"\n", b"hidden\nhidden\n", b"hidden" * 100])
-def test_what_is_no_password_is_refused_and_not_shown(tmp_path: Path, content: bytes) -> None:
+def test_an_invalid_password_is_refused_and_not_shown(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "password"
     path.write_bytes(content)
     path.chmod(0o600)
@@ -45,7 +45,7 @@ def test_a_file_that_others_can_read_is_refused(tmp_path: Path) -> None:
         with_password(config_with(path))
 
 
-def test_what_is_no_file_is_refused_at_once(tmp_path: Path) -> None:
+def test_a_path_that_is_not_a_file_is_refused_at_once(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe", 0o600)
     for path, reason in (
         (tmp_path, "is not a file"),

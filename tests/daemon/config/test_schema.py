@@ -73,7 +73,7 @@ def test_a_transfer_is_tried_again_as_often_as_a_link() -> None:
     limits.validate()
 
 
-def test_the_largest_segments_that_can_be_configured_are_segments_that_a_log_can_have(
+def test_the_log_supports_the_largest_configurable_segment(
     tmp_path: Path,
 ) -> None:
     config = load(storage__segment_bytes=str(SEGMENT_BYTES_MAX))

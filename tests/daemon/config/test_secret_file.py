@@ -14,7 +14,7 @@ def test_a_file_is_read_up_to_a_size(tmp_path: Path) -> None:
     assert read_secret_file(str(path), "it", 3) == b"sec"
 
 
-def test_an_error_says_what_cannot_be_used_and_nothing_of_it(tmp_path: Path) -> None:
+def test_an_error_names_the_file_but_not_its_content(tmp_path: Path) -> None:
     path = tmp_path / "secret"
     path.write_text("hidden")
     path.chmod(0o640)

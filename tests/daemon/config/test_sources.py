@@ -4,7 +4,7 @@ from rafterd.config.loading import load_config
 from rafterd.config.sources import ignored_variables
 
 
-def test_a_variable_that_sets_nothing_is_named_with_the_nearest_that_does() -> None:
+def test_an_unknown_variable_is_reported_with_the_closest_match() -> None:
     environment = {"RAFTERD_NODE_ID": "3", "RAFTERD_NODE__SHARDS": "1", "RAFTERD_CONFIG": "x"}
     assert ignored_variables(environment) == [
         "the environment variable RAFTERD_NODE_ID is ignored; did you mean RAFTERD_NODE__ID?"

@@ -109,7 +109,7 @@ def test_the_names_of_nodes_follow_the_configured_pattern(authority: Authority) 
     assert tls.peer.name_of(7) == "db-7.example.org"
 
 
-def test_clients_may_be_older_than_nodes(authority: Authority) -> None:
+def test_clients_may_use_an_older_tls_version_than_peers(authority: Authority) -> None:
     tls = NodeTls(config_with(**client_keys(authority)))
     context = client_tls(authority)
     context.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -146,7 +146,7 @@ def test_a_client_that_needs_a_certificate_needs_tls_1_3_as_well(authority: Auth
         Meeting(tls, context)
 
 
-def test_what_is_read_counts_for_new_connections_once_it_is_used(authority: Authority) -> None:
+def test_reloaded_files_apply_to_new_connections_after_use(authority: Authority) -> None:
     tls = NodeTls(config_with(**client_keys(authority)))
     context = client_tls(authority)
     old = Meeting(tls, context)

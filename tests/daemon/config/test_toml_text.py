@@ -34,7 +34,7 @@ def test_windows_line_ends_and_text_of_any_language_are_toml() -> None:
         (GOOD, "# für n1\r" + GOOD.replace("\n", "\r"), 1, "save it with Unix line endings"),
     ],
 )
-def test_what_people_type_and_paste_is_named_with_its_line(
+def test_common_typing_mistakes_are_reported_with_their_line(
     old: str, new: str, line: int, cause: str
 ) -> None:
     found, text = fault_of(GOOD.replace(old, new))

@@ -20,7 +20,7 @@ def warnings_with(settings: dict[str, str]) -> list[str]:
 
 
 @pytest.mark.parametrize("settings", [OPEN, OPEN | TLS])
-def test_a_port_that_nothing_guards_is_warned_of(settings: dict[str, str]) -> None:
+def test_an_unprotected_port_causes_a_warning(settings: dict[str, str]) -> None:
     (warning,) = warnings_with(settings)
     assert warning.startswith(
         "client.listen is 0.0.0.0:7379: anyone who reaches this port can read and"
@@ -49,7 +49,7 @@ def test_a_password_does_not_guard_the_ports_of_peers() -> None:
     assert warnings_with(peers) == []
 
 
-def test_a_password_in_a_file_for_everybody_is_warned_of(tmp_path: Path) -> None:
+def test_a_password_in_a_world_readable_file_causes_a_warning(tmp_path: Path) -> None:
     path = tmp_path / "node.toml"
     for text, mode, count in (("x", 0o644, 1), ("x", 0o640, 0), ("", 0o644, 0)):
         path.write_text(f'[client]\nrequirepass = "{text}"\n')
@@ -66,7 +66,7 @@ def test_defaults_need_no_warning() -> None:
     assert config_warnings(load_config().config) == []
 
 
-def test_an_answer_that_comes_when_clients_have_given_up_is_warned_of() -> None:
+def test_a_timeout_above_that_of_clients_causes_a_warning() -> None:
     assert warnings_after(4.9) == []
     assert [text.partition(":")[0] for text in warnings_after(5)] == [
         "client.request_timeout_seconds is 5"

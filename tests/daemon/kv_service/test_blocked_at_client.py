@@ -126,7 +126,7 @@ def test_a_waiter_is_called_when_its_key_is_ready(client: int) -> None:
     assert len(cluster.sides[1].service.waiting) == len(waits) == 0
 
 
-def test_a_new_leader_hears_of_all_who_wait() -> None:
+def test_a_new_leader_learns_of_all_waiters() -> None:
     cluster, waiter = Cluster(), Waiter(b"k")
     waits = cluster.sides[3].waits
     waits.begin(waiter, 1)
@@ -142,7 +142,7 @@ def test_a_new_leader_hears_of_all_who_wait() -> None:
     assert not cluster.items
 
 
-def test_who_waits_for_several_groups_is_told_once_to_wait_for_no_answer() -> None:
+def test_a_cross_group_waiter_is_hurried_once() -> None:
     side, waiter = Cluster().sides[3], Waiter(b"k")
     waiter.places[2] = AwaitedKeys(2, 0, "list", [b"of a group without a leader"], [])
     side.waits.begin(waiter, 1)
@@ -154,7 +154,7 @@ def test_who_waits_for_several_groups_is_told_once_to_wait_for_no_answer() -> No
     assert waiter.told == ["hurried"]
 
 
-def test_a_leader_that_is_none_any_more_is_asked_again_with_the_next_tick() -> None:
+def test_registration_is_retried_on_the_next_tick_after_a_leader_change() -> None:
     cluster, waiter = Cluster(), Waiter(b"k")
     cluster.sides[1].service.leads = False
     cluster.sides[3].waits.begin(waiter, 1)
@@ -166,7 +166,7 @@ def test_a_leader_that_is_none_any_more_is_asked_again_with_the_next_tick() -> N
     assert waiter.told == ["queued"]
 
 
-def test_a_broken_link_loses_no_call() -> None:
+def test_a_broken_link_loses_no_wake_up() -> None:
     cluster, waiter = Cluster(), Waiter(b"k")
     waits = cluster.sides[3].waits
     waits.begin(waiter, 1)
@@ -198,12 +198,12 @@ def test_a_broken_link_loses_no_call() -> None:
         [9, 1, 1],
     ],
 )
-def test_an_item_that_no_shard_sends_is_refused(item: object) -> None:
+def test_malformed_items_are_refused(item: object) -> None:
     with pytest.raises(PayloadError):
         Cluster().sides[1].waits.receive(3, 0, [item])
 
 
-def test_a_new_leader_hears_for_how_long_each_has_waited() -> None:
+def test_a_new_leader_learns_the_age_of_each_waiter() -> None:
     cluster, waiter = Cluster(), Waiter(b"k")
     side = cluster.sides[3]
     side.waits.begin(waiter, 1)
@@ -213,7 +213,7 @@ def test_a_new_leader_hears_for_how_long_each_has_waited() -> None:
     assert [item[3] for _, _, item in cluster.items] == [0, 1500]
 
 
-def test_a_leader_that_hears_late_of_a_link_is_told_again_who_waits() -> None:
+def test_waiters_register_again_if_the_leader_notices_a_link_late() -> None:
     cluster, waiter = Cluster(), Waiter(b"k")
     waits = cluster.sides[3].waits
     waits.begin(waiter, 1)
@@ -239,7 +239,7 @@ def test_a_leader_that_has_not_learned_the_feature_level_asks_for_the_waiters_it
     assert waiter.told[-1] == "called"
 
 
-def test_a_waiter_that_ends_before_it_is_told_again_keeps_no_member_from_the_next() -> None:
+def test_a_waiter_that_ends_before_reregistering_does_not_block_the_next() -> None:
     cluster, gone, waiter = Cluster(), Waiter(b"k"), Waiter(b"k")
     waits = cluster.sides[3].waits
     cluster.sides[1].waits.link_changed(3, 0, True)

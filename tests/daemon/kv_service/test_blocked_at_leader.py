@@ -90,7 +90,7 @@ class Line:
         return self.called
 
 
-def test_as_many_are_called_as_there_are_members_first_come_first_served() -> None:
+def test_one_waiter_per_member_is_woken_in_arrival_order() -> None:
     line = Line()
     for number in (3, 1, 2, 4):
         line.begin(number, b"k")
@@ -111,7 +111,7 @@ def test_a_key_that_a_command_names_twice_counts_once() -> None:
     assert not line.machine.watched
 
 
-def test_who_is_served_makes_room_for_the_next() -> None:
+def test_serving_a_waiter_wakes_the_next() -> None:
     line = Line()
     for number in (1, 2, 3):
         line.begin(number, b"k")
@@ -123,7 +123,7 @@ def test_who_is_served_makes_room_for_the_next() -> None:
     assert line.push(b"k", 1) == [3]
 
 
-def test_who_got_nothing_waits_on_in_its_old_place() -> None:
+def test_a_waiter_that_got_nothing_keeps_its_position() -> None:
     line = Line()
     line.begin(1, b"k")
     line.begin(2, b"k")
@@ -133,7 +133,7 @@ def test_who_got_nothing_waits_on_in_its_old_place() -> None:
     assert line.push(b"k", 1) == [1]
 
 
-def test_a_key_that_is_ready_calls_at_once_and_another_type_too() -> None:
+def test_a_ready_or_wrongly_typed_key_wakes_a_new_waiter_at_once() -> None:
     line = Line()
     line.machine.set(b"ready", 1)
     line.machine.set(b"text", 1, "string")
@@ -144,7 +144,7 @@ def test_a_key_that_is_ready_calls_at_once_and_another_type_too() -> None:
     assert line.queued == [3]
 
 
-def test_who_begins_while_transactions_hold_a_key_is_told_nothing_before_they_end() -> None:
+def test_a_waiter_on_a_locked_key_is_answered_after_the_transaction() -> None:
     line = Line()
     line.held_by = {b"a": 7, b"b": 8}
     line.machine.held = {number: Hold(1, 0, [], (), None) for number in (7, 8)}
@@ -161,14 +161,14 @@ def test_who_begins_while_transactions_hold_a_key_is_told_nothing_before_they_en
         assert line.called == ([] if key == b"b" else [2, 1])
 
 
-def test_a_key_that_gets_another_type_calls_nobody() -> None:
+def test_a_change_to_another_type_wakes_nobody() -> None:
     line = Line()
     line.begin(1, b"k")
     assert line.push(b"k", 5, "hash") == []
     assert line.push(b"k", 1) == [1]
 
 
-def test_all_who_wait_for_a_stream_are_called_when_it_has_what_they_have_not_seen() -> None:
+def test_all_stream_waiters_are_woken_by_an_unseen_entry() -> None:
     line = Line()
     line.machine.set(b"s", 3, "stream")
     line.begin(1, b"s", kind="stream", seen=b"3")

@@ -19,7 +19,7 @@ def test_an_entry_touches_the_keys_of_its_batches() -> None:
     ] == [b"x"]
 
 
-def test_what_names_no_key_touches_all() -> None:
+def test_a_keyless_command_touches_all_keys() -> None:
     keys = EntryKeys()
     assert keys.touch([request(b"FLUSHALL")], [b"a"])
     assert keys.touch([request(b"FLUSHALL"), request(b"SET b 1")], [b"a"])

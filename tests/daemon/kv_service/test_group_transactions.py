@@ -45,7 +45,7 @@ def test_a_transaction_is_executed_while_its_keys_are_unchanged() -> None:
     assert bench.read("GET k") == [b"1"]
 
 
-def test_writes_on_their_way_are_awaited_before_the_keys_are_looked_at() -> None:
+def test_writes_in_flight_finish_before_watched_keys_are_checked() -> None:
     bench = Bench().lead()
     watched = watch(bench, b"k")
     bench.submit("write", "SET k 0")
@@ -72,7 +72,7 @@ def test_a_transaction_shares_its_entry_with_writes_that_do_not_touch_its_keys()
     assert bench.entry_sizes() == [2, 2]
 
 
-def test_keys_are_watched_from_their_place_between_writes_on() -> None:
+def test_a_watch_starts_at_its_position_among_the_writes() -> None:
     bench = Bench().lead()
     for last, outcome in (("SET other 1", "+OK"), ("SET k 2", CHANGED)):
         words = [b"SET k 1".split(), [WATCH, b"k"], last.encode().split()]
@@ -158,7 +158,7 @@ def test_the_end_of_a_transaction_that_nobody_waits_for_shares_the_next_entry() 
     assert bench.scheduler.timers == [], "it would wake the process for nothing"
 
 
-def test_who_begins_to_wait_for_a_held_key_hears_of_its_type_after_the_transaction() -> None:
+def test_a_waiter_on_a_locked_key_sees_its_type_after_the_transaction() -> None:
     bench = Bench().lead()
     hold(bench, 1, "k")
     awaited = AwaitedKeys(1, 0, "list", [b"k"], [])
@@ -170,7 +170,7 @@ def test_who_begins_to_wait_for_a_held_key_hears_of_its_type_after_the_transacti
     assert bench.waiters_told[1:] == [((1, 0, 5), True)]
 
 
-def test_the_end_of_a_transaction_waits_for_nobody_when_its_time_has_passed() -> None:
+def test_a_commit_stops_lingering_after_its_time_limit() -> None:
     bench = Bench().lead()
     hold(bench, 1, "k")
     finish(bench, 1, b"2")

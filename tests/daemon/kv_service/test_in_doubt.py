@@ -68,7 +68,7 @@ class Shard:
         return [(group, commands[1:]) for group, commands, _ in steps]
 
 
-def test_a_hold_ends_as_home_says() -> None:
+def test_a_prepared_part_follows_the_decision_of_its_coordinator_group() -> None:
     cases: list[tuple[list[Result], list[list[bytes]]]] = [
         ([0], [[FINISH, b"7", b"0"]]),
         ([1, [[b"DEL", b"k"]]], [[FINISH, b"7", b"1"], [b"DEL", b"k"]]),
@@ -87,7 +87,7 @@ def test_a_hold_ends_as_home_says() -> None:
         assert shard.lanes.in_flight == 0
 
 
-def test_home_is_asked_again_if_it_has_no_room_to_remember() -> None:
+def test_a_full_coordinator_group_is_asked_again() -> None:
     shard = Shard()
     shard.service.holds = [(7, 3)]
     for _ in range(2):
@@ -96,7 +96,7 @@ def test_home_is_asked_again_if_it_has_no_room_to_remember() -> None:
         assert not shard.steps
 
 
-def test_an_outcome_is_told_to_all_others_and_forgotten() -> None:
+def test_an_outcome_is_sent_to_all_participants_and_forgotten() -> None:
     shard = Shard()
     shard.service.outcomes = [(7, Outcome(0, [3, 4], {3: [(b"DEL", b"k")]}))]
     shard.unfinished.poll()

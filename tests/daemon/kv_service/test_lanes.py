@@ -37,7 +37,7 @@ def lanes_of(router: Any) -> RouterLanes:
     return RouterLanes(router, Clock(lambda: 7.0, lambda: 5.0), take, 1 << 20)
 
 
-def test_finished_transactions_are_told_of_together() -> None:
+def test_finished_transactions_are_reported_in_batches() -> None:
     router = FakeRouter()
     own = lanes_of(router)
     numbers = [own.new_number() for _ in range(3)]

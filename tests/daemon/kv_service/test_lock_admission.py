@@ -47,7 +47,7 @@ def is_refused(request: Request, error: str) -> bool:
     return all(command == (REFUSED, error.encode()) for command in request.batch.commands)
 
 
-def test_commands_on_held_keys_wait_until_the_transaction_is_finished() -> None:
+def test_commands_on_locked_keys_wait_for_the_transaction() -> None:
     leader = Leader()
     leader.apply(*leader.admit("HOLD 7 2 0 0,SET a 1"))
     assert not leader.admit("GET a")
@@ -91,7 +91,7 @@ def test_a_step_does_not_wait_for_longer_than_its_router() -> None:
     assert is_refused(late, TOO_LATE)
 
 
-def test_nothing_is_left_of_a_hold_that_gets_its_turn_too_late() -> None:
+def test_a_prepare_that_times_out_leaves_no_locks() -> None:
     leader = Leader()
     leader.apply(*leader.admit("HOLD 7 2 0 0,SET a 1"))
     assert not leader.admit("HOLD 8 2 0 0,SET a 2")
@@ -104,7 +104,7 @@ def test_nothing_is_left_of_a_hold_that_gets_its_turn_too_late() -> None:
 
 
 @pytest.mark.parametrize("is_applied_twice", [False, True])
-def test_keys_stay_held_while_an_attempt_of_the_hold_may_come(is_applied_twice: bool) -> None:
+def test_keys_stay_locked_while_a_retry_of_the_prepare_may_arrive(is_applied_twice: bool) -> None:
     leader = Leader()
     (first,) = leader.admit("HOLD 7 2 0 0,SET a 1")
     (second,) = leader.held.admit(leader.request("HOLD 7 2 0 0,SET a 1", attempt=2), 0)
@@ -118,7 +118,7 @@ def test_keys_stay_held_while_an_attempt_of_the_hold_may_come(is_applied_twice: 
 
 
 @pytest.mark.parametrize("hold", ["0,SET a 1", "1,DUMP a", "2,RAFTER.SCRIPT name,DUMP a"])
-def test_a_new_leader_learns_from_its_state_machine_what_is_held(hold: str) -> None:
+def test_a_new_leader_restores_locks_from_its_state_machine(hold: str) -> None:
     leader = Leader()
     leader.apply(*leader.admit("HOLD 7 2 0 " + hold))
     assert leader.admit("GET b"), "no other key is held"
@@ -148,7 +148,7 @@ def test_a_transaction_may_hold_more_keys_later_but_not_wait_for_them() -> None:
     assert leader.held.is_idle
 
 
-def test_a_hold_waits_for_what_is_about_to_end_even_if_it_may_not_wait() -> None:
+def test_a_no_wait_prepare_still_waits_for_a_finishing_transaction() -> None:
     leader = Leader()
     leader.apply(*leader.admit("HOLD 7 2 1 1,DUMP a"))
     (finish,) = leader.admit("FINISH 7 1")

@@ -16,7 +16,7 @@ def tickets(ready: list[Request]) -> list[int]:
     return [each.ticket for each in ready]
 
 
-def test_requests_wait_for_held_keys_alone_and_go_in_their_order() -> None:
+def test_requests_wait_only_for_locked_keys_and_keep_their_order() -> None:
     locks = KeyLocks()
     assert tickets(locks.hold(request(1), 77, [b"a", b"b"])) == [1]
     assert tickets(locks.enter(request(2, (1, 0)), [b"c"], in_order=True)) == [2]
@@ -39,7 +39,7 @@ def test_a_router_s_requests_keep_their_order() -> None:
     assert tickets(locks.release(77, 0)) == [2, 3]
 
 
-def test_what_names_no_key_waits_for_all_that_is_held_and_later_holds_wait_for_it() -> None:
+def test_a_keyless_request_waits_for_all_locks_and_blocks_later_ones() -> None:
     locks = KeyLocks()
     locks.hold(request(1), 77, [b"a"])
     locks.hold(request(2), 78, [b"b"])
@@ -73,7 +73,7 @@ def test_a_request_behind_a_stale_lock_lets_transactions_pass_but_only_once() ->
     assert tickets(locks.release(78, 3 * stale_ms)) == [2, 4]
 
 
-def test_a_repetition_finds_the_attempt_that_waits() -> None:
+def test_a_retry_finds_the_waiting_attempt() -> None:
     locks = KeyLocks()
     locks.hold(None, 77, [b"a"])
     waiting = request(2, (3, 1))

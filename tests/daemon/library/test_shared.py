@@ -7,7 +7,7 @@ from rafterd.library.placement import shard_of_group
 from rafterd.library.shared import SharedState
 
 
-def test_words_start_at_zero_and_do_not_overlap() -> None:
+def test_counters_start_at_zero_and_do_not_overlap() -> None:
     shared = SharedState(3, 5)
     for shard in range(3):
         for counter in Counter:
@@ -80,7 +80,7 @@ def test_total_is_the_sum_over_shards() -> None:
     assert shared.total(Counter.CLIENTS) == 46
 
 
-def test_views_are_the_words_themselves() -> None:
+def test_views_share_memory_with_the_counters() -> None:
     shared = SharedState(2, 2)
     shared.counter_words(1)[Counter.COMMANDS_TOTAL] += 5
     shared.group_words(2)[GroupCounter.COMMIT] = 8
@@ -102,7 +102,7 @@ def test_clearing_a_dead_shard_leaves_the_others_alone() -> None:
         assert shared.route(group) == ((0, 0) if is_cleared else (1, 2))
 
 
-def test_the_newer_of_two_routes_counts_and_any_leader_more_than_none() -> None:
+def test_the_newer_route_wins_and_a_known_leader_beats_none() -> None:
     shared = SharedState(1, 1)
     shared.set_route(1, 2, 5)
     assert shared.newest_route(1) == (2, 5)
@@ -115,7 +115,7 @@ def test_the_newer_of_two_routes_counts_and_any_leader_more_than_none() -> None:
     assert shared.of_groups(GroupCounter.ROUTE) == [0, 8]
 
 
-def test_what_other_nodes_tell_goes_with_shard_0_which_heard_it() -> None:
+def test_routes_from_other_nodes_are_cleared_with_shard_0() -> None:
     shared = SharedState(2, 4, (1, 2))
     for group in range(5):
         shared.set_heard_route(group, 2, group)
@@ -125,7 +125,7 @@ def test_what_other_nodes_tell_goes_with_shard_0_which_heard_it() -> None:
     assert [shared.heard_route(group) for group in range(5)] == [(0, 0)] * 5
 
 
-def test_each_shard_has_words_of_its_own_for_each_node_that_was_foreseen() -> None:
+def test_each_shard_has_its_own_counters_for_each_node() -> None:
     shared = SharedState(2, 3, (1, 2, 7))
     for shard in range(2):
         for node in (1, 2, 7):

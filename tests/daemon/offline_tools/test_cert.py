@@ -26,7 +26,7 @@ def test_the_files_are_printed_and_work(tmp_path: Path) -> None:
     assert (result.exit_code, result.output) == (0, f"{tls}/app.crt\n{tls}/app.key\n")
 
 
-def test_what_is_there_stays_and_the_exit_code_says_so(tmp_path: Path) -> None:
+def test_existing_files_are_kept_and_the_exit_code_says_so(tmp_path: Path) -> None:
     assert rafterd("authority", tmp_path).exit_code == 0
     result = rafterd("authority", tmp_path)
     assert result.exit_code == 1
@@ -38,7 +38,7 @@ def test_what_is_there_stays_and_the_exit_code_says_so(tmp_path: Path) -> None:
     [("--id", "0"), ("--id", "65536"), (), ("--id", "1", "--name-pattern", "node"),
      ("--id", "1", "--days", "0")],
 )  # fmt: skip
-def test_wrong_usage_is_told_before_anything_is_made(
+def test_usage_errors_are_reported_before_anything_is_created(
     tmp_path: Path, arguments: tuple[str, ...]
 ) -> None:
     assert rafterd("authority", tmp_path).exit_code == 0
@@ -57,7 +57,9 @@ def test_wrong_usage_is_told_before_anything_is_made(
         ("7xnodes", "{id}.nodes", 0),
     ],
 )
-def test_no_client_is_called_as_a_node(tmp_path: Path, name: str, pattern: str, code: int) -> None:
+def test_a_client_cannot_have_the_name_of_a_node(
+    tmp_path: Path, name: str, pattern: str, code: int
+) -> None:
     assert rafterd("authority", tmp_path).exit_code == 0
     result = rafterd("client", tmp_path, name, "--name-pattern", pattern)
     assert result.exit_code == code

@@ -82,13 +82,13 @@ def test_a_node_is_named_with_the_hosts_that_clients_use(directory: Path) -> Non
     assert span.days == 10
 
 
-def test_the_certificate_of_a_client_does_not_do_for_a_node(directory: Path) -> None:
+def test_a_client_certificate_is_not_valid_for_a_node(directory: Path) -> None:
     authority = open_authority(directory)
     with pytest.raises(TlsError, match=r"unsuitable certificate purpose|unsupported"):
         tls_of(directory, 7, authority.issue_client("node-7", 10))
 
 
-def test_a_strict_verifier_takes_what_is_made(directory: Path) -> None:
+def test_a_strict_verifier_accepts_the_certificates(directory: Path) -> None:
     authority = open_authority(directory)
     node = authority.issue_node("node-1", ["127.0.0.1"], 10)
     server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -105,16 +105,14 @@ def test_a_strict_verifier_takes_what_is_made(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["", "../node", ".hidden", "x" * 65, "nöde"])
-def test_a_name_that_cannot_be_is_refused(directory: Path, name: str) -> None:
+def test_invalid_names_are_refused(directory: Path, name: str) -> None:
     before = sorted(directory.iterdir())
     with pytest.raises(CertificateError):
         open_authority(directory).issue_client(name, 10)
     assert sorted(directory.iterdir()) == before
 
 
-def test_an_authority_that_is_not_there_or_not_whole_is_named(
-    directory: Path, tmp_path: Path
-) -> None:
+def test_a_missing_or_incomplete_authority_is_reported(directory: Path, tmp_path: Path) -> None:
     with pytest.raises(CertificateError, match="rafterd cert authority"):
         open_authority(tmp_path / "nowhere")
     make_authority(tmp_path / "other", "other", 10)
@@ -126,7 +124,7 @@ def test_an_authority_that_is_not_there_or_not_whole_is_named(
         open_authority(directory)
 
 
-def test_an_authority_that_an_editor_saved_otherwise_is_told_from_a_damaged_one(
+def test_a_reencoded_authority_is_distinguished_from_a_damaged_one(
     tmp_path: Path,
 ) -> None:
     make_authority(tmp_path, "test", 1)

@@ -26,7 +26,7 @@ def test_commands_never_write(node: Path) -> None:
     assert tree_of(node) == before
 
 
-def test_directory_of_a_running_node_is_looked_at_by_force_alone(node: Path) -> None:
+def test_inspecting_a_running_node_needs_force(node: Path) -> None:
     directory = DataDirectory.acquire(node)
     try:
         for command, path in (

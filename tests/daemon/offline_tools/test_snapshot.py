@@ -10,7 +10,7 @@ from tests.daemon.offline_tools.stored_node import run, snapshot_of
 from tests.storage.verification_support import flipped
 
 
-def test_sound_snapshot_is_described(node: Path) -> None:
+def test_a_valid_snapshot_is_described(node: Path) -> None:
     path = snapshot_of(node)
     result = run("snapshot", "verify", path)
     assert (result.exit_code, result.stderr) == (0, "")
@@ -50,7 +50,7 @@ def test_file_that_is_no_part_of_a_snapshot_is_refused(node: Path) -> None:
     assert run("snapshot", "verify", other.parent).exit_code == 1
 
 
-def test_report_that_is_cut_says_so(node: Path) -> None:
+def test_a_truncated_report_says_so(node: Path) -> None:
     for number in range(FAULTS_MAX + 5):
         (snapshot_of(node) / f"other{number}").write_bytes(b"")
     result = run("snapshot", "verify", "--all", snapshot_of(node))

@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[3]
 # ---- wal verify ------------------------------------------------------------------------------
 
 
-def test_verify_of_a_sound_node_sums_up_each_shard_and_group(node: Path) -> None:
+def test_verify_summarizes_each_shard_and_group_of_a_valid_node(node: Path) -> None:
     result = run("wal", "verify", node)
     assert (result.exit_code, result.stderr) == (0, "")
     lines = result.stdout.splitlines()
@@ -86,7 +86,7 @@ def test_verify_finds_a_log_that_was_emptied_or_has_lost_its_newest_segment(
     assert result.stderr.startswith(f"rafterd: {newest}, offset 0: the segment is missing")
 
 
-def test_verify_prints_notes_and_is_content(log: Path) -> None:
+def test_verify_prints_notes_and_succeeds(log: Path) -> None:
     (log / "wal" / "lost+found").mkdir()
     result = run("wal", "verify", log)
     assert result.exit_code == 0
@@ -137,7 +137,7 @@ def _end(path: Path) -> int:
     return offset + (prefix.length + 7) // 8 * 8
 
 
-def test_dump_can_be_of_one_group_and_one_segment(log: Path) -> None:
+def test_dump_filters_by_group_and_segment(log: Path) -> None:
     result = run("wal", "dump", "--group", 2, "--segment", 1, log)
     records = [line for line in result.stdout.splitlines() if line.startswith("  record ")]
     assert len(records) == 1
@@ -155,7 +155,7 @@ def test_dump_shows_entries_and_no_more_of_a_payload_than_fits_a_line(log: Path)
     assert max(map(len, lines)) < 300
 
 
-def test_dump_flags_what_is_bad_and_judges_nothing(log: Path) -> None:
+def test_dump_flags_bad_records_without_failing(log: Path) -> None:
     first, second, _ = segment_files(log)
     one, two, three = (records_of(first)[number][0] for number in (0, 1, 2))
     with flipped(first, one + 100), flipped(first, two + 16), flipped(second, 8):
@@ -181,7 +181,7 @@ def test_dump_prints_what_it_does_not_understand(log: Path) -> None:
     assert "  record" not in found
 
 
-def test_dump_tells_of_a_torn_tail(log: Path) -> None:
+def test_dump_reports_a_torn_tail(log: Path) -> None:
     path = segment_files(log)[-1]
     # All records but the last ones, which are the proof that the one before them was synced.
     (torn, prefix), (behind, _), _ = records_of(path)[-3:]

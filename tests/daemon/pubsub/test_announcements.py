@@ -12,7 +12,7 @@ from tests.daemon.pubsub.kit import NODES, STEPS_PER_SECOND, Listener, World, me
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_what_is_published_after_the_confirmation_is_heard(seed: int) -> None:
+def test_messages_published_after_the_confirmation_are_delivered(seed: int) -> None:
     generator = random.Random(seed)
     world = World(NODES, seed)
     world.fabric.delay_steps_max = 20
@@ -52,7 +52,7 @@ def test_the_second_channel_of_a_slot_is_confirmed_at_once() -> None:
     assert shard.subscribe(Listener(), b"news")() == b"subscribed"
 
 
-def test_nobody_waits_for_ever_for_a_shard_that_does_not_answer() -> None:
+def test_a_confirmation_does_not_wait_forever_for_a_silent_shard() -> None:
     world = World(NODES)
     shard, publisher = world.shards[2, 0], world.shards[1, 0]
     world.result(shard.subscribe(Listener(), b"news"))
@@ -71,7 +71,7 @@ def test_nobody_waits_for_ever_for_a_shard_that_does_not_answer() -> None:
     assert world.fabric.now - began < 10  # now it is known to be silent
 
 
-def test_what_a_link_refused_is_told_again() -> None:
+def test_a_refused_announcement_is_resent() -> None:
     world = World(NODES)
     client, shard = Listener(), world.shards[2, 0]
     confirmation = shard.subscribe(client, b"news")

@@ -10,7 +10,7 @@ from rafterd.pubsub.peers import Item
 from tests.daemon.pubsub.kit import NODES, Listener, World, message
 
 
-def test_a_message_is_heard_on_all_shards_of_all_nodes() -> None:
+def test_a_message_reaches_all_shards_of_all_nodes() -> None:
     world = World(NODES)
     clients = {place: Listener() for place in world.shards}
     for place, shard in world.shards.items():
@@ -21,7 +21,7 @@ def test_a_message_is_heard_on_all_shards_of_all_nodes() -> None:
         assert client.pushed == [message(b"news", b"from %d.%d" % place) for place in clients]
 
 
-def test_patterns_are_heard_from_other_nodes_and_shard_channels_are_apart() -> None:
+def test_patterns_work_across_nodes_and_shard_channels_are_separate() -> None:
     world = World(NODES)
     patterns, shard_channels = Listener(), Listener()
     world.result(world.shards[2, 0].subscribe(patterns, b"n*", PATTERN))
@@ -53,7 +53,7 @@ def test_patterns_are_heard_from_other_nodes_and_shard_channels_are_apart() -> N
         [99, 1],
     ],
 )
-def test_what_breaks_the_format_is_refused(item: object) -> None:
+def test_malformed_items_are_refused(item: object) -> None:
     world = World({1: 2})
     with pytest.raises(PayloadError):
         world.shards[1, 0].hub.receive(1, 1, [item])

@@ -8,7 +8,7 @@ from rafterd.pubsub.interest import ALL_CHANNELS, OthersInterest, OwnInterest
 SLOT = crc_hqx(b"a", 0) % 16384
 
 
-def test_a_slot_is_news_once_and_withdrawn_when_it_was_idle_twice() -> None:
+def test_a_slot_is_announced_once_and_withdrawn_after_two_idle_checks() -> None:
     own = OwnInterest()
     own.add(CHANNEL, b"a")
     own.add(SHARD_CHANNEL, b"a")

@@ -60,7 +60,7 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(command, "_is_terminal", lambda: True)
 
 
-def test_a_dry_run_tells_of_each_group_and_changes_nothing(bench: Bench) -> None:
+def test_a_dry_run_reports_each_group_and_changes_nothing(bench: Bench) -> None:
     result = bench.run("--dry-run")
     assert result.exit_code == 0, result.output
     rows = [line.split() for line in result.stdout.splitlines()]
@@ -80,7 +80,7 @@ def test_without_a_terminal_it_does_nothing_unless_told_to(bench: Bench) -> None
 
 
 @pytest.mark.usefixtures("terminal")
-def test_it_asks_and_goes_by_the_answer(bench: Bench) -> None:
+def test_it_prompts_and_follows_the_answer(bench: Bench) -> None:
     assert bench.run(answers="n\n").exit_code == 1
     assert bench.run(answers="").exit_code == 1
     assert bench.layouts() == ["shards-00001"]
@@ -93,7 +93,7 @@ def test_it_asks_and_goes_by_the_answer(bench: Bench) -> None:
 
 
 @pytest.mark.usefixtures("terminal")
-def test_groups_that_are_not_here_are_named_and_need_a_word_of_their_own(tmp_path: Path) -> None:
+def test_missing_groups_are_listed_and_need_a_separate_confirmation(tmp_path: Path) -> None:
     bench = Bench(tmp_path, {0, 1, 3})
     result = bench.run("--yes")
     assert result.exit_code == 1
@@ -105,7 +105,7 @@ def test_groups_that_are_not_here_are_named_and_need_a_word_of_their_own(tmp_pat
     assert bench.run(answers="y\ny\n").exit_code == 0
 
 
-def test_a_damaged_group_goes_on_from_what_can_be_read(bench: Bench) -> None:
+def test_a_damaged_group_recovers_from_its_readable_part(bench: Bench) -> None:
     log = next(bench.data.glob("shards-00001/00001/wal/*.log"))
     data = log.read_bytes()
     log.write_bytes(data.replace(b"5/4", b"5/9"))  # the payload of an entry of group 1
@@ -116,7 +116,7 @@ def test_a_damaged_group_goes_on_from_what_can_be_read(bench: Bench) -> None:
     assert bench.run("--yes").stdout == f"{ALONE} already: start it.\n"
 
 
-def test_a_node_that_answers_speaks_against_it(bench: Bench) -> None:
+def test_a_reachable_peer_is_an_objection(bench: Bench) -> None:
     with socket.create_server(("127.0.0.1", bench.ports + 10)):
         result = bench.run("--yes")
     assert result.exit_code == 1

@@ -162,7 +162,7 @@ def test_groups_without_a_replica_here_get_one_and_begin_empty(tmp_path: Path) -
         assert again.is_alone
 
 
-def test_a_node_that_always_was_alone_goes_on_without_what_is_damaged(tmp_path: Path) -> None:
+def test_a_single_node_recovers_without_its_damaged_data(tmp_path: Path) -> None:
     path = tmp_path / "n1"
     config = make_config(path, nodes=(1,), replication=1)
     identity = make_node(config, REAL_FILE_SYSTEM, usual_logs(config))

@@ -98,7 +98,7 @@ def test_a_node_that_the_map_has_never_seen_gets_its_place_as_well(tmp_path: Pat
     assert after.replacements[4] == Replacement(4, 99, Phase.LEAVING, [])
 
 
-def test_a_map_that_is_lost_is_made_anew_with_the_level_that_other_logs_may_need(
+def test_a_lost_map_is_recreated_at_the_level_that_other_logs_may_need(
     tmp_path: Path,
 ) -> None:
     config = make_config(tmp_path)
@@ -119,7 +119,9 @@ def test_groups_without_a_replica_here_get_one(tmp_path: Path) -> None:
         assert node_of(placement.replicas[0]) == 1 < placement.replicas[0]
 
 
-def test_the_only_founder_is_forgotten_as_it_would_found_a_cluster_again(tmp_path: Path) -> None:
+def test_the_sole_initial_member_is_removed_so_that_it_cannot_bootstrap_again(
+    tmp_path: Path,
+) -> None:
     founder = make_config(tmp_path, nodes=(1,), replication=1)
     state = apply(MapState(), [(entry.kind, entry.payload) for entry in map_entries(founder)])
     commands = (

@@ -85,7 +85,7 @@ def test_the_log_in_parts_leads_to_the_same_state(tmp_path: Path) -> None:
     run(main())
 
 
-def test_a_snapshot_is_taken_for_who_asks_and_the_log_goes_on_behind_it(tmp_path: Path) -> None:
+def test_a_snapshot_is_taken_on_request_and_the_log_continues_after_it(tmp_path: Path) -> None:
     async def main() -> None:
         config = make_config(tmp_path, groups=1, snapshot__retained=1)
         async with RunningServices(config) as running:
@@ -111,7 +111,7 @@ def test_a_snapshot_is_taken_for_who_asks_and_the_log_goes_on_behind_it(tmp_path
     run(main())
 
 
-def test_what_is_not_here_may_be_asked_for_elsewhere(tmp_path: Path) -> None:
+def test_missing_data_may_be_requested_from_another_node(tmp_path: Path) -> None:
     async def main() -> None:
         async with RunningServices(make_config(tmp_path, groups=1)) as running:
             reader = Reader(running)

@@ -96,7 +96,7 @@ def test_an_image_is_read_in_parts_while_the_group_goes_on(shard: Shard) -> None
     assert os.listdir(shard.directory) == [], "the file has no name"
 
 
-def test_one_backup_has_the_image_until_it_lets_go_or_does_not_read_for_long(shard: Shard) -> None:
+def test_a_backup_holds_its_snapshot_until_it_releases_it_or_times_out(shard: Shard) -> None:
     shard.keep()
     shard.keep(b"other")
     assert str(shard.read(0, b"other")).startswith("-BUSY Another backup of this cluster")

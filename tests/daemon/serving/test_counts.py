@@ -50,7 +50,7 @@ def test_every_shard_reads_the_sums_of_all() -> None:
         assert counts.total(Counter.COMMANDS_TOTAL) == 14
 
 
-def test_a_reset_is_the_nodes_and_leaves_the_metrics_alone() -> None:
+def test_a_reset_covers_the_node_and_leaves_the_metrics_unchanged() -> None:
     node = Shards()
     node.call(0, b"GET", 5, error="ERR")
     node.call(1, b"SET", 7)

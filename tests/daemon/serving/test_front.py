@@ -169,7 +169,7 @@ def test_a_connection_scheduled_by_a_flush_is_flushed_in_the_same_round(bench: B
     assert connection.flushes == 3
 
 
-def test_client_ids_of_the_shards_of_a_node_never_meet(tmp_path: Path) -> None:
+def test_client_ids_are_unique_across_shards(tmp_path: Path) -> None:
     fronts = [Bench(tmp_path, shards=3, shard=shard).front for shard in range(3)]
     ids = [front.next_client_id() for front in fronts for _ in range(50)]
     assert len(set(ids)) == 150
@@ -217,7 +217,7 @@ def test_groups_are_shown_with_their_slots_and_present_leaders(tmp_path: Path) -
     assert all(group.replicas == (1, 2, 3) for group in groups)
 
 
-def test_leaders_of_groups_without_a_replica_here_are_those_that_others_tell(
+def test_leaders_of_remote_groups_come_from_other_nodes(
     tmp_path: Path,
 ) -> None:
     bench = Bench(tmp_path, nodes=3)
@@ -275,7 +275,7 @@ def test_statistics_are_never_negative_when_a_shard_was_restarted(bench: Bench) 
     assert bench.front.server_info()["Stats"]["total_commands_processed"] == 0
 
 
-def test_configuration_names_what_clients_may_know(bench: Bench) -> None:
+def test_the_configuration_lists_only_public_settings(bench: Bench) -> None:
     shown = bench.front.configuration()
     assert shown["port"] == str(bench.config.client.port)
     assert shown["rafter-groups"] == "4"
@@ -305,7 +305,7 @@ def test_wrong_passwords_are_logged_once_for_each_host(
     assert caplog.messages == ["wrong password client=[::1]"]
 
 
-def test_why_a_client_was_cut_off_is_logged_once_for_each_host(
+def test_the_reason_for_a_disconnect_is_logged_once_per_host(
     bench: Bench, caplog: pytest.LogCaptureFixture
 ) -> None:
     for address in ("10.0.0.1:5000", "10.0.0.1:5001", "[::1]:5000"):

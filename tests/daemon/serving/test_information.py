@@ -33,13 +33,13 @@ def bench(tmp_path: Path) -> Bench:
     return Bench(tmp_path)
 
 
-def test_the_level_of_the_cluster_is_told(bench: Bench) -> None:
+def test_the_feature_level_is_reported(bench: Bench) -> None:
     assert bench.section("Raft")["feature_level"] == 0
     bench.shared.set_feature_level(1)
     assert bench.section("Raft")["feature_level"] == 1
 
 
-def test_commands_and_errors_are_told_as_redis_does(bench: Bench) -> None:
+def test_command_and_error_statistics_have_the_format_of_redis(bench: Bench) -> None:
     count, refused = CommandCount(), CommandCount()
     count.calls, count.microseconds, count.rejected, count.failed = 200, 20_100, 3, 4
     count.times[bucket_of(63)] = 198

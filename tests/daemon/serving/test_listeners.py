@@ -45,7 +45,7 @@ def test_every_shard_listens_on_its_own_port_and_on_the_common_one(tmp_path: Pat
 @pytest.mark.parametrize(
     ("seconds", "options"), [(90, [1, 90, 30, 3]), (2, [1, 2, 1, 3]), (0, [0])]
 )
-def test_the_system_looks_for_clients_that_have_vanished_as_configured(
+def test_tcp_keepalive_follows_the_configuration(
     tmp_path: Path, seconds: int, options: list[int]
 ) -> None:
     names = (
@@ -73,9 +73,7 @@ def test_the_system_looks_for_clients_that_have_vanished_as_configured(
     run(main())
 
 
-def test_of_two_reads_of_the_tls_files_the_later_counts_whichever_ends_first(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_later_of_two_tls_reloads_wins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         async with RunningServices(make_config(tmp_path)) as running:
             first, second = TlsUpdate(None, None), TlsUpdate(None, None)

@@ -204,7 +204,7 @@ def test_a_malformed_item_is_the_peers_error(bench: Bench, item: Any) -> None:
     assert states(slot)[2] == b"unreachable"
 
 
-def test_later_versions_may_say_more(bench: Bench) -> None:
+def test_extra_fields_of_later_versions_are_accepted(bench: Bench) -> None:
     slot = bench.request()
     answer = ["status-of", 1, "9.0", [[*SHARD_ROW, 1]], [[*GROUP_ROW, 1]], "more"]
     bench.gatherer.receive(2, 0, [["greeting", 1], answer])
@@ -224,7 +224,7 @@ def test_an_answer_counts_once_and_from_a_node_that_was_asked(bench: Bench) -> N
     assert slot.waiting == 0
 
 
-def test_too_many_gatherings_are_refused(bench: Bench) -> None:
+def test_too_many_status_requests_are_refused(bench: Bench) -> None:
     slots = [bench.request() for _ in range(REQUESTS_MAX)]
     refused = bench.request()
     assert refused.replies == ["-BUSY Too many status requests in flight; retry later"]

@@ -35,7 +35,7 @@ def save(users: NodeUsers) -> str | None:
     return asyncio.run(wait())
 
 
-def test_the_first_shard_reads_the_file_and_others_find_what_has_become_of_it(path: Path) -> None:
+def test_only_the_first_shard_reads_the_file_and_others_share_its_users(path: Path) -> None:
     text = SharedText()
     first, second = users_of(path, text), users_of(path, text)
     assert first.load_first() is None
@@ -71,7 +71,7 @@ def test_a_list_stays_short_enough_for_its_file(path: Path) -> None:
         users.change(lambda _: bytes(FILE_BYTES_MAX + 1))
 
 
-def test_a_file_that_cannot_be_written_is_told(path: Path) -> None:
+def test_an_unwritable_file_is_reported(path: Path) -> None:
     users = users_of(path, SharedText())
     users.load_first()
     path.unlink()

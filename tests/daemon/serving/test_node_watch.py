@@ -104,7 +104,7 @@ def test_a_monitor_sees_the_commands_of_all_shards_until_it_goes() -> None:
     assert node.thresholds == [500, 500]
 
 
-def test_what_all_shards_have_seen_is_joined() -> None:
+def test_the_answers_of_all_shards_are_merged() -> None:
     node = Node()
     for watch in node.watches:
         watch.slow_log.add([b"GET"], 1, "", b"")
@@ -114,7 +114,7 @@ def test_what_all_shards_have_seen_is_joined() -> None:
     assert slot.replies == [2]
 
 
-def test_a_shard_that_ends_is_not_waited_for_and_other_nodes_are_not_heard() -> None:
+def test_dead_shards_are_not_awaited_and_other_nodes_are_ignored() -> None:
     node = Node()
     slot = slot_of_one()
     node.watches[0].ask([SLOW_COMMANDS_COUNT], sum, slot, 0)

@@ -81,7 +81,7 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
         shard.images.close()
 
 
-def test_any_node_passes_on_what_another_keeps(nodes: Nodes) -> None:
+def test_any_node_relays_the_data_of_another(nodes: Nodes) -> None:
     nodes.shards[2].wait(lambda: not nodes.shards[2].lent)
     data, size_bytes, is_complete, _ = nodes.carry(nodes.ask(2))
     assert data == nodes.shards[2].read(0)[0]
@@ -90,7 +90,7 @@ def test_any_node_passes_on_what_another_keeps(nodes: Nodes) -> None:
     assert str(nodes.carry(nodes.ask(1))).startswith("-NOIMAGE "), "this node has none"
 
 
-def test_what_cannot_be_asked_or_gets_no_answer_may_be_tried_again(nodes: Nodes) -> None:
+def test_unreachable_or_unanswered_requests_can_be_retried(nodes: Nodes) -> None:
     assert nodes.ask(3) == ["-TRYAGAIN node 3 has not been heard of"]
     nodes.is_linked = False
     assert nodes.ask(2) == ["-TRYAGAIN there is no link to node 2 yet"]

@@ -90,7 +90,7 @@ def test_an_answer_may_take_its_time() -> None:
     assert sorted(answers) == [0, 1, 2]
 
 
-def test_who_is_down_or_ends_is_not_waited_for() -> None:
+def test_dead_shards_are_not_awaited() -> None:
     node = Node()
     node.down = {1}
     answers = node.ask()
@@ -103,7 +103,7 @@ def test_who_is_down_or_ends_is_not_waited_for() -> None:
     assert node.ask() == [["what", 0]]
 
 
-def test_after_a_time_the_answers_that_came_count_and_later_ones_do_not() -> None:
+def test_answers_after_the_timeout_are_ignored() -> None:
     node = Node()
     answers = node.ask()
     late = node.mail.pop()
@@ -116,7 +116,7 @@ def test_after_a_time_the_answers_that_came_count_and_later_ones_do_not() -> Non
     assert len(answers) == 2
 
 
-def test_questions_that_wait_are_bounded() -> None:
+def test_pending_queries_are_bounded() -> None:
     node = Node()
     for _ in range(REQUESTS_MAX):
         node.ask()

@@ -72,7 +72,7 @@ def led_by(leader: int, term: int) -> list[Any]:
     return ["1.2", [SHARD_ROW], [[1, leader, term, *GROUP_ROW[3:]]]]
 
 
-def test_a_node_reports_what_is_in_its_shared_words(config: Config, shared: SharedState) -> None:
+def test_a_node_reports_its_shared_memory_counters(config: Config, shared: SharedState) -> None:
     shared.set_counter(0, Counter.CLIENTS, 3)
     shared.set_counter(0, Counter.STATE, ShardState.DRAINING)
     shared.set_route(2, 3, 8)

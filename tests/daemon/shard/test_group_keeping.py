@@ -73,7 +73,7 @@ def config(tmp_path: Path) -> Config:
     return make_config(tmp_path, shards=2, groups=1)
 
 
-def test_a_replica_goes_with_its_data_and_never_comes_back(config: Config) -> None:
+def test_a_removed_replica_loses_its_data_and_never_returns(config: Config) -> None:
     async def main() -> None:
         async with shard_1(config, version=3) as running:
             store = running.services.host.store
@@ -95,7 +95,7 @@ def test_a_replica_goes_with_its_data_and_never_comes_back(config: Config) -> No
     run(main())
 
 
-def test_a_replica_that_goes_leaves_nothing_for_the_collector(config: Config) -> None:
+def test_a_removed_replica_leaves_no_reference_cycles(config: Config) -> None:
     """A shard hardly ever collects old objects: a drained node kept the memory of all its keys."""
 
     async def main() -> None:

@@ -10,14 +10,14 @@ from tests.daemon.control_ends import Ends, receive
 from tests.transport.support import every_kind_of_link
 
 
-def test_rings_are_the_default_where_they_are_to_be_had() -> None:
+def test_rings_are_the_default_where_supported() -> None:
     assert ShardLinks("auto").has_rings == is_supported()
     assert ShardLinks("ring").has_rings
     assert not ShardLinks("socket").has_rings
 
 
 @every_kind_of_link
-def test_an_end_survives_its_way_to_another_process(ends: Ends, kind: str) -> None:
+def test_a_link_end_can_be_passed_to_another_process(ends: Ends, kind: str) -> None:
     ours, theirs = ShardLinks(kind).make()
     send_end(ends[0], 5, theirs)
     theirs.close()

@@ -160,7 +160,7 @@ def test_the_heartbeat_goes_on_and_the_process_is_measured(start: StartShard) ->
     assert shard.get(Counter.CPU_MICROSECONDS_TOTAL) > 0
 
 
-def test_what_was_acknowledged_is_there_when_a_killed_shard_serves_again(
+def test_acknowledged_writes_survive_a_shard_kill(
     start: StartShard,
 ) -> None:
     """The log is replayed before the client listeners open: the first read sees everything."""
@@ -277,7 +277,7 @@ def test_sigterm_drains_and_exits_0(start: StartShard) -> None:
     assert shard.get(Counter.STATE) == ShardState.DRAINING
 
 
-def test_what_was_sent_before_the_drain_is_answered(start: StartShard) -> None:
+def test_commands_sent_before_the_drain_are_answered(start: StartShard) -> None:
     shard = start()
     shard.wait_serving()
     client = shard.client()
@@ -319,7 +319,7 @@ def test_a_shard_that_is_stopped_while_it_opens_its_listeners_never_serves(
     assert shard.get(Counter.STATE) == ShardState.DRAINING
 
 
-def test_the_end_of_the_supervisor_is_the_end_of_the_shard(start: StartShard) -> None:
+def test_a_shard_exits_with_its_supervisor(start: StartShard) -> None:
     shard = start()
     shard.wait_serving()
     shard.control.close()
@@ -348,9 +348,7 @@ def test_an_error_of_the_system_in_a_tick_stops_the_shard(start: StartShard) -> 
     assert shard.wait() == 1
 
 
-def test_a_peer_port_that_is_taken_is_told_to_the_supervisor(
-    start: StartShard, tmp_path: Path
-) -> None:
+def test_a_busy_peer_port_is_reported_to_the_supervisor(start: StartShard, tmp_path: Path) -> None:
     config = make_config(tmp_path)
     with socket.create_server((config.peer.host, config.peer.port)):
         shard = start(config=config)
@@ -373,7 +371,7 @@ def test_a_shard_that_could_not_start_does_not_serve_before_it_ends(
         assert shard.wait() == 1
 
 
-def test_a_client_port_that_is_taken_is_told_to_the_supervisor(
+def test_a_busy_client_port_is_reported_to_the_supervisor(
     start: StartShard, tmp_path: Path
 ) -> None:
     config = make_config(tmp_path)

@@ -7,7 +7,7 @@ from rafterd.shard.peer_status import publish_peers
 from tests.transport.support import Peer, addresses, make_hello, run
 
 
-def test_the_words_of_a_node_are_what_the_exchanger_tells_of_it() -> None:
+def test_peer_counters_match_the_exchanger() -> None:
     async def main() -> None:
         nodes = addresses(1, 2)
         shared = SharedState(1, 1, (1, 2))

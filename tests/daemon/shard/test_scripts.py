@@ -11,7 +11,7 @@ def drop(_channel: bytes, _message: bytes) -> None:
     """Tell nobody."""
 
 
-def test_each_slot_is_of_one_group() -> None:
+def test_each_slot_belongs_to_one_group() -> None:
     owners = group_by_slot(3)
     for group in (1, 2, 3):
         scripts = ScriptEngine()

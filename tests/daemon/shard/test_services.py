@@ -54,7 +54,7 @@ def test_a_damaged_group_is_not_served_and_the_others_are(
     run(main())
 
 
-def test_a_group_whose_log_is_cut_and_that_has_no_snapshot_is_not_served(
+def test_a_compacted_group_without_a_snapshot_is_not_served(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
@@ -74,7 +74,7 @@ def test_a_group_whose_log_is_cut_and_that_has_no_snapshot_is_not_served(
 # ---- snapshots and replay ----------------------------------------------------------------------
 
 
-def test_a_start_goes_on_from_snapshots_and_shows_that_it_lives(tmp_path: Path) -> None:
+def test_a_start_loads_snapshots_and_keeps_its_heartbeat(tmp_path: Path) -> None:
     async def main() -> None:
         config = make_config(tmp_path, groups=1, snapshot__log_entries=2)
 
@@ -135,7 +135,7 @@ def test_a_shard_that_starts_again_over_an_emptied_log_serves_none_of_its_groups
 # ---- counters and the end --------------------------------------------------------------------
 
 
-def test_what_a_shard_counts_is_published(tmp_path: Path) -> None:
+def test_shard_counters_are_published(tmp_path: Path) -> None:
     async def main() -> None:
         config = make_config(tmp_path, nodes=2, groups=1)
         async with RunningServices(config) as running, make_peer(config, 2) as peer:

@@ -24,7 +24,7 @@ def booted(config: Config) -> Iterator[ShardBoot]:
             end.close()
 
 
-def test_a_hello_says_which_data_directory_speaks(tmp_path: Path) -> None:
+def test_a_hello_identifies_the_data_directory(tmp_path: Path) -> None:
     config = make_config(tmp_path, nodes=3, shards=2)
     with booted(config) as boot:
         hello = make_hello(boot)

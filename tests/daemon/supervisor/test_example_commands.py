@@ -39,7 +39,7 @@ def test_the_commands_reach_the_node(listen: str, redis: str, endpoint: str) -> 
 
 
 @pytest.mark.usefixtures("programs")
-def test_the_commands_have_what_tls_and_a_password_ask_for() -> None:
+def test_the_commands_include_tls_and_password_options() -> None:
     files = {"client__tls_certificate": "n 1.crt", "client__tls_key": "n.key"}
     own, redis = commands(**files, client__tls_ca="ca.crt", client__requirepass="hidden")
     tls = "--cacert ca.crt --cert 'n 1.crt' --key n.key"

@@ -70,7 +70,7 @@ def test_a_shard_that_does_not_serve_or_a_stop_is_not_ready(shared: SharedState)
     assert problems(ready(shared, is_stopping=True)) == {"node": "it is stopping"}
 
 
-def test_alive_asks_only_for_the_pulse() -> None:
+def test_liveness_checks_only_the_heartbeat() -> None:
     shards = [health_of(0, is_serving=False), health_of(1, is_alive=False)]
     assert problems(liveness_checks(shards)) == {"shard_1": "its process does not answer"}
 

@@ -63,14 +63,14 @@ def samples(
     }
 
 
-def test_the_build_is_told_with_whether_it_is_compiled(exposition: Exposition) -> None:
+def test_build_info_says_whether_it_is_compiled(exposition: Exposition) -> None:
     body, _ = exposition.render("")
     compiled = "true" if is_compiled() else "false"
     labels = f'compiled="{compiled}",version="{__version__}"'
     assert f"rafter_build_info{{{labels}}} 1.0\n" in body.decode()
 
 
-def test_counters_carry_the_words_of_each_shard(
+def test_shard_metrics_match_the_shared_counters(
     exposition: Exposition, shared: SharedState
 ) -> None:
     found = samples(exposition)
@@ -84,7 +84,7 @@ def test_counters_carry_the_words_of_each_shard(
         )
 
 
-def test_links_carry_the_words_of_each_shard_and_node(exposition: Exposition) -> None:
+def test_peer_metrics_match_the_shared_counters(exposition: Exposition) -> None:
     found = samples(exposition)
     for metric in PEER_COUNTERS:
         assert found[f"{metric.name}_total", "2", "1"] == 1200 + metric.word
@@ -93,7 +93,7 @@ def test_links_carry_the_words_of_each_shard_and_node(exposition: Exposition) ->
         assert found[metric.name, "1", "0"] == pytest.approx(expected)
 
 
-def test_groups_carry_their_words_and_who_leads(exposition: Exposition) -> None:
+def test_group_metrics_match_the_counters_and_the_leader(exposition: Exposition) -> None:
     found = samples(exposition)
     assert [found["rafter_raft_has_leader", str(g)] for g in range(4)] == [0, 0, 1, 1]
     assert [found["rafter_raft_is_leader", str(g)] for g in range(4)] == [0, 0, 1, 0]
@@ -110,14 +110,14 @@ def test_syncs_are_a_summary_in_seconds(exposition: Exposition, shared: SharedSt
     assert found[f"{name}_sum", "0"] == pytest.approx(1.000014)
 
 
-def test_the_supervisors_own_shards_are_there(exposition: Exposition) -> None:
+def test_the_supervisors_view_of_its_shards_is_exported(exposition: Exposition) -> None:
     found = samples(exposition)
     assert found["rafter_shard_restarts_total", "1"] == 4
     assert [found["rafter_shard_serving", shard] for shard in "01"] == [1, 0]
     assert found["rafter_node_info", "rafter", "1"] == 1
 
 
-def test_the_level_of_the_cluster_is_there(exposition: Exposition, shared: SharedState) -> None:
+def test_the_feature_level_is_exported(exposition: Exposition, shared: SharedState) -> None:
     for level in (0, 1):
         shared.set_feature_level(level)
         assert samples(exposition)["rafter_feature_level",] == level
@@ -138,7 +138,7 @@ def test_names_follow_the_conventions() -> None:
         assert not name.endswith(("_total", "_microseconds", "_milliseconds"))
 
 
-def test_every_word_of_a_shard_that_counts_is_exported() -> None:
+def test_every_shard_counter_is_exported() -> None:
     exported = {metric.counter for metric in (*SHARD_COUNTERS, *SHARD_GAUGES)}
     summary = {Counter.WAL_SYNCS_TOTAL, Counter.WAL_SYNC_MICROSECONDS_TOTAL}
     internal = {Counter.HEARTBEAT, Counter.PID, Counter.STATE}

@@ -127,7 +127,7 @@ def test_a_first_start_says_nothing_of_a_change_of_shards(tmp_path: Path) -> Non
         manager.close()
 
 
-def test_a_start_warns_of_a_time_that_clients_do_not_wait(tmp_path: Path) -> None:
+def test_a_start_warns_of_a_timeout_above_that_of_clients(tmp_path: Path) -> None:
     _, errors = start(tmp_path, client__request_timeout_seconds="5")
     assert "client.request_timeout_seconds is 5" in errors
     _, errors = start(tmp_path)

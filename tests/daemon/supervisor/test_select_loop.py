@@ -56,7 +56,7 @@ def test_a_descriptor_closed_by_an_earlier_callback_is_left_out(
     assert called == [1]
 
 
-def test_a_number_that_went_to_another_descriptor_is_left_out(
+def test_a_reused_descriptor_number_is_skipped(
     pairs: Pairs,
 ) -> None:
     make_ready(pairs)

@@ -37,7 +37,7 @@ def test_the_delay_before_a_restart_grows_to_its_cap_and_stays_random() -> None:
     assert max(delays[10:]) > 0.9 * RESTART_CAP_SECONDS
 
 
-def test_a_shard_that_served_long_starts_its_backoff_anew(
+def test_the_backoff_resets_after_a_long_uptime(
     ends: Ends,
 ) -> None:
     shard = make_shard()
@@ -49,7 +49,7 @@ def test_a_shard_that_served_long_starts_its_backoff_anew(
     assert shard.on_death(1, 100.0 + STEADY_SECONDS) <= 0.1
 
 
-def test_giving_up_too_often_within_the_window_is_hopeless() -> None:
+def test_too_many_fatal_exits_within_the_window_stop_restarts() -> None:
     shard = make_shard()
     assert [shard.on_fatal(float(at)) for at in range(FATAL_COUNT_MAX)] == [
         *[False] * (FATAL_COUNT_MAX - 1),
@@ -91,7 +91,7 @@ def test_a_newer_link_replaces_one_that_was_not_sent(
         theirs.close()
 
 
-def test_to_read_the_tls_files_again_is_told_once(ends: Ends) -> None:
+def test_a_tls_reload_is_queued_once(ends: Ends) -> None:
     shard = make_shard()
     shard.on_started(4, ends[0], 0.0)
     shard.queue_tls()

@@ -46,7 +46,7 @@ def peer_files(tls: Path, node: int = 1) -> dict[str, object]:
     }
 
 
-def test_nothing_is_found_in_what_starts_and_nothing_is_made(tmp_path: Path, tls: Path) -> None:
+def test_a_valid_setup_has_no_findings_and_nothing_is_created(tmp_path: Path, tls: Path) -> None:
     assert found_in(tmp_path, **peer_files(tls)) == Findings([], [])
     assert not (tmp_path / "data").exists()
 
@@ -98,7 +98,7 @@ def test_a_data_directory_that_others_can_change_is_found_and_stays_as_it_is(
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_root_looks_whether_there_is_a_user_who_could_run_a_node_on_the_data(
+def test_root_checks_that_some_user_can_run_a_node_on_the_data(
     tmp_path: Path,
 ) -> None:
     data = tmp_path / "data"
@@ -117,7 +117,7 @@ def test_root_looks_whether_there_is_a_user_who_could_run_a_node_on_the_data(
     assert found_in(tmp_path) == Findings([], [])
 
 
-def test_a_disk_without_room_for_new_logs_is_told(
+def test_a_disk_without_space_for_new_logs_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(RealFileSystem, "free_bytes", lambda _files, _path: 100 << 20)
@@ -130,7 +130,7 @@ def test_a_disk_without_room_for_new_logs_is_told(
     )
 
 
-def test_a_port_in_use_is_told_unless_the_node_itself_runs(tmp_path: Path) -> None:
+def test_a_busy_port_is_reported_unless_the_node_itself_runs(tmp_path: Path) -> None:
     with socket.create_server((HOST, 0)) as other:
         listen = f"{HOST}:{other.getsockname()[1]}"
         problems, warnings = found_in(tmp_path, http__listen=listen)
@@ -142,7 +142,7 @@ def test_a_port_in_use_is_told_unless_the_node_itself_runs(tmp_path: Path) -> No
         directory.release()
 
 
-def test_a_credential_that_systemd_makes_at_the_start_is_not_missed(tmp_path: Path) -> None:
+def test_a_systemd_credential_is_not_reported_as_missing(tmp_path: Path) -> None:
     name = "/run/credentials/rafterd.service/password"
     assert not os.path.exists(name)
     assert found_in(tmp_path, client__requirepass_file=name) == Findings(

@@ -223,7 +223,7 @@ def test_a_shard_that_raises_is_logged_and_restarted(start_node: StartNode) -> N
     assert node.wait() == 0
 
 
-def test_a_shard_that_stops_moving_is_killed_and_replaced(start_node: StartNode) -> None:
+def test_a_hung_shard_is_killed_and_replaced(start_node: StartNode) -> None:
     node = start_node("still", node__watchdog_seconds=1)
     node.expect(r"0 serving .*", 2)
     assert re.search('event="shard killed" .* shard=0 reason="it does not answer"', node.log())
@@ -304,7 +304,9 @@ def test_a_child_has_no_descriptors_of_the_supervisor(start_node: StartNode, kin
         assert [target for target in targets.split() if not target.endswith("/lock")] == texts
 
 
-def test_ready_is_told_only_when_every_shard_serves(tmp_path: Path, start_node: StartNode) -> None:
+def test_readiness_is_reported_only_when_every_shard_serves(
+    tmp_path: Path, start_node: StartNode
+) -> None:
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(path)
@@ -332,7 +334,7 @@ def fill_queue(path: str) -> None:
         pass
 
 
-def test_ready_is_told_again_after_it_was_lost(tmp_path: Path, start_node: StartNode) -> None:
+def test_a_lost_readiness_message_is_resent(tmp_path: Path, start_node: StartNode) -> None:
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind(path)
@@ -344,7 +346,7 @@ def test_ready_is_told_again_after_it_was_lost(tmp_path: Path, start_node: Start
         receive_until(manager, "READY=1")
 
 
-def test_the_manager_is_asked_for_patience_with_a_long_drain(
+def test_a_long_drain_extends_the_timeout_of_the_service_manager(
     tmp_path: Path, start_node: StartNode
 ) -> None:
     path = str(tmp_path / "notify")

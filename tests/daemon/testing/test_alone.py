@@ -40,12 +40,12 @@ def found(make: Any, *operations: Operation) -> Finding | None:
 
 
 @pytest.mark.parametrize("make", [Store, Notes])
-def test_a_sound_machine_does_the_same_alone(make: Any) -> None:
+def test_a_correct_machine_replays_identically_alone(make: Any) -> None:
     assert found(make) is None
     assert moved_snapshot(make, executed(make).ledger) is None
 
 
-def test_commands_that_hide_each_other_in_one_call_are_named() -> None:
+def test_dependence_on_batching_is_reported() -> None:
     finding = found(LosesUpdate)
     assert finding is not None
     assert "commands 2 to 3 in one call" in finding.what
@@ -62,7 +62,7 @@ def test_an_answer_that_the_commands_do_not_explain_is_named() -> None:
     assert "`count` is missing" in finding.cause
 
 
-def test_a_capture_that_follows_the_machine_is_found() -> None:
+def test_a_capture_that_changes_with_the_machine_is_detected() -> None:
     finding = moved_snapshot(CapturesLive, executed(CapturesLive).ledger)
     assert finding is not None
     assert "has changed while it was written" in finding.what

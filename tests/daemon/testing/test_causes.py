@@ -45,7 +45,7 @@ def test_the_condition_that_changes_the_outcome_is_the_cause(make: Any, cause: s
     assert cause in explained(difference(), make, STEPS).cause
 
 
-def test_equal_parts_in_another_order_are_those_of_a_set() -> None:
+def test_reordered_parts_are_attributed_to_a_set() -> None:
     states = b"[1, 2]", b"[2, 1]"
     finding = explained(Difference(1, ("one", "other"), None, states), Store, STEPS)
     assert finding.cause == ORDER_ADVICE
@@ -59,7 +59,7 @@ def test_an_attribute_that_a_snapshot_lacks_is_named_with_its_values() -> None:
     assert lost_in_snapshot(Store, STEPS) == ("", [])
 
 
-def test_a_call_for_the_time_is_placed_in_the_machine() -> None:
+def test_a_clock_call_is_located_in_the_machine() -> None:
     ((kind, place),) = calls_in_apply(faulty.ReadsDate, STEPS)
     assert kind == "clock"
     assert place.startswith("datetime.now in ")

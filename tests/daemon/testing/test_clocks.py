@@ -22,7 +22,7 @@ def test_a_fast_clock_gains_and_does_not_jump() -> None:
     assert clock.seconds() == pytest.approx(start + 4.0)
 
 
-def test_a_jump_is_the_wall_clocks_alone() -> None:
+def test_a_jump_affects_only_the_wall_clock() -> None:
     clock = Clock(World(1))
     seconds, wall = clock.seconds(), clock.wall_seconds()
     clock.jump(-60.0)

@@ -52,7 +52,7 @@ def test_the_trace_does_not_depend_on_the_hashes_of_strings() -> None:
     assert f"trace {first_run(14).digest}," in printed
 
 
-def test_time_and_chance_are_the_worlds_until_the_end() -> None:
+def test_time_and_randomness_are_simulated_until_the_end() -> None:
     real = (time.time, time.perf_counter, time.sleep, os.urandom, secrets.randbits)
     drawn = []
     for _ in range(2):
@@ -65,7 +65,7 @@ def test_time_and_chance_are_the_worlds_until_the_end() -> None:
     assert (time.time, time.perf_counter, time.sleep, os.urandom, secrets.randbits) == real
 
 
-def test_no_code_of_a_process_runs_after_the_simulation_though_it_is_kept() -> None:
+def test_no_process_code_runs_after_the_simulation_ends() -> None:
     words: list[str] = []
 
     async def work() -> None:

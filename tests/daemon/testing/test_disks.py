@@ -63,7 +63,7 @@ def test_a_flushers_job_takes_time_and_its_end_is_heard_on_the_loop() -> None:
     assert heard == [None, failure]
 
 
-def test_what_other_threads_had_begun_gets_some_way_or_all_of_it_or_none() -> None:
+def test_disk_jobs_of_a_dying_process_finish_partly_fully_or_not_at_all() -> None:
     ends = set()
     for seed in range(60):
         bench = Bench(seed)

@@ -28,7 +28,7 @@ def test_equal_results_and_states_are_no_difference() -> None:
     assert answer(Store, [executed(Store, 4)]) is None
 
 
-def test_the_first_difference_is_told_with_its_run_and_place() -> None:
+def test_the_first_difference_is_reported_with_its_run_and_position() -> None:
     run = executed(Store)
     changed = run._replace(states=run.states | {5: b"other"})
     found = answer(Store, [run, changed])
@@ -36,7 +36,7 @@ def test_the_first_difference_is_told_with_its_run_and_place() -> None:
     assert (found.run, found.position, found.result) == (1, 5, None)
 
 
-def test_what_a_snapshot_lacks_is_seen_behind_it() -> None:
+def test_state_missing_from_a_snapshot_shows_after_restoring_it() -> None:
     found = answer(ForgetsCount, [executed(ForgetsCount, 4)])
     assert found is not None
     assert (found.position, found.begun_at) == (5, 4)

@@ -198,7 +198,7 @@ def test_a_torn_write_ends_at_a_piece_of_the_file_and_the_file_with_it() -> None
     }  # fmt: skip
 
 
-def test_nothing_of_a_torn_write_is_no_change_of_the_size_either() -> None:
+def test_a_fully_lost_torn_write_does_not_change_the_size() -> None:
     files = FakeFileSystem()
     descriptor = created(files, "file", b"abc")
     files.pwritev(descriptor, [b"x"], 1000)
@@ -273,7 +273,7 @@ def failed_sync(files: FakeFileSystem, descriptor: int) -> None:
         files.sync_data(descriptor)
 
 
-def test_what_a_failed_sync_was_to_write_no_later_sync_makes_durable() -> None:
+def test_a_later_sync_does_not_persist_the_writes_of_a_failed_one() -> None:
     files = FakeFileSystem()
     descriptor = created(files, "file", pieces("aaa"))
     files.pwritev(descriptor, [pieces("B")], PIECE)

@@ -262,7 +262,7 @@ def test_truncating_frees_and_growing_so_takes_nothing() -> None:
     assert files.pwritev(descriptor, [b"x"], 4096) == 1
 
 
-def test_what_a_crash_takes_away_takes_no_space() -> None:
+def test_data_lost_in_a_crash_frees_its_space() -> None:
     files = FakeFileSystem(capacity_bytes=16384)
     created(files, "durable", bytes(4096))
     created(files, "gone", bytes(8192), is_settled=False)
@@ -273,7 +273,7 @@ def test_what_a_crash_takes_away_takes_no_space() -> None:
     assert survivor.free_bytes(files.base) == 8192
 
 
-def test_what_a_crash_brings_back_has_its_space_again() -> None:
+def test_data_restored_by_a_crash_takes_space_again() -> None:
     files = FakeFileSystem(capacity_bytes=8192)
     descriptor = created(files, "file", bytes(8192))
     files.truncate(descriptor, 0)
@@ -282,7 +282,7 @@ def test_what_a_crash_brings_back_has_its_space_again() -> None:
     assert survivor.free_bytes(files.base) == 0
 
 
-def test_what_a_file_grew_by_without_space_has_none_after_a_crash() -> None:
+def test_sparse_growth_stays_unallocated_after_a_crash() -> None:
     files = FakeFileSystem(capacity_bytes=8192)
     files.truncate(created(files, "file"), 8192)
     files.settle()
@@ -393,7 +393,7 @@ def test_direct_writes_are_aligned_in_every_way() -> None:
         (Path("/disk/file"), NEW | os.O_APPEND),
     ],
 )
-def test_what_the_fake_does_not_know_is_refused(path: Path, flags: int) -> None:
+def test_unsupported_calls_are_refused(path: Path, flags: int) -> None:
     with pytest.raises(ValueError, match="the fake"):
         FakeFileSystem().open(path, flags)
 

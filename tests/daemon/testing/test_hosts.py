@@ -54,7 +54,7 @@ def bench() -> Iterator[Bench]:
         bench.host.close_machines()
 
 
-def test_a_program_that_crashed_goes_on_where_it_was(bench: Bench) -> None:
+def test_a_crashed_program_resumes(bench: Bench) -> None:
     bench.host.kill()
     assert (bench.host.loop, bench.host.group, bench.host.machine) == (None, None, None)
     bench.host.start()

@@ -90,7 +90,7 @@ def test_a_machine_goes_on_from_a_snapshot_and_is_compared_there() -> None:
     assert difference.results is not None
 
 
-def test_a_restored_state_that_is_another_is_found_at_once() -> None:
+def test_a_wrongly_restored_state_is_detected_at_once() -> None:
     kit = Kit()
     one = kit.machine("one")
     one.apply([A])
@@ -98,7 +98,7 @@ def test_a_restored_state_that_is_another_is_found_at_once() -> None:
     assert kit.differences[0].names == ("one", "one before it crashed")
 
 
-def test_what_a_machine_raises_is_told_and_goes_on_to_the_node() -> None:
+def test_machine_exceptions_are_reported_and_reach_the_node() -> None:
     kit = Kit(Raises)
     with pytest.raises(LookupError):
         kit.machine("one").apply([numbered(1, b"a=7")])

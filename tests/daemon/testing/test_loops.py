@@ -23,7 +23,7 @@ def test_callbacks_run_in_order_and_timers_when_they_are_due() -> None:
     assert seen == [1, 2, "later"]
 
 
-def test_what_a_turn_makes_ready_runs_in_the_next_one_which_comes_later() -> None:
+def test_callbacks_scheduled_in_one_iteration_run_in_the_next() -> None:
     bench, times = Bench(), list[float]()
 
     def again() -> None:
@@ -91,7 +91,7 @@ def test_a_killed_process_does_nothing_any_more() -> None:
     assert not seen
 
 
-def test_timers_go_by_the_clock_of_the_host() -> None:
+def test_timers_use_the_clock_of_the_host() -> None:
     bench, seen = Bench(), list[float]()
     bench.near.clock.drift(2.0)
     bench.near.call_later(1.0, lambda: seen.append(bench.world.now))
@@ -106,7 +106,7 @@ def test_what_a_callback_raises_reaches_the_handler() -> None:
     assert isinstance(bench.errors[0]["exception"], ZeroDivisionError)
 
 
-def test_code_that_is_run_from_outside_has_its_process_for_a_loop() -> None:
+def test_entered_code_runs_on_the_loop_of_its_process() -> None:
     bench = Bench()
     assert bench.near.enter(asyncio.get_running_loop) is bench.near
     with pytest.raises(RuntimeError):

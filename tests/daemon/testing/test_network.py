@@ -37,7 +37,7 @@ def test_a_close_delivers_what_was_written_and_then_the_end() -> None:
     assert dialled.events == ["made", "lost"]
 
 
-def test_nobody_listens_and_an_address_that_is_taken_are_errors() -> None:
+def test_refused_connections_and_busy_addresses_raise() -> None:
     bench = Bench()
     dialling = bench.near.create_task(bench.near.create_connection(Recorder, *ADDRESS))
     bench.run()
@@ -91,7 +91,7 @@ def test_a_connection_is_dialled_through_a_cut_once_it_is_healed() -> None:
     assert dialled.events == ["made"]
 
 
-def test_the_end_of_a_process_is_heard_and_what_it_had_sent_arrives() -> None:
+def test_a_process_exit_is_noticed_and_its_sent_data_arrives() -> None:
     bench = Bench()
     dialled, accepted = bench.connected()
     bench.write(dialled, b"sent")
@@ -104,7 +104,7 @@ def test_the_end_of_a_process_is_heard_and_what_it_had_sent_arrives() -> None:
     assert dialled.events == ["made"], "a process that is no more hears nothing"
 
 
-def test_a_host_that_vanishes_is_not_heard_of_until_it_is_back() -> None:
+def test_a_vanished_host_is_silent_until_it_returns() -> None:
     bench = Bench()
     dialled, _ = bench.connected()
     bench.network.host_down(FAR)
@@ -117,7 +117,7 @@ def test_a_host_that_vanishes_is_not_heard_of_until_it_is_back() -> None:
     assert isinstance(dialled.error, ConnectionResetError)
 
 
-def test_a_host_that_is_back_is_reached_by_who_dialled_while_it_was_away() -> None:
+def test_a_pending_dial_succeeds_when_the_host_returns() -> None:
     """Kernels ask again. Without that a dialler waited for its own timeout, after five seconds."""
     bench = Bench()
     bench.connected()
@@ -131,7 +131,7 @@ def test_a_host_that_is_back_is_reached_by_who_dialled_while_it_was_away() -> No
     assert dialled.events == ["made"]
 
 
-def test_a_connection_that_breaks_before_it_is_had_is_lost_and_not_forgotten() -> None:
+def test_a_connection_that_breaks_during_setup_is_reported_as_lost() -> None:
     """The dialler waits for the end of what it was given."""
     bench = Bench()
     bench.connected()
@@ -145,7 +145,7 @@ def test_a_connection_that_breaks_before_it_is_had_is_lost_and_not_forgotten() -
     assert dialled.events == ["made", "lost"]
 
 
-def test_the_end_of_a_process_is_heard_by_who_waits_for_it_to_accept() -> None:
+def test_a_process_exit_is_noticed_by_a_pending_dialer() -> None:
     bench = Bench()
     bench.connected()
     bench.far.pause(10.0)
@@ -159,7 +159,7 @@ def test_the_end_of_a_process_is_heard_by_who_waits_for_it_to_accept() -> None:
     assert dialled.events == ["made", "lost"]
 
 
-def test_the_end_of_a_process_is_heard_by_who_accepted_it_before_it_knew() -> None:
+def test_a_process_exit_is_noticed_by_a_peer_that_has_just_accepted() -> None:
     bench = Bench()
     accepted = Recorder()
     bench.far.create_task(bench.far.create_server(lambda: accepted, *ADDRESS))

@@ -34,18 +34,18 @@ def inner(number: int) -> Callable[[int], int]:
 @pytest.mark.parametrize(
     "value", [None, 5, 1.5, "a", b"a", (1, ["b"], {"c": 2}), Store, Store.apply, add, sys]
 )
-def test_what_has_a_name_or_is_plain_is_the_same_again(value: object) -> None:
+def test_named_and_plain_values_round_trip(value: object) -> None:
     assert passed(value) == value
 
 
-def test_a_function_within_another_keeps_what_it_took_from_there() -> None:
+def test_a_closure_keeps_its_captured_values() -> None:
     assert passed(inner(10))() == 16
     assert passed(functools.partial(add, 1, third=4))(2) == 7
     name = "x"
     assert passed(lambda: (name, Store))() == ("x", Store)
 
 
-def test_what_is_made_anew_by_each_call_has_no_name() -> None:
+def test_objects_created_by_a_call_cannot_be_named() -> None:
     class Local:
         """There may be several."""
 

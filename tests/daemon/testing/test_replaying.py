@@ -61,7 +61,7 @@ def test_a_machine_may_say_itself_what_is_compared() -> None:
     restored.close()
 
 
-def test_of_a_large_state_a_hash_is_kept() -> None:
+def test_only_a_hash_of_a_large_state_is_kept() -> None:
     assert kept(b"small") == b"small"
     large = bytes(KEPT_BYTES_MAX + 1)
     assert len(kept(large)) == 16

@@ -15,7 +15,7 @@ from rafterd.testing.report import (
 )
 
 
-def test_a_failure_tells_what_happened_what_differs_and_how_to_see_it_again() -> None:
+def test_a_failure_shows_the_events_the_difference_and_how_to_reproduce_it() -> None:
     finding = Finding("nodes differ", ["state of node 1: 5"], "a clock is read")
     error = SimulationFailed(7, finding, ["  1.0  node 1 crashes"], [b"add"])
     assert str(error).splitlines() == [
@@ -34,7 +34,7 @@ def test_a_failure_tells_what_happened_what_differs_and_how_to_see_it_again() ->
     assert (error.seed, error.commands) == (7, [b"add"])
 
 
-def test_parts_that_a_failure_does_not_have_leave_no_titles() -> None:
+def test_empty_sections_have_no_titles() -> None:
     error = SimulationFailed(7, Finding("nodes differ"), [], [])
     assert str(error).splitlines()[::2] == [
         "seed 7: nodes differ",

@@ -35,7 +35,7 @@ def failure(make: Callable[[], Any], seed: int = 0) -> str:
     return str(caught.value)
 
 
-def test_a_sound_machine_passes_under_all_faults() -> None:
+def test_a_correct_machine_passes_under_all_faults() -> None:
     report = simulate(Store, commands, seeds=range(3), questions=questions)
     assert report.seeds == [0, 1, 2]
     assert set(report.faults) == set(ALL)
@@ -52,7 +52,7 @@ def test_a_wiped_node_that_votes_is_detected(monkeypatch) -> None:
         simulate(Store, commands, seeds=range(10), faults=[Fault.DISK_LOSS, Fault.CRASH])
 
 
-def test_a_sound_machine_on_disk_passes() -> None:
+def test_a_correct_durable_machine_passes() -> None:
     simulate(Notes, commands, seeds=range(2), questions=questions)
 
 
@@ -110,7 +110,7 @@ def test_an_exception_of_the_machine_is_shown_with_its_line() -> None:
     assert "rafterd/testing" not in story
 
 
-def test_the_story_tells_which_faults_came_before() -> None:
+def test_the_report_lists_the_preceding_faults() -> None:
     story = failure(faulty.ForgetsCount)
     assert re.search(r"\d\.\d{3}  node \d leads", story)
     blamed = re.search(r"(node \d) began with the snapshot after command (\d+)", story)
@@ -140,7 +140,7 @@ def test_a_seed_that_fails_fails_in_the_same_way_in_every_process() -> None:
     assert ends[0] == ends[1]
 
 
-def test_a_check_gets_what_happened_and_its_complaint_is_told() -> None:
+def test_a_check_gets_the_history_and_its_failure_is_reported() -> None:
     histories: list[History] = []
     simulate(Store, commands, seeds=[1, 2], check=histories.append)
     for history in histories:
@@ -172,7 +172,7 @@ def test_a_test_may_run_in_an_event_loop_itself() -> None:
     asyncio.run(main())
 
 
-def test_nothing_to_simulate_is_a_mistake() -> None:
+def test_an_empty_simulation_is_an_error() -> None:
     with pytest.raises(ValueError, match="0 seeds and 3 nodes"):
         simulate(Store, commands, seeds=range(0))
 
@@ -182,7 +182,7 @@ def test_faults_can_be_chosen() -> None:
     assert set(simulate(Store, commands, seeds=[1], faults=[Fault.PAUSE]).faults) == {Fault.PAUSE}
 
 
-def test_what_cannot_be_tested_in_another_process_is_said() -> None:
+def test_a_skipped_cross_process_check_is_reported() -> None:
     class Local(Store):
         """Nobody else can find it."""
 
@@ -190,7 +190,7 @@ def test_what_cannot_be_tested_in_another_process_is_said() -> None:
         simulate(Local, commands, seeds=[1])
 
 
-def test_commands_that_cannot_be_made_are_no_fault_of_the_machine() -> None:
+def test_an_error_in_the_command_generator_is_not_blamed_on_the_machine() -> None:
     def no_bytes(_: object) -> Any:
         return "text"
 
@@ -229,7 +229,7 @@ def lock_command(draw: random.Random) -> bytes:
         ("lock_service", "Locks", lock_command),
     ],
 )
-def test_the_examples_stand_a_simulation(
+def test_the_examples_pass_a_simulation(
     module: str, machine: str, command: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.syspath_prepend(ROOT / "examples")
@@ -237,7 +237,7 @@ def test_the_examples_stand_a_simulation(
     monkeypatch.delitem(sys.modules, module)
 
 
-def test_time_and_chance_are_the_machines_own_again_afterwards() -> None:
+def test_real_time_and_randomness_are_restored_afterwards() -> None:
     functions = time.time, time.monotonic, os.urandom
     failure(faulty.ReadsClock)
     assert (time.time, time.monotonic, os.urandom) == functions

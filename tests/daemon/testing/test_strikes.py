@@ -20,7 +20,7 @@ async def idle(*_: object) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_every_kind_comes_as_often_and_all_nodes_are_up_when_it_is_over(seed: int) -> None:
+def test_fault_kinds_are_equally_frequent_and_all_nodes_are_up_at_the_end(seed: int) -> None:
     world = World(seed)
     network = Network(world, (1e-3, 2e-3))
     story: list[str] = []

@@ -28,7 +28,7 @@ def test_a_violation_ends_the_run_at_its_event() -> None:
     assert not seen
 
 
-def test_waiting_ends_when_it_holds_or_the_time_is_over() -> None:
+def test_a_wait_ends_when_its_condition_holds_or_it_times_out() -> None:
     world, seen = World(1), list[int]()
     world.after(0.5, seen.append, 1)
     world.wait(5.0, lambda: bool(seen))

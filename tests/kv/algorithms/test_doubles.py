@@ -27,7 +27,7 @@ def test_a_double_is_read_as_c_reads_it(text: bytes, value: float) -> None:
 @pytest.mark.parametrize(
     "text", [b"nan", b"x", b"1x", b"1_0", b".", b"1e", b"0x", b"0x.p1", b"infinit", b"1 ", b" "]
 )
-def test_what_is_no_number_is_none(text: bytes) -> None:
+def test_invalid_numbers_give_none(text: bytes) -> None:
     assert parse_double(text) is None
     assert parse_bound(text) is None
 
@@ -44,6 +44,6 @@ def test_what_is_no_number_is_none(text: bytes) -> None:
         (b"0x1p-9999", 0.0),
     ],
 )
-def test_bounds_may_be_what_values_may_not(text: bytes, bound: float) -> None:
+def test_bounds_are_parsed_more_leniently_than_values(text: bytes, bound: float) -> None:
     assert parse_double(text) is None
     assert parse_bound(text) == bound

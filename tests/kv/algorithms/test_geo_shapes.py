@@ -96,7 +96,7 @@ def assert_is_covered(shape: Shape, place: Place) -> None:
     assert any(low <= score < high for low, high in ranges)
 
 
-def test_a_shape_larger_than_the_map_has_all_of_it() -> None:
+def test_a_shape_larger_than_the_map_covers_all_of_it() -> None:
     for length in (1e8, 1e300, math.inf):
         for functions in (QUICK, SAME_EVERYWHERE):
             assert len(list(Circle(Place(1, 1), functions, length).cells())) == 4

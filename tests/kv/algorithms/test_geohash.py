@@ -45,14 +45,14 @@ def test_a_cell_is_a_range_of_scores(place: Place, steps: int) -> None:
     assert high - low == 4 ** (STEPS_MAX - steps)
 
 
-def test_behind_an_edge_the_opposite_cell_follows() -> None:
+def test_cells_wrap_around_at_the_edges() -> None:
     corner = Cell(3, 0, 2)
     assert corner.neighbor(1, -1).scores() == Cell(0, 3, 2).scores()
     assert corner.neighbor(-1, 0).scores() == Cell(2, 0, 2).scores()
     assert corner.neighbor(0, 0).scores() == corner.scores()
 
 
-def test_the_text_is_that_of_other_programs() -> None:
+def test_geohash_strings_are_standard() -> None:
     place = place_of(score_of(Place(13.361389, 38.115556)))
     assert geohash_text(place) == b"sqc8b49rny0"
 

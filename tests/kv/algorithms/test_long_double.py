@@ -52,12 +52,12 @@ def test_sums_print_as_redis_prints_them(left: bytes, right: bytes, total: bytes
         *(b"1e5000", b"1e-5000", b"1e999999999999", b"1" * 6000, b"0x1p99999"),
     ],
 )
-def test_what_is_no_number_is_refused(text: bytes) -> None:
+def test_invalid_numbers_are_refused(text: bytes) -> None:
     assert long_double.parse(text) is None
 
 
 @pytest.mark.parametrize("text", [b"inf", b"-INF", b"+Infinity"])
-def test_infinities_are_told_apart_from_nonsense(text: bytes) -> None:
+def test_infinities_are_distinguished_from_invalid_input(text: bytes) -> None:
     with pytest.raises(long_double.NotFiniteError):
         long_double.parse(text)
 

@@ -37,7 +37,7 @@ def test_the_reply_is_that_of_exec() -> None:
         assert execute_together(client, [[b"TIME"]]) == 7
 
 
-def test_fewer_groups_than_there_are_is_an_error() -> None:
+def test_missing_groups_are_an_error() -> None:
     check_count(3, 3)
     with pytest.raises(ServerError, match="only 2 of 3 groups were asked"):
         check_count(2, 3)

@@ -37,7 +37,7 @@ def lost(directory: Path) -> list[tuple[int, bool]]:
     ]
 
 
-def test_a_sound_archive_is_one_stretch(directory: Path) -> None:
+def test_a_valid_archive_is_one_continuous_range(directory: Path) -> None:
     check = ArchiveCheck(opened(directory))
     (stretch,) = check.stretches()
     pieces = [*opened(directory).chunks]
@@ -48,7 +48,7 @@ def test_a_sound_archive_is_one_stretch(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("is_missing", [False, True])
-def test_what_a_piece_leads_to_is_lost_up_to_the_next_copies(
+def test_a_lost_chunk_loses_the_restore_points_up_to_the_next_copies(
     directory: Path, is_missing: bool
 ) -> None:
     folder = opened(directory)
@@ -76,7 +76,7 @@ def test_older_copies_serve_when_the_newest_are_damaged(
         open_restore_point(opened(directory), None)
 
 
-def test_moments_that_there_are_not_are_told(
+def test_missing_restore_points_are_reported(
     directory: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     with pytest.raises(BackupError, match=r"the archive begins at 2023-11-14 22:13:20.002 UTC"):

@@ -96,6 +96,6 @@ def test_long_chunks_become_several_blocks() -> None:
     assert [b"".join(unpacked(section.parts)) for section in reader.sections()] == [chunk]
 
 
-def test_entries_that_are_none_are_refused() -> None:
+def test_invalid_entries_are_refused() -> None:
     with pytest.raises(BackupError, match="the entries of a group are malformed"):
         [*read_entries(Position(0, 0), [b"\xc1"])]

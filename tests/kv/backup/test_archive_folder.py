@@ -24,12 +24,12 @@ def directory(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_names_tell_the_moment_and_the_group() -> None:
+def test_names_contain_the_restore_point_and_the_group() -> None:
     assert chunk_name(1_797_777_000_007) == "rafter-20261220T143000.007Z.log"
     assert copy_name(1_797_777_000_120, 12) == "rafter-20261220T143000.120Z-12.copy"
 
 
-def test_a_moment_is_restored_from_copies_before_it_and_the_pieces_between(directory: Path) -> None:
+def test_a_restore_point_uses_earlier_copies_and_the_chunks_between(directory: Path) -> None:
     for name in ("rafter-20261220T030000Z.backup", "rafter-20269920T143000.007Z.log", "other"):
         (directory / name).touch()
     folder = opened(directory)
@@ -43,7 +43,7 @@ def test_a_moment_is_restored_from_copies_before_it_and_the_pieces_between(direc
     assert folder.chunks_between(1_000, 5_000) == [*map(chunk_name, (2_000, 3_000, 5_000))]
 
 
-def test_what_is_old_is_removed_from_its_end_so_that_the_rest_can_be_restored(
+def test_old_files_are_removed_in_an_order_that_keeps_the_rest_restorable(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder = opened(directory)
@@ -55,7 +55,7 @@ def test_what_is_old_is_removed_from_its_end_so_that_the_rest_can_be_restored(
     assert folder.points() == {4_000: [5_000], 7_000: [8_000]}
 
 
-def test_what_a_killed_archiver_has_left_is_removed(directory: Path) -> None:
+def test_leftovers_of_a_killed_archiver_are_removed(directory: Path) -> None:
     left, others = directory / f"{chunk_name(9_000)}.partial", directory / "rafter-x.partial"
     left.touch()
     others.touch()

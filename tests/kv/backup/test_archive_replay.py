@@ -49,7 +49,7 @@ def rewrite(path: Path, **changes: object) -> None:
         ({"mark": b"other"}, "the log of group 1 lacks the barrier of the restore point"),
     ],
 )
-def test_a_piece_of_something_else_is_refused(
+def test_a_foreign_chunk_is_refused(
     directory: Path, changes: dict[str, object], reason: str
 ) -> None:
     rewrite(directory / [*opened(directory).chunks.values()][-1], **changes)
@@ -65,7 +65,7 @@ def test_a_copy_with_the_name_of_another_group_is_refused(directory: Path) -> No
         open_restore_point(opened(directory), None)
 
 
-def test_a_missing_piece_is_named_by_what_is_missing(directory: Path) -> None:
+def test_a_missing_chunk_is_reported_with_its_gap(directory: Path) -> None:
     (directory / next(iter(opened(directory).chunks.values()))).unlink()
     with pytest.raises(BackupError, match=r"the log of group 1 is missing from entry \d+ to \d+"):
         restored(directory)

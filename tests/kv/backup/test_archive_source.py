@@ -36,9 +36,7 @@ def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archive_source, "PATIENCE_SECONDS", 0.2)
 
 
-def test_marks_are_of_a_moment_that_has_passed(
-    cluster: LoggedCluster, source: ArchiveSource
-) -> None:
+def test_barriers_have_a_time_in_the_past(cluster: LoggedCluster, source: ArchiveSource) -> None:
     mark = source.mark(2)
     assert mark.indexes == {number: group.commit for number, group in cluster.groups.items()}
     assert mark.moment_ms >= cluster.groups[1].machine.timestamp_ms
@@ -46,7 +44,9 @@ def test_marks_are_of_a_moment_that_has_passed(
         source.mark(3)
 
 
-def test_a_mark_in_doubt_is_made_again(cluster: LoggedCluster, source: ArchiveSource) -> None:
+def test_a_barrier_with_an_unknown_outcome_is_written_again(
+    cluster: LoggedCluster, source: ArchiveSource
+) -> None:
     execute = cluster.handlers[b"EXEC"]
     answers = [b"-BUSY Other transactions\r\n", b"-TIMEOUT unknown\r\n"]
     cluster.handlers[b"EXEC"] = lambda words: answers.pop() if answers else execute(words)
@@ -56,7 +56,7 @@ def test_a_mark_in_doubt_is_made_again(cluster: LoggedCluster, source: ArchiveSo
         source.mark(2)
 
 
-def test_entries_end_where_they_shall(cluster: LoggedCluster, source: ArchiveSource) -> None:
+def test_entries_end_at_the_requested_index(cluster: LoggedCluster, source: ArchiveSource) -> None:
     entries = source.entries(1, Position(2, 1), 6)
     assert next(entries)
     cluster.refusals = [b"-TRYAGAIN this node does not lead group 1\r\n"] * 2
@@ -72,7 +72,7 @@ def test_a_leader_that_has_not_committed_so_far_is_waited_for(source: ArchiveSou
         [*source.entries(1, Position(8, 1), 9)]
 
 
-def test_what_the_leader_does_not_have_is_read_elsewhere(
+def test_entries_that_the_leader_lacks_are_read_elsewhere(
     cluster: LoggedCluster, source: ArchiveSource
 ) -> None:
     everything = b"".join(source.entries(1, Position(2, 1), 8))
@@ -83,7 +83,7 @@ def test_what_the_leader_does_not_have_is_read_elsewhere(
 
 
 @pytest.mark.parametrize("since", [Position(2, 1), Position(7, 2), Position(8, 1)])
-def test_a_log_that_does_not_go_on_is_told(
+def test_a_gap_in_the_log_is_reported(
     cluster: LoggedCluster, source: ArchiveSource, since: Position
 ) -> None:
     cluster.groups[1].cut = 5
@@ -99,9 +99,7 @@ def test_a_snapshot_is_taken_and_read(cluster: LoggedCluster, source: ArchiveSou
     assert source.snapshot(1, 9).position == (9, 1)
 
 
-def test_a_snapshot_that_newer_ones_replace_is_told(
-    cluster: LoggedCluster, source: ArchiveSource
-) -> None:
+def test_a_replaced_snapshot_is_reported(cluster: LoggedCluster, source: ArchiveSource) -> None:
     chunks = source.snapshot(1, 8).chunks
     assert next(chunks)
     cluster.write(1, b"SET a 1")

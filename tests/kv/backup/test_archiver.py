@@ -57,7 +57,7 @@ def restored(directory: Path, to_ms: int | None = None) -> dict[int, int]:
         return digests([*moment.groups()])
 
 
-def test_each_moment_of_an_archive_has_the_keys_that_were_there(
+def test_each_restore_point_has_the_keys_of_its_time(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
     generator = random.Random(1)
@@ -82,7 +82,7 @@ def test_each_moment_of_an_archive_has_the_keys_that_were_there(
     assert (stretch.moments, stretch.is_lost) == (len(moments), False)
 
 
-def test_a_transaction_that_ends_behind_a_mark_is_not_in_front_of_it(
+def test_a_transaction_that_commits_after_a_barrier_is_not_before_it(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
     with archiving(cluster, tmp_path) as archiver:
@@ -118,7 +118,7 @@ def test_nothing_is_written_while_nothing_changes(cluster: LoggedCluster, tmp_pa
         assert archiver.step() is None
 
 
-def test_logs_that_were_cut_too_early_make_full_copies_begin_anew(tmp_path: Path) -> None:
+def test_early_log_compaction_triggers_new_full_copies(tmp_path: Path) -> None:
     told: list[str] = []
     with LoggedCluster(groups=5) as cluster, archiving(cluster, tmp_path, told) as archiver:
         archiver.step()
@@ -175,7 +175,7 @@ def test_a_cluster_that_is_replaced_within_a_step_gets_no_restore_point(
     assert not opened(tmp_path).chunks
 
 
-def test_a_cluster_that_went_on_with_an_older_log_is_noticed(
+def test_a_cluster_that_continued_from_an_older_log_is_detected(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
     with archiving(cluster, tmp_path) as archiver:
@@ -191,7 +191,7 @@ def test_a_cluster_that_went_on_with_an_older_log_is_noticed(
     assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
 
 
-def test_copies_that_were_interrupted_are_gone_on_with(
+def test_interrupted_copies_are_resumed(
     cluster: LoggedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster.write(1, b"SET a 1")
@@ -211,7 +211,7 @@ def test_copies_that_were_interrupted_are_gone_on_with(
 
 
 @pytest.mark.parametrize("is_piece", [False, True])
-def test_damage_at_the_end_of_an_archive_makes_full_copies_begin_anew(
+def test_damage_at_the_end_of_an_archive_triggers_new_full_copies(
     cluster: LoggedCluster, tmp_path: Path, is_piece: bool
 ) -> None:
     cluster.write(1, b"SET a 1")

@@ -76,7 +76,7 @@ def joined(parts: list[Value]) -> Value:
     return first
 
 
-def test_keys_come_with_their_values_in_parts_and_deadlines_by_the_time_of_day() -> None:
+def test_keys_have_chunked_values_and_wall_clock_deadlines() -> None:
     databases = filled()
     expected = {
         (number, key): plain_value(value)
@@ -96,7 +96,7 @@ def test_keys_come_with_their_values_in_parts_and_deadlines_by_the_time_of_day()
     assert max(counts) > 1, "large ones have several parts"
 
 
-def test_parts_that_nobody_takes_are_passed_over() -> None:
+def test_unread_chunks_are_skipped() -> None:
     entries = [entry for entry in snapshot_content(image(filled()), 0) if isinstance(entry, Entry)]
     assert len(entries) == 12
 

@@ -76,7 +76,7 @@ def test_a_backup_of_format_1_is_still_readable() -> None:
     assert reader.totals == Totals(9)
 
 
-def test_a_pipe_is_read_and_what_nobody_takes_is_passed_over() -> None:
+def test_a_pipe_is_read_and_unread_chunks_are_skipped() -> None:
     reader = BackupReader(Pipe(written()))
     assert [image.group for image in reader.groups()] == [1, 2, 3]
 
@@ -97,7 +97,7 @@ def test_every_changed_byte_is_found(at: int, change: int) -> None:
 
 
 @given(st.integers(0, len(written()) - 1))
-def test_every_missing_end_is_found(length: int) -> None:
+def test_every_truncation_is_detected(length: int) -> None:
     data = written()[:length]
     with pytest.raises(BackupError):
         read(data)
@@ -105,7 +105,7 @@ def test_every_missing_end_is_found(length: int) -> None:
         assert list(find_damage(io.BytesIO(data)))[-1].end == length
 
 
-def test_damage_is_told_by_place_and_group_and_the_file_read_on_behind_it() -> None:
+def test_damage_is_reported_with_offset_and_group_and_reading_continues() -> None:
     data = bytearray(written(images={4: [b"first"], 5: [b"second"], 6: [b"third"]}))
     places = [data.index(bytes((Kind.GROUP, group, 0, 0, 0))) for group in (4, 6)]
     for place in places:
@@ -118,7 +118,7 @@ def test_damage_is_told_by_place_and_group_and_the_file_read_on_behind_it() -> N
     assert texts[0].startswith(f"bytes {places[0]} to ")
 
 
-def test_where_blocks_cannot_be_found_any_more_the_rest_is_given_up() -> None:
+def test_reading_stops_when_block_boundaries_are_lost() -> None:
     data = bytearray(written(images={4: [b"x" * 100] * 5}))
     place = data.index(bytes((Kind.GROUP, 4, 0, 0, 0)))
     data[place + 5 : place + 9] = (3).to_bytes(4, "little")  # the length
@@ -139,7 +139,7 @@ def test_blocks_cannot_be_swapped_or_followed_by_others() -> None:
         read(one[:begin] + one[begin:end] * 2 + one[end:])
 
 
-def test_a_disk_that_cannot_be_read_is_told() -> None:
+def test_a_read_error_is_reported() -> None:
     class Broken(io.BytesIO):
         def read(self, size: int | None = -1) -> bytes:
             if self.tell() > 100:

@@ -98,7 +98,7 @@ def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 0.2)
 
 
-def test_images_are_read_to_their_end_and_let_go(
+def test_snapshots_are_read_completely_and_released(
     server: ClusterServer, source: BackupSource
 ) -> None:
     assert source.prepare() == 1_700_000_000_123
@@ -109,7 +109,7 @@ def test_images_are_read_to_their_end_and_let_go(
     assert source.groups == []
 
 
-def test_an_image_is_found_where_the_group_was_led(
+def test_a_snapshot_is_found_at_the_former_leader(
     server: ClusterServer, source: BackupSource
 ) -> None:
     server.places = {1: 3, 2: 1, 3: 2}
@@ -130,7 +130,9 @@ def test_a_transaction_that_does_not_succeed_is_tried_again(
         source.prepare()
 
 
-def test_another_backup_is_told_and_left_alone(server: ClusterServer, source: BackupSource) -> None:
+def test_a_concurrent_backup_is_reported_and_left_alone(
+    server: ClusterServer, source: BackupSource
+) -> None:
     with Client([server.endpoint]) as client, BackupSource(client) as other:
         server.handlers[b"RAFTER.IMAGE"] = lambda _: b"+QUEUED\r\n"
         server.kept = dict.fromkeys(server.images, b"first")
@@ -139,7 +141,7 @@ def test_another_backup_is_told_and_left_alone(server: ClusterServer, source: Ba
     assert server.kept == dict.fromkeys(server.images, b"first")
 
 
-def test_a_shard_that_speaks_for_its_own_groups_is_no_place_for_a_backup(
+def test_a_backup_through_a_shard_port_is_refused(
     server: ClusterServer, source: BackupSource, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(backup_source, "PATIENCE_SECONDS", 30)
@@ -167,7 +169,7 @@ def test_a_lost_image_ends_the_backup(server: ClusterServer, source: BackupSourc
         list(chunks)
 
 
-def test_images_whose_turn_has_not_come_are_asked_for_meanwhile(
+def test_waiting_snapshots_are_kept_alive_meanwhile(
     server: ClusterServer, source: BackupSource, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     source.prepare()

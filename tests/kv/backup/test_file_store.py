@@ -34,7 +34,7 @@ def test_files_are_listed_by_name_and_only_those_of_one_folder(store: FileStore)
     assert store.names("nowhere/") == []
 
 
-def test_a_file_is_there_when_it_is_whole(store: FileStore) -> None:
+def test_a_file_appears_when_it_is_complete(store: FileStore) -> None:
     with store.write("file") as file:
         file.write(b"a whole file")
         assert store.names() == []
@@ -52,9 +52,7 @@ def test_a_file_is_there_when_it_is_whole(store: FileStore) -> None:
         store.read("file")
 
 
-def test_what_a_killed_process_left_is_told_from_whole_files(
-    store: FileStore, tmp_path: Path
-) -> None:
+def test_unfinished_files_are_listed_separately(store: FileStore, tmp_path: Path) -> None:
     put(store, "log/1")
     for name in ("log/1.partial", "log/2.partial"):
         (tmp_path / name).touch()

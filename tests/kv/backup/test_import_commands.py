@@ -76,7 +76,7 @@ def test_a_stream_keeps_pending_entries_that_were_trimmed_or_deleted(tmp_path: P
 
 
 @pytest.mark.parametrize("key", [b"", b"key", b"{tag}key", b"a}b{", b"{}x", b"\xff"])
-def test_the_name_beside_a_key_has_its_slot(key: bytes) -> None:
+def test_the_temporary_key_has_the_slot_of_its_key(key: bytes) -> None:
     name = name_beside(key)
     assert name != key
     assert slot_of(name) == slot_of(key)

@@ -93,14 +93,14 @@ def test_replies_tell_what_became_of_a_key() -> None:
     assert outcome == Outcome(2, 2, 1, [(b"4", "ERR Bad data format")])
 
 
-def test_what_was_not_executed_or_is_in_doubt_is_sent_again_alone() -> None:
+def test_only_unexecuted_or_uncertain_commands_are_resent() -> None:
     errors = [Unavailable("TRYAGAIN"), UnknownOutcome("TIMEOUT"), b"OK", ServerError("BUSY now")]
     outcome, commands = run([(0, entry(b"%d" % at)) for at in range(4)], failing(errors))
     assert outcome == Outcome(imported=4)
     assert [command[2] for command in commands] == [b"0", b"1", b"2", b"3", b"0", b"1", b"3"]
 
 
-def test_an_import_that_gets_no_further_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stalled_import_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importer, "PATIENCE_SECONDS", 0.0)
     with pytest.raises(Unavailable, match="no leader"):
         run([(0, entry(b"k"))], lambda _: Unavailable("CLUSTERDOWN no leader"))
@@ -135,7 +135,7 @@ def test_a_large_value_gets_its_name_when_it_is_whole() -> None:
     assert commands[-1] == [b"1", b"RENAME", BESIDE, b"{k}"]
 
 
-def test_what_no_argument_can_hold_is_sent_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_values_are_sent_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importer, "ARGUMENT_BYTES_MAX", 100)
     for value in (b"x" * 101, ListData([b"x" * 101])):
         outcome, commands = run([(0, entry(b"{k}", value))], lambda _: b"OK", replace=True)
@@ -159,7 +159,7 @@ def test_a_large_value_leaves_a_key_alone_that_exists() -> None:
 @pytest.mark.parametrize(
     "error", [ServerError("ERR no"), Unavailable("TRYAGAIN"), UnknownOutcome("TIMEOUT")]
 )
-def test_parts_are_never_repeated_and_never_left(error: RafterError) -> None:
+def test_chunks_are_never_duplicated_or_left_over(error: RafterError) -> None:
     errors = [0, 0, 1, error]
     outcome, commands = run([(0, large()), (0, entry(b"next"))], failing(errors))
     assert (outcome.imported, outcome.failed) == (1, 1)

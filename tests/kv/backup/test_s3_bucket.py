@@ -19,7 +19,6 @@ from tests.faults.proxy import Faults, Proxy
 from tests.kv.backup.test_backup_source import ClusterServer
 from tests.kv.backup.test_file_store import (
     put,
-    test_a_file_is_there_when_it_is_whole,
     test_files_are_listed_by_name_and_only_those_of_one_folder,
 )
 from tests.kv.backup.test_retention import put_backup
@@ -37,7 +36,7 @@ from rafter_kv.backup.s3_bucket import Bucket  # noqa: E402 - it needs boto3
 __all__ = [
     "images",
     "server",
-    "test_a_file_is_there_when_it_is_whole",
+    "test_a_file_appears_when_it_is_complete",
     "test_files_are_listed_by_name_and_only_those_of_one_folder",
 ]
 
@@ -75,7 +74,7 @@ def store(port: int, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureReq
     return file_store(f"S3://{BUCKET}/{request.node.name}/")
 
 
-def test_a_large_file_is_sent_in_parts_and_there_when_all_are(store: FileStore) -> None:
+def test_a_large_upload_is_multipart_and_appears_when_complete(store: FileStore) -> None:
     data = os.urandom(2 * PART_BYTES + 12345)
     with store.write("log/large") as file:
         for start in range(0, len(data), 1 << 20):
@@ -88,7 +87,7 @@ def test_a_large_file_is_sent_in_parts_and_there_when_all_are(store: FileStore) 
         assert read.read() == data
 
 
-def test_a_folder_is_told_from_a_file_with_the_same_name(
+def test_a_folder_is_distinguished_from_a_file_of_the_same_name(
     store: FileStore, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     put(store, "archive/1", "archives")
@@ -131,7 +130,7 @@ def test_the_upload_of_a_killed_process_can_be_removed(
     assert store.names() == [("large", len("large"))]
 
 
-def test_a_download_goes_on_where_its_connection_broke(
+def test_a_download_resumes_after_a_broken_connection(
     store: FileStore, port: int, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
     data = os.urandom(3 << 20)
@@ -262,7 +261,7 @@ def test_a_dump_of_redis_is_imported_from_the_storage(
     assert done.stdout.startswith(b"1 keys can be imported in "), done.stderr
 
 
-def test_a_server_that_is_away_and_an_address_that_is_none_are_told(
+def test_an_unreachable_server_and_an_invalid_url_are_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     settle(monkeypatch, free_ports())
@@ -291,7 +290,7 @@ def test_an_upload_that_breaks_off_is_an_error_and_leaves_no_half_object(
     assert store.names() == []
 
 
-def test_without_its_client_the_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_boto3_the_error_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "rafter_kv.backup.s3_bucket", raising=False)
     monkeypatch.setitem(sys.modules, "boto3", None)
     with pytest.raises(OSError, match=r"need the package boto3\..* pip install '\.\[server,s3\]'"):

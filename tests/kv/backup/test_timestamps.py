@@ -50,7 +50,7 @@ def test_parts_of_a_second_and_days_count() -> None:
 @pytest.mark.parametrize(
     "text", ["", "yesterday", "14:30", "2026-13-01", "12", "1e9", "2026-12-20T25:00"]
 )
-def test_what_is_no_time_is_refused_with_examples(text: str) -> None:
+def test_an_invalid_time_is_refused_with_examples(text: str) -> None:
     with pytest.raises(click.BadParameter, match="is not a valid time: use 2026-12-20T14:30:00"):
         Timestamp().convert(text, None, None)
 

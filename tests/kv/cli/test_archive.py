@@ -12,7 +12,7 @@ from tests.support import warm
 from tests.support.waiting import wait_for
 
 
-def test_once_archives_what_has_changed_and_tells_the_moment(
+def test_once_archives_the_changes_and_prints_the_restore_point(
     cluster: LoggedCluster, tmp_path: Path
 ) -> None:
     cluster.write(1, b"SET a 1")
@@ -26,7 +26,7 @@ def test_once_archives_what_has_changed_and_tells_the_moment(
     assert restored(tmp_path) == cluster.expected(names_of_marks(cluster)[-1])
 
 
-def test_old_copies_and_what_follows_them_go(cluster: LoggedCluster, tmp_path: Path) -> None:
+def test_old_copies_and_their_chunks_are_removed(cluster: LoggedCluster, tmp_path: Path) -> None:
     for _ in range(4):
         cluster.write(1, b"RPUSH a 1")
         cluster.now_ms += 3_600_000
@@ -76,7 +76,7 @@ def test_a_service_goes_on_after_faults_and_after_it_was_killed(
     assert restored(archive) == cluster.expected(names_of_marks(cluster)[-1])
 
 
-def test_a_folder_that_cannot_be_used_is_told(cluster: LoggedCluster, tmp_path: Path) -> None:
+def test_an_unusable_folder_is_reported(cluster: LoggedCluster, tmp_path: Path) -> None:
     done = run(cluster, "archive", str(tmp_path / "missing"), "--once")
     assert done.returncode == 1
     assert done.stderr.endswith(b"missing cannot be used: No such file or directory\n")

@@ -27,7 +27,7 @@ def directory(tmp_path: Path) -> Iterator[Path]:
         yield tmp_path
 
 
-def test_the_moments_of_a_sound_archive_are_listed(directory: Path) -> None:
+def test_the_restore_points_of_a_valid_archive_are_listed(directory: Path) -> None:
     done = run(NOWHERE, "backup", "verify", str(directory))
     assert (done.returncode, done.stderr) == (0, b"")
     assert done.stdout == (
@@ -39,7 +39,7 @@ def test_the_moments_of_a_sound_archive_are_listed(directory: Path) -> None:
     assert record["stretches"][0]["moments"] == 3
 
 
-def test_damage_is_told_with_the_moments_that_it_costs(directory: Path) -> None:
+def test_damage_is_reported_with_the_lost_restore_points(directory: Path) -> None:
     name = [*opened(directory).chunks.values()][1]
     damage(directory / name)
     done = run(NOWHERE, "backup", "verify", str(directory))

@@ -21,7 +21,7 @@ def result_of(*arguments: str) -> str:
 @pytest.mark.parametrize(
     "text", ["-5", "-1.5e3", "-", "- item", "-----BEGIN KEY-----\nA", "--\n", "-é", "-x y", ""]
 )
-def test_text_that_is_no_option_needs_no_ceremony(text: str) -> None:
+def test_text_that_is_not_an_option_needs_no_escaping(text: str) -> None:
     assert result_of("k", text) == repr((("k", text), False, None, None))
     assert result_of(text, "-x", "k", "--ttl", "5") == repr(((text, "k"), True, 5.0, None))
 

@@ -56,7 +56,7 @@ def test_a_backup_is_taken_verified_and_replaced(server: ClusterServer, tmp_path
     assert from_pipe.stdout.startswith(b"sound: 24 keys of 2023-11-14 22:13:20 UTC (db0: 12, ")
 
 
-def test_a_backup_that_fails_leaves_what_was_there(server: ClusterServer, tmp_path: Path) -> None:
+def test_a_failed_backup_keeps_the_old_file(server: ClusterServer, tmp_path: Path) -> None:
     path = tmp_path / "backup"
     path.write_bytes(b"an older one")
     server.images = {1: server.images[1], 2: server.images[2][:-1]}
@@ -92,7 +92,7 @@ def test_a_device_or_a_pipe_keeps_its_name_and_a_link_too(
     assert (tmp_path / "target").stat().st_size > 1000
 
 
-def test_places_that_cannot_be_written_are_told(server: ClusterServer, tmp_path: Path) -> None:
+def test_an_unwritable_path_is_reported(server: ClusterServer, tmp_path: Path) -> None:
     done = run(server, "backup", str(tmp_path / "nowhere" / "backup"))
     assert done.returncode == 1
     assert done.stderr.endswith(b"cannot be written: No such file or directory\n")
@@ -118,7 +118,7 @@ def test_damage_is_named_with_its_place(server: ClusterServer, tmp_path: Path) -
     assert b"not a rafter backup" in done.stderr
 
 
-def test_without_a_file_or_with_a_wrong_option_the_use_is_shown(server: ClusterServer) -> None:
+def test_a_missing_file_or_wrong_option_shows_the_usage(server: ClusterServer) -> None:
     for arguments in ((), ("--nope", "file"), ("a", "b")):
         done = run(server, "backup", *arguments)
         assert (done.returncode, server.commands) == (2, [])

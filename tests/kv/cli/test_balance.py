@@ -23,7 +23,7 @@ def test_balance_shows_what_moves_and_the_data_that_go_with_it(server: RespServe
     assert (done.stdout, done.stderr) == (b"1\t2\t3\t100\t5\treplica\n", b"")
 
 
-def test_loads_are_weighed_and_what_that_gains_is_shown(server: RespServer) -> None:
+def test_loads_are_considered_and_the_gain_is_shown(server: RespServer) -> None:
     groups = [
         group_row(1, 1, 2, data_bytes=GIB, commands_per_second=9000),
         group_row(2, 1, 2, data_bytes=GIB, commands_per_second=9000),
@@ -46,7 +46,7 @@ def test_leaders_that_nobody_prefers_are_not_moved(server: RespServer) -> None:
     assert run(server, "balance", "-o", "plain").stdout == b""
 
 
-def test_a_cluster_that_stays_as_it_was_founded_is_told_how_to_move(server: RespServer) -> None:
+def test_an_unchanged_cluster_gets_advice_on_rebalancing(server: RespServer) -> None:
     answer_status(
         server,
         {"nodes": [node_row(1), node_row(2)], "groups": [group_row(1, 1)], "balanced": 0},

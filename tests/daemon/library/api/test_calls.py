@@ -31,7 +31,7 @@ def test_an_error_says_whether_the_call_may_be_repeated(answer: Any, expected: A
     assert type(raised.value) is expected
 
 
-def test_results_reach_who_waits_and_nobody_else() -> None:
+def test_results_reach_only_their_callers() -> None:
     async def main() -> None:
         budget = ByteBudget(10)
         await budget.take(10)
@@ -44,7 +44,7 @@ def test_results_reach_who_waits_and_nobody_else() -> None:
     asyncio.run(main())
 
 
-def test_room_is_given_in_order_and_not_to_who_has_left() -> None:
+def test_budget_is_granted_in_order_and_skips_cancelled_callers() -> None:
     async def main() -> None:
         budget = ByteBudget(10)
         let_in: list[str] = []
@@ -68,7 +68,7 @@ def test_room_is_given_in_order_and_not_to_who_has_left() -> None:
     asyncio.run(main())
 
 
-def test_a_call_larger_than_all_room_is_let_in_alone() -> None:
+def test_a_call_above_the_whole_budget_is_admitted_alone() -> None:
     async def main() -> None:
         budget = ByteBudget(10)
         await budget.take(100)

@@ -37,6 +37,6 @@ def test_the_server_would_take_the_same_configuration() -> None:
         ({"tick_seconds": 0}, "tick_seconds = 0: must be from"),
     ],
 )
-def test_what_is_wrong_is_said_at_once(changes: dict[str, Any], message: str) -> None:
+def test_invalid_settings_are_reported_at_once(changes: dict[str, Any], message: str) -> None:
     with pytest.raises(ValueError, match=message):
         make(**changes)

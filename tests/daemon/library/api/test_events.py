@@ -7,7 +7,7 @@ import asyncio
 from rafterd.library.api.events import QUEUED_MAX, EventsLost, Notices, PeerUp
 
 
-def test_each_reader_has_what_happened_since_it_began() -> None:
+def test_each_reader_gets_the_events_since_it_started() -> None:
     async def main() -> None:
         notices = Notices()
         first = notices.stream()
@@ -22,7 +22,7 @@ def test_each_reader_has_what_happened_since_it_began() -> None:
     asyncio.run(main())
 
 
-def test_a_reader_who_is_too_slow_hears_how_much_it_missed() -> None:
+def test_a_slow_reader_learns_how_many_events_it_missed() -> None:
     async def main() -> None:
         notices = Notices()
         stream = notices.stream()

@@ -26,7 +26,7 @@ from tests.daemon.library.machines import Counter, Ledger
 from tests.support.waiting import until
 
 
-def test_without_a_majority_a_call_says_what_is_known(tmp_path: Path) -> None:
+def test_without_a_majority_the_error_states_the_outcome(tmp_path: Path) -> None:
     async def main() -> None:
         async with Node(configs(tmp_path, 3)[1]) as node:
             group = await node.open_group(1, Counter)
@@ -96,7 +96,7 @@ def test_an_exported_state_begins_another_group(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_what_makes_no_sense_is_refused_at_once(tmp_path: Path) -> None:
+def test_invalid_arguments_are_refused_at_once(tmp_path: Path) -> None:
     async def main() -> None:
         async with Node(configs(tmp_path, 1)[1]) as node:
             group = await node.open_group(1, Counter)
@@ -154,7 +154,7 @@ class Careless(Counter):
         return [2**number for number in super().apply(commands)]
 
 
-def test_a_result_is_the_same_on_all_nodes_and_one_that_cannot_be_sent_harms_none(
+def test_results_are_equal_on_all_nodes_and_unencodable_ones_are_harmless(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:
@@ -196,7 +196,7 @@ class ClosedLate:
         raise OSError("as planned")
 
 
-def test_a_snapshot_that_the_machine_cannot_write_costs_a_snapshot_and_no_more(
+def test_a_failed_snapshot_affects_nothing_else(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:

@@ -54,7 +54,7 @@ async def closed(nodes: Iterable[Node]) -> None:
     await asyncio.gather(*(node.close() for node in nodes))
 
 
-def test_a_node_that_starts_again_goes_on_from_its_snapshot_and_log(tmp_path: Path) -> None:
+def test_a_restarted_node_resumes_from_its_snapshot_and_log(tmp_path: Path) -> None:
     async def main() -> None:
         config = configs(tmp_path, 1)[1]
         async with Node(config) as node:
@@ -75,7 +75,7 @@ def test_a_node_that_starts_again_goes_on_from_its_snapshot_and_log(tmp_path: Pa
     asyncio.run(main())
 
 
-def test_a_node_that_comes_gets_the_state_and_votes_and_one_that_goes_is_missed_by_nobody(
+def test_an_added_node_catches_up_and_votes_and_a_removed_one_is_not_needed(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:

@@ -57,7 +57,7 @@ def results(machine: SessionMachine, update: Update) -> list[Any]:
     ]
 
 
-def test_a_batch_that_comes_again_has_its_results_and_is_not_executed_again() -> None:
+def test_a_duplicate_batch_returns_its_results_without_executing_again() -> None:
     machine, log = make(), Log()
     assert results(machine, log.write((7, 1, add(1, 2)))) == [(BatchStatus.RUN, [1, 3])]
     assert results(machine, log.write((7, 1, add(1, 2)))) == [(BatchStatus.DUPLICATE, [1, 3])]
@@ -82,7 +82,7 @@ def test_all_commands_of_an_entry_reach_the_machine_at_once_in_their_order() -> 
     assert calls == [[b"1", b"2", b"3"]]
 
 
-def test_reads_in_a_batch_with_writes_have_their_places() -> None:
+def test_reads_keep_their_positions_in_a_batch_with_writes() -> None:
     machine = make()
     question = [QUERY, msgpack.packb("value")]
     batch = Batch(1, 7, 1, 1, [question, *add(5), question], [1])
@@ -91,7 +91,7 @@ def test_reads_in_a_batch_with_writes_have_their_places() -> None:
     assert machine.lookup(([question], 0)) == [msgpack.packb(5)]
 
 
-def test_a_snapshot_brings_state_sessions_and_what_nodes_are_to_be() -> None:
+def test_a_snapshot_restores_state_sessions_and_desired_roles() -> None:
     machine, log = make(), Log()
     log.write((7, 1, add(1)))
     log.write((7, 2, [[WANT, b"4", b"host:1", b"voter"], [FOUND, pack_nodes(INITIAL_MEMBERS)]]))
@@ -107,7 +107,7 @@ def test_a_snapshot_brings_state_sessions_and_what_nodes_are_to_be() -> None:
     assert results(restored, log.write((7, 3, add(1)))) == [(BatchStatus.RUN, [2])]
 
 
-def test_a_session_that_was_forgotten_before_a_snapshot_is_known_to_be_behind_it() -> None:
+def test_an_evicted_session_stays_expired_after_a_snapshot() -> None:
     # A router may repeat its first batch after the time of the log has leapt: a leader that began
     # with the snapshot would take it for a new one.
     machine, log = make(), Log()
@@ -175,7 +175,7 @@ def test_a_replica_that_was_told_other_initial_members_stops() -> None:
         make(initial_members=(1, 2, 3, 4)).update([update])
 
 
-def test_a_question_that_the_machine_cannot_answer_harms_nobody() -> None:
+def test_a_failing_query_is_harmless() -> None:
     machine = make()
     (answer,) = machine.lookup(([[QUERY, msgpack.packb("nonsense")]], 0))
     assert answer.startswith("-MACHINE the machine raised AssertionError")

@@ -16,7 +16,7 @@ from rafterd.supervisor.node_identity import identity_from_config
 PEERS = {1: "127.0.0.1:5001", 2: "127.0.0.1:5002"}
 
 
-def test_a_node_is_the_same_as_long_as_its_directory_and_alone_in_it(tmp_path: Path) -> None:
+def test_a_directory_keeps_its_identity_and_is_locked(tmp_path: Path) -> None:
     config = NodeConfig(node_id=1, peers=PEERS, data=tmp_path / "data").host_config()
     first = open_storage(config, REAL_FILE_SYSTEM)
     with pytest.raises(LockedError):

@@ -14,7 +14,7 @@ from rafterd.library.api.values import VALUE_BYTES_MAX, ValueRefused, pack_value
     "value",
     [None, [True, -(2**63), 2**64 - 1, 0.5, "Grüße", b"\xff"], {"a": {1: [2]}, b"b": None}],
 )
-def test_what_was_packed_arrives(value: Any) -> None:
+def test_values_round_trip(value: Any) -> None:
     assert unpack_value(pack_value(value)) == value
 
 
@@ -36,6 +36,6 @@ def nested(depth: int) -> list[Any]:
         (bytes(VALUE_BYTES_MAX), "16777221 bytes, 16777216 are allowed"),
     ],
 )
-def test_what_cannot_travel_is_refused_by_name(value: Any, reason: str) -> None:
+def test_unencodable_values_are_refused_by_name(value: Any, reason: str) -> None:
     with pytest.raises(ValueRefused, match=reason):
         pack_value(value)

@@ -106,7 +106,7 @@ def test_an_acknowledgement_without_entries_of_its_own_waits_for_earlier_syncs(
     run(main())
 
 
-def test_an_answer_that_rests_on_nothing_new_needs_no_sync(tmp_path: Path) -> None:
+def test_a_response_that_depends_on_nothing_new_needs_no_sync(tmp_path: Path) -> None:
     async def main() -> None:
         bench = EngineBench(tmp_path)
         bench.hear(2, APPEND, term=1, entries=[entry(1, 1)])
@@ -198,7 +198,7 @@ def test_the_own_vote_for_an_entry_counts_only_once_its_sync_returned(tmp_path: 
 # ---- leadership, time and links --------------------------------------------------------------
 
 
-def test_a_leader_that_hears_no_quorum_tells_at_once_who_waits(tmp_path: Path) -> None:
+def test_a_leader_without_a_quorum_fails_its_waiting_requests_at_once(tmp_path: Path) -> None:
     """It steps down without a Ready: waiters and route were stale until the next election."""
 
     async def main() -> None:
@@ -247,7 +247,7 @@ def test_messages_go_to_the_shard_that_owns_the_group_at_the_receiver(tmp_path: 
     run(main())
 
 
-def test_a_broken_link_makes_the_leader_probe_the_groups_behind_it_alone(tmp_path: Path) -> None:
+def test_a_broken_link_makes_the_leader_probe_only_its_groups(tmp_path: Path) -> None:
     async def main() -> None:
         bench = EngineBench(tmp_path, (1, 2))
         bench.shards.counts[2] = 2
@@ -316,7 +316,7 @@ def test_writes_that_end_add_no_rounds_to_the_later_turns_of_a_busy_loop(tmp_pat
 
 
 @pytest.mark.parametrize(("asks_at", "rounds"), [("before_round", 1), ("after_round", 2)])
-def test_what_a_round_will_send_anyway_needs_no_further_round(
+def test_output_of_the_current_round_schedules_no_extra_round(
     tmp_path: Path, asks_at: str, rounds: int
 ) -> None:
     async def main() -> None:

@@ -174,7 +174,7 @@ def test_a_log_that_forgot_what_was_synced_stops_its_group_alone(tmp_path: Path)
 # ---- the disk in order -----------------------------------------------------------------------
 
 
-def test_a_log_that_proves_damaged_when_it_is_read_takes_its_group_out_alone(
+def test_a_log_found_corrupt_on_read_stops_only_its_group(
     tmp_path: Path,
 ) -> None:
     """Sealed segments are not verified at start: the damage shows when the entries are applied."""
@@ -218,7 +218,7 @@ def test_a_log_that_proves_damaged_when_it_is_read_takes_its_group_out_alone(
     run(read())
 
 
-def test_whatever_a_replica_is_asked_to_do_a_damaged_log_takes_it_out_alone(
+def test_a_corrupt_log_stops_only_its_replica_in_any_operation(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:

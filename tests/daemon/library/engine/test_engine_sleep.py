@@ -45,7 +45,7 @@ def awake(bench: EngineBench) -> set[int]:
     return {group for group, each in bench.engine.replicas.items() if not each.node.is_quiesced}
 
 
-def test_sleeping_groups_are_not_looked_at_and_send_nothing(tmp_path: Path) -> None:
+def test_sleeping_groups_are_skipped_and_send_nothing(tmp_path: Path) -> None:
     async def main() -> None:
         bench = await asleep(tmp_path)
         looked_at: list[Replica] = []
@@ -59,7 +59,7 @@ def test_sleeping_groups_are_not_looked_at_and_send_nothing(tmp_path: Path) -> N
     run(main())
 
 
-def test_a_group_to_which_something_happens_is_looked_at_until_it_sleeps_again(
+def test_a_woken_group_is_processed_until_it_sleeps_again(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:

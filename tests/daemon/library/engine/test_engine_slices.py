@@ -130,7 +130,7 @@ def test_heartbeats_are_answered_while_a_large_entry_is_applied(tmp_path: Path) 
     run(main())
 
 
-def test_who_asks_for_a_settled_state_gets_none_in_the_middle_of_an_entry(tmp_path: Path) -> None:
+def test_a_call_between_entries_never_runs_within_one(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SlowBench(tmp_path)
         replica = bench.replica()
@@ -153,9 +153,7 @@ def test_who_asks_for_a_settled_state_gets_none_in_the_middle_of_an_entry(tmp_pa
 
 
 @pytest.mark.parametrize("before", [[], [b"a"]])
-def test_an_entry_within_which_the_machine_stops_is_ended_in_slices(
-    tmp_path: Path, before: list[bytes]
-) -> None:
+def test_a_suspended_entry_is_finished_incrementally(tmp_path: Path, before: list[bytes]) -> None:
     """What comes behind it waits, a change of the members and a look at the state too."""
 
     async def main() -> None:
@@ -204,7 +202,7 @@ def test_groups_for_which_a_round_had_no_time_are_in_the_next_round_together(
 @pytest.mark.parametrize(
     ("slice_seconds", "slices_max"), [(0.0, REST_TURNS_MAX + 1), (REST_SECONDS_MAX, 1)]
 )
-def test_a_round_waits_only_once_and_briefly_for_what_takes_long(
+def test_a_round_waits_only_once_and_briefly_for_long_work(
     tmp_path: Path, slice_seconds: float, slices_max: int
 ) -> None:
     async def main() -> None:

@@ -55,7 +55,7 @@ def take_in(bench: EngineBench, index: int) -> None:
 
 
 @pytest.mark.parametrize("is_log_first", [True, False])
-def test_what_rests_on_a_snapshot_is_held_until_log_and_machine_have_it(
+def test_dependent_messages_wait_until_log_and_machine_have_the_snapshot(
     tmp_path: Path, is_log_first: bool
 ) -> None:
     async def main() -> None:
@@ -119,7 +119,7 @@ def read_log(directory: Path) -> GroupLog:
     return store.group_log(1, Membership((1, 2, 3)))
 
 
-def test_who_asked_for_a_change_hears_of_it_once_it_is_durable(tmp_path: Path) -> None:
+def test_a_change_is_reported_once_it_is_durable(tmp_path: Path) -> None:
     async def main() -> None:
         bench = EngineBench(tmp_path, members=(1,))
         await bench.lead()

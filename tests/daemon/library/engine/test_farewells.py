@@ -43,9 +43,7 @@ def test_a_farewell_is_sent_again_until_a_follower_shows_that_it_is_awake() -> N
 @pytest.mark.parametrize(
     ("group", "kind"), [(2, MessageKind.PRE_VOTE), (1, MessageKind.APPEND_RESPONSE)]
 )
-def test_other_groups_and_answers_to_the_old_leader_show_nothing(
-    group: int, kind: MessageKind
-) -> None:
+def test_unrelated_messages_do_not_stop_a_farewell(group: int, kind: MessageKind) -> None:
     bench = Bench()
     bench.farewells.receive(group, kind)
     assert bench.sent() == 1

@@ -86,7 +86,7 @@ def test_a_job_runs_once_and_its_end_is_announced_on_the_loop(mode: str) -> None
 
 
 @every_mode
-def test_what_is_sent_in_the_same_turn_is_ahead_of_the_job(mode: str) -> None:
+def test_messages_of_the_same_iteration_are_sent_before_the_job(mode: str) -> None:
     """Inline ran the job inside `submit`, so appends left after the leader's own sync."""
 
     async def main() -> None:
@@ -187,7 +187,7 @@ class StoppedClock:
         return self.seconds
 
 
-def test_auto_leaves_the_loop_to_others_for_a_second_after_a_slow_sync() -> None:
+def test_auto_uses_the_thread_for_a_second_after_a_slow_sync() -> None:
     async def main() -> None:
         clock: Any = StoppedClock()
         announced = Announced()
@@ -213,7 +213,7 @@ def test_auto_leaves_the_loop_to_others_for_a_second_after_a_slow_sync() -> None
     run(main())
 
 
-def test_auto_never_keeps_the_loop_for_a_long_job() -> None:
+def test_auto_never_runs_a_long_job_inline() -> None:
     async def main() -> None:
         flusher, announced = start("auto")
         task = Task([], "housekeeping")

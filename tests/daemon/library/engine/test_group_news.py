@@ -72,7 +72,7 @@ def test_a_node_is_told_everything_once_and_then_each_change() -> None:
     assert first.sent == sent[0] + 1
 
 
-def test_much_news_is_sent_in_parts_and_what_was_refused_again() -> None:
+def test_large_updates_are_paged_and_refused_ones_are_resent() -> None:
     first, second = make_pair(**{f"g{number}": number for number in range(ITEM_MAX + 1)})
     first.is_full = True
     talk(first)
@@ -99,7 +99,7 @@ def test_a_node_that_lost_a_link_asks_for_everything_again() -> None:
     assert second.heard == {1: 5}
 
 
-def test_a_question_is_answered_also_by_who_knows_nothing() -> None:
+def test_a_request_is_answered_even_without_data() -> None:
     first, second = make_pair()
     talk(first, second)
     assert first.news.telling == {2}

@@ -57,7 +57,7 @@ def test_no_lease_is_trusted_when_a_follower_may_vote(timeout: int) -> None:
         assert last_read > first_vote - 2 * STEP
 
 
-def test_ticks_that_were_late_and_caught_up_with_lengthen_no_lease() -> None:
+def test_catching_up_on_late_ticks_extends_no_lease() -> None:
     host = Host()
     host.tick_after(TICK)
     sent = host.now
@@ -75,7 +75,7 @@ def test_ticks_that_were_late_and_caught_up_with_lengthen_no_lease() -> None:
     assert late == pytest.approx(other.now - sent, abs=2 * STEP)
 
 
-def test_ticks_ahead_of_time_are_no_credit() -> None:
+def test_early_ticks_do_not_offset_later_delays() -> None:
     host = Host()
     plain = Host().trusted_seconds()
     for _ in range(100):
@@ -83,7 +83,7 @@ def test_ticks_ahead_of_time_are_no_credit() -> None:
     assert host.trusted_seconds() == pytest.approx(plain, abs=2 * STEP)
 
 
-def test_ticks_in_their_time_cost_no_lease_though_they_may_be_late_by_one() -> None:
+def test_ticks_that_are_at_most_one_late_void_no_lease() -> None:
     host = Host()
     planned = host.now
     for number in range(1000):
@@ -94,7 +94,7 @@ def test_ticks_in_their_time_cost_no_lease_though_they_may_be_late_by_one() -> N
         assert not host.guard.has_missed_ticks()
 
 
-def test_a_stop_is_noticed_once() -> None:
+def test_a_pause_is_noticed_once() -> None:
     host = Host()
     host.tick_after(TICK)
     host.now += 60.0
@@ -104,7 +104,7 @@ def test_a_stop_is_noticed_once() -> None:
     assert not host.guard.has_missed_ticks()
 
 
-def test_a_stop_is_noticed_behind_the_ticks_that_follow_it() -> None:
+def test_a_pause_is_noticed_even_after_later_ticks() -> None:
     host = Host()
     host.now += 60.0
     for _ in range(1 + CATCH_UP_TICKS_MAX):

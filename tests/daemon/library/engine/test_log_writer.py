@@ -29,7 +29,7 @@ VOTE = MessageKind.VOTE
 
 
 @every_sync_mode
-def test_a_write_without_room_waits_and_is_acknowledged_once_there_is(
+def test_a_write_on_a_full_disk_waits_until_there_is_space(
     tmp_path: Path, sync_mode: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A full disk stops no shard, loses nothing, and heals by itself."""
@@ -81,7 +81,7 @@ def test_an_idle_engine_makes_a_spare_and_then_rests(tmp_path: Path, sync_mode: 
     run(main())
 
 
-def test_a_spare_that_cannot_be_made_tells_early_and_heals(tmp_path: Path) -> None:
+def test_a_failed_spare_is_reported_early_and_retried(tmp_path: Path) -> None:
     async def main() -> None:
         bench = EngineBench(tmp_path, members=(1,), spares_max=1)
         bench.disk.is_full = True
@@ -117,7 +117,7 @@ def test_housekeeping_does_not_get_in_the_way_of_the_next_write(
     run(main())
 
 
-def test_housekeeping_gets_its_turn_between_writes_that_never_cease(tmp_path: Path) -> None:
+def test_maintenance_runs_even_under_continuous_writes(tmp_path: Path) -> None:
     async def main() -> None:
         bench = EngineBench(tmp_path, members=(1,))
         await bench.lead()

@@ -137,7 +137,7 @@ def test_messages_in_the_name_of_another_node_are_refused() -> None:
         list(decode_items(2, [item]))
 
 
-def test_what_came_before_a_malformed_item_counts() -> None:
+def test_items_before_a_malformed_one_are_processed() -> None:
     good = messages_to_wire([(2, message(3)), (4, message(3))])
     heard = decode_items(1, [good, ["nonsense"]])
     assert [next(heard), next(heard)] == [(2, message(3)), (4, message(3))]

@@ -174,7 +174,7 @@ def test_an_entry_of_another_term_at_the_index_of_a_proposal_is_not_its_result(
     assert [(u.payload, u.context) for u in bench.machine.updates] == [(b"theirs", None)]
 
 
-def test_a_proposal_overtaken_at_its_index_is_lost_even_without_a_look_in_between(
+def test_an_overwritten_proposal_is_lost_even_without_a_poll_in_between(
     bench: ReplicaBench,
 ) -> None:
     """`advance` is the rule; the apply loop does not rely on it."""
@@ -186,7 +186,9 @@ def test_a_proposal_overtaken_at_its_index_is_lost_even_without_a_look_in_betwee
     assert [(u.payload, u.context) for u in bench.machine.updates] == [(b"theirs", None)]
 
 
-def test_the_loss_is_told_when_the_leader_leads_again_in_a_later_term(bench: ReplicaBench) -> None:
+def test_a_loss_is_reported_when_the_leader_is_reelected_in_a_later_term(
+    bench: ReplicaBench,
+) -> None:
     bench.lead()
     bench.propose("old")
     bench.hear(3, HEARTBEAT, term=2)
@@ -198,7 +200,7 @@ def test_the_loss_is_told_when_the_leader_leads_again_in_a_later_term(bench: Rep
     assert bench.heard == ["old lost", "leadership lost", "new before", "new applied 4"]
 
 
-def test_a_leader_that_steps_down_by_itself_has_work_to_hand_out_and_says_that_it_lost(
+def test_a_leader_that_steps_down_has_a_ready_and_reports_the_loss(
     bench: ReplicaBench,
 ) -> None:
     bench.lead()
@@ -212,7 +214,7 @@ def test_a_leader_that_steps_down_by_itself_has_work_to_hand_out_and_says_that_i
     assert bench.heard == ["leadership lost"]
 
 
-def test_a_proposal_that_the_core_drops_hears_nothing() -> None:
+def test_a_dropped_proposal_gets_no_callback() -> None:
     bench = ReplicaBench(uncommitted_bytes_max=100)
     waiter = Waiter(bench.heard, "a")
     assert not bench.replica.propose(b"a", waiter)
@@ -285,7 +287,7 @@ def test_reads_that_wait_are_dropped_with_leadership(bench: ReplicaBench) -> Non
     assert bench.heard == ["leadership lost"]
 
 
-def test_the_words_of_the_group_follow_each_ready(bench: ReplicaBench) -> None:
+def test_group_counters_follow_each_ready(bench: ReplicaBench) -> None:
     bench.lead()
     bench.propose("a")
     bench.pump()
@@ -303,7 +305,7 @@ def test_the_words_of_the_group_follow_each_ready(bench: ReplicaBench) -> None:
     assert words[GroupCounter.KEYS] == 0
 
 
-def test_a_route_is_told_once_for_each_change(bench: ReplicaBench) -> None:
+def test_each_route_change_is_reported_once(bench: ReplicaBench) -> None:
     bench.hear(2, HEARTBEAT, term=1)
     bench.hear(2, HEARTBEAT, term=1)
     bench.replica.publish()
@@ -337,7 +339,7 @@ def test_a_replica_knows_where_its_machine_is_in_the_log(bench: ReplicaBench) ->
     assert bench.replica.applied == LogPosition(3, 2, 2)
 
 
-def test_the_log_is_weighed_since_the_last_snapshot(bench: ReplicaBench) -> None:
+def test_log_bytes_are_counted_since_the_last_snapshot(bench: ReplicaBench) -> None:
     bench.hear(2, APPEND, term=1, entries=[entry(1, 1, b"xyz")], commit=1)
     covered = bench.replica.logged_bytes
     assert covered == 3
@@ -363,7 +365,7 @@ def test_a_replica_goes_on_from_an_installed_snapshot(bench: ReplicaBench) -> No
     assert bench.replica.members == (1, 2, 5)
 
 
-def test_what_a_snapshot_holds_is_committed_though_the_log_does_not_say_so() -> None:
+def test_a_snapshot_counts_as_committed_even_if_the_log_lags() -> None:
     node = RawNode(Config(node_id=1), MemoryStorage(Membership(MEMBERS)), random.Random(1))
     words = SharedState(1, 1).group_words(1)
     replica = Replica(

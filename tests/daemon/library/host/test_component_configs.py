@@ -18,7 +18,7 @@ def test_the_limits_of_links_are_the_operators(tmp_path: Path) -> None:
     assert limits.idle_seconds == config.peer.idle_seconds
 
 
-def test_a_replica_begins_behind_its_snapshot(tmp_path: Path) -> None:
+def test_a_replica_starts_after_its_snapshot(tmp_path: Path) -> None:
     core = core_config(make_config(tmp_path, raft__election_timeout_ticks=20), 1, 41)
     core.validate()
     assert (core.node_id, core.applied, core.election_timeout_ticks) == (1, 41, 20)

@@ -103,7 +103,7 @@ def test_a_malformed_item_closes_the_link(tmp_path: Path, channel: Channel, item
     run(main())
 
 
-def test_a_leader_that_knows_more_of_a_log_than_is_there_stops_this_group_alone(
+def test_a_log_that_lost_acknowledged_entries_stops_only_its_group(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:
@@ -138,7 +138,7 @@ def test_a_vote_is_durable_when_a_peer_hears_of_it(tmp_path: Path) -> None:
     run(main())
 
 
-def test_the_first_answer_to_a_shard_that_no_link_leads_to_arrives(tmp_path: Path) -> None:
+def test_the_first_reply_to_an_unconnected_shard_arrives(tmp_path: Path) -> None:
     """Nobody dials shard 1 of node 2 before something must be said to it."""
 
     async def main() -> None:

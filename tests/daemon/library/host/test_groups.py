@@ -93,7 +93,7 @@ def test_the_owner_hears_of_leaders_members_snapshots_and_damage(
     run(main())
 
 
-def test_after_a_restart_commands_find_members_that_came_after_the_founding(
+def test_after_a_restart_commands_reach_members_added_after_bootstrap(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:

@@ -63,7 +63,7 @@ class Disk:
         self.log.close()
 
 
-def test_a_group_begins_with_its_founding_members_and_with_what_was_logged(tmp_path: Path) -> None:
+def test_a_group_starts_from_its_initial_members_and_its_log(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
     new = disk.make()
     assert new.replica.node.membership == FOUNDING
@@ -128,7 +128,7 @@ def test_a_machine_that_is_ahead_of_its_log_is_not_served(tmp_path: Path) -> Non
     disk.close()
 
 
-def test_a_log_that_was_cut_is_not_enough_without_its_snapshot(tmp_path: Path) -> None:
+def test_a_compacted_log_is_not_served_without_its_snapshot(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
     disk.write(entries=3)
     disk.write(GroupChange(1, (1, FOUNDING), (2, 1), 2))

@@ -58,7 +58,7 @@ class Bench:
             self.watch.tick()
 
 
-def test_each_shard_gets_one_pulse_for_each_heartbeat_interval_however_many_groups_it_has() -> None:
+def test_each_shard_gets_one_keepalive_per_interval_for_all_its_groups() -> None:
     bench = Bench({2: range(1000), 3: range(1000)})
     bench.tick(10 * HEARTBEAT_TICKS, (2, 0), (3, 0))
     assert bench.neighbours.pulses == [(2, 0), (3, 0)] * 10
@@ -107,7 +107,7 @@ def test_a_shard_whose_connection_is_lost_is_silent_from_then_on() -> None:
     assert bench.silences == [(3, 0, TIMEOUT_TICKS - 1)]
 
 
-def test_nodes_of_an_older_version_get_no_pulses_and_are_not_watched() -> None:
+def test_older_nodes_get_no_keepalives_and_are_not_watched() -> None:
     bench = Bench()
     bench.neighbours.versions[3] = WATCH_VERSION - 1
     bench.tick(10 * TIMEOUT_TICKS, (2, 0))

@@ -72,7 +72,7 @@ def test_a_batch_acknowledges_the_results_that_have_come_back() -> None:
     assert acknowledged == [1, 1, 2, 4]
 
 
-def test_reads_alone_take_no_number() -> None:
+def test_read_only_batches_use_no_sequence_number() -> None:
     bench = leading()
     bench.send("GET a")
     bench.send("SET a 1")
@@ -90,7 +90,9 @@ def test_reads_alone_take_no_number() -> None:
         (2, 3, [2, 1 + 3, 1 + 3, 1]),
     ],
 )
-def test_no_cut_divides_a_small_transaction(before: int, size: int, expected: list[int]) -> None:
+def test_a_batch_boundary_never_divides_a_small_transaction(
+    before: int, size: int, expected: list[int]
+) -> None:
     transaction = [[TRANSACTION, b"3"], *[[b"INCR", b"a"]] * 3]
     commands = [*[[b"INCR", b"b"]] * before, *transaction, *transaction, [b"INCR", b"c"]]
     route = Route(GROUP, (1,), 1, 7)

@@ -31,7 +31,7 @@ class Hands:
         return self.clock.epoch_ms - NOON
 
 
-def test_the_time_of_day_is_that_of_the_machine() -> None:
+def test_wall_clock_time_is_that_of_the_machine() -> None:
     clock = Clock(time.time, elapsed_seconds)
     assert abs(clock.epoch_ms + clock.elapsed_ms() - time.time() * 1000) < 60_000
 
@@ -73,7 +73,7 @@ def test_one_wrong_clock_of_three_does_not_count_whichever_it_is() -> None:
             assert not any(hands.poll(BELIEVED_MILLISECONDS))
 
 
-def test_who_was_just_started_believes_others_at_once_and_later_changes_after_a_while() -> None:
+def test_a_new_node_adopts_peer_time_at_once_and_later_changes_after_a_delay() -> None:
     hands = Hands()
     hands.ahead = HOUR
     hands.poll(2 * BELIEVED_MILLISECONDS)
@@ -84,7 +84,7 @@ def test_who_was_just_started_believes_others_at_once_and_later_changes_after_a_
     assert hands.error == 0
 
 
-def test_what_a_node_said_that_is_gone_does_not_count_for_ever() -> None:
+def test_the_time_of_a_silent_node_expires() -> None:
     hands = Hands()
     hands.clock.hear(2, NOON + hands.elapsed)
     hands.ahead = HOUR
@@ -95,7 +95,7 @@ def test_what_a_node_said_that_is_gone_does_not_count_for_ever() -> None:
     assert hands.clock.hear(2, NOON + hands.elapsed), "it is as new"
 
 
-def test_clocks_that_are_behind_what_was_already_are_wrong() -> None:
+def test_clocks_that_are_behind_an_observed_time_are_ignored() -> None:
     hands = Hands()
     hands.clock.hear(2, NOON + hands.elapsed - HOUR)
     assert hands.error == -HOUR

@@ -59,7 +59,7 @@ def test_few_pieces_are_in_flight_and_the_router_hears_of_each() -> None:
 
 
 @pytest.mark.parametrize("in_slices", [False, True])
-def test_a_replica_from_an_image_between_any_two_pieces_has_the_same_state(in_slices: bool) -> None:
+def test_a_snapshot_between_any_two_chunks_restores_the_same_state(in_slices: bool) -> None:
     bench = leader()
     bench.put("long", [SET], [0])
     settle(bench)
@@ -107,7 +107,7 @@ def test_a_batch_that_is_sent_again_meanwhile_or_afterwards_is_executed_once() -
     assert follower.hash() == bench.machine.hash()
 
 
-def test_a_piece_that_raft_has_no_room_for_is_proposed_later() -> None:
+def test_a_chunk_that_raft_drops_is_proposed_later() -> None:
     bench = leader(uncommitted_bytes_max=2 * ENTRY_CHUNK_BYTES, message_bytes_max=ENTRY_CHUNK_BYTES)
     bench.put("long", [SET], [0])
     assert settle(bench) == [("long", DONE, ["+OK"])]

@@ -230,7 +230,7 @@ def test_answers_name_the_leader_and_its_term() -> None:
     assert (reply.leader, reply.term, reply.attempt) == (1, bench.node.term, 1)
 
 
-def test_no_more_than_two_entries_are_in_flight_and_what_waits_becomes_one() -> None:
+def test_at_most_two_entries_are_in_flight_and_the_backlog_becomes_one() -> None:
     bench = Bench().lead()
     for number in range(5):
         bench.submit(str(number), f"SET k {number}")
@@ -280,7 +280,7 @@ def test_the_state_machine_decides_about_repeated_and_missing_batches(
     assert results == {ReplyStatus.DUPLICATE: [1], DONE: [2], ReplyStatus.GAP: []}[expected]
 
 
-def test_stamps_do_not_go_back_behind_what_an_earlier_leader_applied() -> None:
+def test_timestamps_never_precede_those_of_an_earlier_leader() -> None:
     bench = Bench().lead()
     bench.submit("a", "SET k 1 PX 500")
     bench.turn()
@@ -295,7 +295,7 @@ def test_stamps_do_not_go_back_behind_what_an_earlier_leader_applied() -> None:
     assert stamps[0] <= stamps[1]
 
 
-def test_keys_live_as_long_as_they_were_given_while_the_clock_is_ahead_and_afterwards() -> None:
+def test_ttls_are_kept_during_and_after_a_clock_jump() -> None:
     # Stamps followed the clock an hour ahead, and stood still there until it was as late.
     bench = Bench().lead()
     bench.write("SET before 1 PX 5000")
@@ -311,7 +311,7 @@ def test_keys_live_as_long_as_they_were_given_while_the_clock_is_ahead_and_after
     assert bench.read("GET after") == [None]
 
 
-def test_times_of_day_are_kept_although_the_log_is_an_hour_ahead() -> None:
+def test_absolute_deadlines_are_kept_although_the_log_is_an_hour_ahead() -> None:
     # As it is after a start with a wrong clock, or with the log of an earlier version.
     bench = Bench(log_ms=4_600_000).lead()
     until = 1_060_000
@@ -369,7 +369,7 @@ def test_a_repetition_joins_an_attempt_that_still_waits() -> None:
     assert bench.entry_sizes() == [1, 1, 1]
 
 
-def test_a_repeated_read_stands_behind_a_write_that_was_sent_again_before_it() -> None:
+def test_a_retried_read_stays_after_a_write_that_was_retried_before_it() -> None:
     # The first attempt of the write was refused by the leader before, and comes later therefore.
     bench = Bench().lead()
     for number in range(2):
@@ -470,7 +470,7 @@ def test_a_leader_that_hands_over_turns_writes_away_and_names_itself() -> None:
     assert bench.entry_sizes() == []
 
 
-def test_what_the_core_has_no_room_for_waits_in_its_place() -> None:
+def test_a_dropped_proposal_keeps_its_position_in_the_queue() -> None:
     """Simulated seed 561: sent away, a large batch starved, as smaller ones took the room."""
     bench = Bench(uncommitted_bytes_max=150).lead()
     bench.submit("a", "SET k 1")
@@ -495,7 +495,7 @@ def test_what_the_core_has_no_room_for_waits_in_its_place() -> None:
     assert bench.shared.get(0, Counter.PROPOSALS_DROPPED_TOTAL) == 0
 
 
-def test_what_the_core_turns_away_while_nothing_is_in_flight_is_answered_and_counted() -> None:
+def test_a_proposal_dropped_with_nothing_in_flight_is_refused_and_counted() -> None:
     bench = Bench().lead()
     bench.node.transfer_leadership(2)
     bench.submit("a", "SET k 1")
@@ -506,7 +506,7 @@ def test_what_the_core_turns_away_while_nothing_is_in_flight_is_answered_and_cou
     assert bench.shared.get(0, Counter.PROPOSALS_DROPPED_TOTAL) == 1
 
 
-def test_reads_beyond_what_the_core_holds_are_turned_away() -> None:
+def test_reads_above_the_limit_of_the_core_are_refused() -> None:
     bench = Bench(pending_reads_max=1).lead()
     for name in ("a", "b"):
         bench.submit(name, "GET k")
@@ -660,7 +660,7 @@ def test_reads_of_a_new_leader_wait_for_its_first_commit() -> None:
     assert bench.service.is_settled
 
 
-def test_reads_hide_what_is_past_its_deadline_on_the_clock() -> None:
+def test_reads_hide_expired_keys() -> None:
     bench = Bench().lead()
     bench.submit("write", "SET k 1 PX 500")
     bench.turn()
@@ -738,7 +738,7 @@ def test_keys_that_are_read_and_those_that_expire_are_counted_with_their_answers
     assert [bench.shared.get(0, counter) for counter in counted] == [2, 1, 1]
 
 
-def test_reads_go_on_in_the_next_turn_when_the_time_is_over_and_see_the_same_moment(
+def test_reads_that_span_iterations_see_one_point_in_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     bench = Bench().lead()

@@ -70,7 +70,7 @@ def test_a_read_of_many_keys_is_answered_in_slices_from_one_state(rides: str) ->
     assert names.index("long") + 1 == names.index("short")
 
 
-def test_reads_behind_one_that_takes_long_wait_for_it_whatever_they_ride_on() -> None:
+def test_reads_after_a_long_read_wait_for_it() -> None:
     bench = Bench().lead()
     bench.put("long", [[b"MGET", *KEYS]] * MANY, [])
     bench.turn()
@@ -115,7 +115,7 @@ def _gathered(replies: list[tuple[str, Reply]], name: str, count: int) -> list[A
     ]
 
 
-def test_a_long_result_is_sent_in_pieces_between_which_the_loop_has_its_turns() -> None:
+def test_a_long_result_is_sent_in_pages_and_yields_between_them() -> None:
     bench = _with_long_list()
     bench.put("a", [[b"LLEN", b"l"], [b"LRANGE", b"l", b"0", b"-1"], [b"GET", b"k"]], [])
     bench.put("b", [[b"LLEN", b"l"]], [], origin=B)
@@ -130,7 +130,7 @@ def test_a_long_result_is_sent_in_pieces_between_which_the_loop_has_its_turns() 
     assert [name for name, _ in bench.answers][-2:] == ["a", "b"]
 
 
-def test_a_long_result_between_writes_is_of_its_moment() -> None:
+def test_a_long_result_between_writes_is_a_point_in_time_view() -> None:
     bench = _with_long_list()
     commands = ["RPUSH l new", "LRANGE l 0 -1", "LPOP l 9990", "LRANGE l 0 -1", "DEL l"]
     bench.put("a", [text.encode().split() for text in commands], [0, 2, 4], sequence=2)

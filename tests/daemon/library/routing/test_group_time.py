@@ -30,7 +30,7 @@ class Leader:
         return self.time.now_ms(self.timestamp_ms) - NOON - self.hands.elapsed
 
 
-def test_a_new_group_begins_with_the_time_of_day() -> None:
+def test_a_new_group_starts_at_wall_clock_time() -> None:
     assert Leader().error == 0
 
 
@@ -49,7 +49,7 @@ def test_time_that_is_ahead_runs_on_and_comes_back_slowly() -> None:
     assert leader.error == before - 100_000 // SLOWNESS
 
 
-def test_a_clock_that_stays_ahead_shortens_lives_by_a_hundredth() -> None:
+def test_a_clock_that_stays_ahead_shortens_ttls_by_one_percent() -> None:
     leader = Leader()
     leader.run(1000)
     leader.hands.ahead = HOUR
@@ -67,16 +67,14 @@ def test_a_group_that_slept_makes_no_leap_when_it_wakes() -> None:
     assert 80 <= leader.time.now_ms(leader.timestamp_ms) - before <= 100
 
 
-def test_who_takes_over_goes_on_where_the_last_leader_was() -> None:
+def test_a_new_leader_continues_from_the_time_of_the_last() -> None:
     follower = Leader()
     follower.time.follow(NOON + HOUR)
     follower.hands.poll(20_000)
     assert follower.time.now_ms(NOON + HOUR) == NOON + HOUR + 20_000
 
 
-def test_who_led_before_and_leads_again_has_not_lost_the_time_in_which_nothing_was_written() -> (
-    None
-):
+def test_a_reelected_leader_counts_the_time_without_writes() -> None:
     leader = Leader(NOON + HOUR)
     timestamp_ms = leader.timestamp_ms
     leader.run(20_000)
@@ -86,13 +84,13 @@ def test_who_led_before_and_leads_again_has_not_lost_the_time_in_which_nothing_w
     assert leader.time.now_ms(timestamp_ms) == before + 1000
 
 
-def test_who_takes_over_after_an_outage_begins_with_the_time_of_day() -> None:
+def test_after_an_outage_a_new_leader_starts_at_wall_clock_time() -> None:
     follower = Leader()
     follower.time.follow(NOON - HOUR)
     assert follower.error == 0
 
 
-def test_time_does_not_go_back_behind_a_stamp_that_is_applied_late() -> None:
+def test_time_never_precedes_a_timestamp_that_is_applied_late() -> None:
     leader = Leader()
     now_ms = leader.time.now_ms(0)
     assert leader.time.now_ms(now_ms + 700) == now_ms + 700
@@ -100,7 +98,7 @@ def test_time_does_not_go_back_behind_a_stamp_that_is_applied_late() -> None:
     assert leader.time.now_ms(now_ms + 700) == now_ms + 800
 
 
-def test_it_tells_how_far_it_is_ahead_unless_that_is_next_to_nothing() -> None:
+def test_ahead_ms_ignores_tiny_differences() -> None:
     leader = Leader(NOON + HOUR)
     leader.run(1000)
     assert abs(leader.time.ahead_ms - HOUR) < 10_000
@@ -110,7 +108,7 @@ def test_it_tells_how_far_it_is_ahead_unless_that_is_next_to_nothing() -> None:
     assert leader.time.ahead_ms == 0
 
 
-def test_deadlines_are_found_on_the_clock_that_only_runs() -> None:
+def test_deadlines_use_the_monotonic_clock() -> None:
     leader = Leader(NOON + HOUR)
     now_ms = leader.time.now_ms(leader.timestamp_ms)
     assert leader.time.elapsed_ms_at(now_ms + 5000) == leader.hands.elapsed + 5000

@@ -84,7 +84,7 @@ def test_a_long_request_that_is_malformed_reaches_no_group(
     assert "bad request" in caplog.text
 
 
-def test_what_waits_is_bounded_and_its_room_is_used_again() -> None:
+def test_the_backlog_is_bounded_and_its_space_is_reused() -> None:
     shard = Shard(20 * AT_ONCE_BYTES_MAX)
     for _ in range(2):
         with pytest.raises(PayloadError, match="too many requests wait"):

@@ -53,7 +53,7 @@ def test_a_member_that_never_answers_is_not_asked_for_ever() -> None:
     assert only(bench.taken()).to == (3, 0)
 
 
-def test_news_of_a_leader_spares_asking_and_brings_back_what_went_to_the_one_before() -> None:
+def test_a_leader_report_avoids_probing_and_redirects_sent_batches() -> None:
     # Nobody here hears of elections, and a node that hangs refuses nothing.
     bench = RouterBench((2, 3, 4))
     bench.shared.set_heard_route(GROUP, 4, 5)
@@ -66,7 +66,7 @@ def test_news_of_a_leader_spares_asking_and_brings_back_what_went_to_the_one_bef
     assert slot.replies == ["+OK"]
 
 
-def test_news_that_have_proved_wrong_are_not_believed_again() -> None:
+def test_a_disproved_leader_report_is_ignored() -> None:
     bench = RouterBench((2, 3, 4))
     bench.shared.set_heard_route(GROUP, 4, 5)
     bench.post.up.discard((4, 0))
@@ -77,7 +77,7 @@ def test_news_that_have_proved_wrong_are_not_believed_again() -> None:
 
 
 @pytest.mark.parametrize("state", [GroupState.DAMAGED, GroupState.STARTING, GroupState.ABSENT])
-def test_a_replica_that_does_not_run_here_leaves_the_others_to_be_asked(state: GroupState) -> None:
+def test_without_a_local_replica_the_other_members_are_asked(state: GroupState) -> None:
     bench = RouterBench()
     bench.shared.set_group(GROUP, GroupCounter.STATE, state)
     bench.send("SET k 1")

@@ -46,7 +46,7 @@ def test_the_oldest_commands_are_taken_with_their_places() -> None:
     assert not any((route.commands, route.slots, route.positions, route.writes))
 
 
-def test_what_arrives_after_taking_all_does_not_join_what_was_taken() -> None:
+def test_later_commands_do_not_join_those_already_taken() -> None:
     route = route_of(b"a")
     taken, *_ = route.take(1)
     route.commands.append([b"b"])

@@ -129,7 +129,7 @@ def test_megabytes_of_results_are_copied_over_several_rounds() -> None:
     assert [reply.ticket for _, _, reply in links.posted] == [7, 7, 7, 7, 8]
 
 
-def test_answers_wait_for_room_behind_large_ones_and_keep_their_order() -> None:
+def test_replies_wait_for_space_after_large_ones_and_keep_their_order() -> None:
     links = Links()
     links.up.add((2, 1))
     answers = reply_sender(links)

@@ -107,7 +107,7 @@ def test_a_request_with_one_field_replaced_is_decoded_or_refused(field: int, val
         ([[b"SET", b"k", b"v"]], [True], [[b"GET", b"k"]]),
     ],
 )
-def test_batches_that_a_router_would_not_make_are_refused(
+def test_malformed_batches_are_refused(
     writes: list[list[bytes]], positions: list[int] | None, reads: list[list[bytes]]
 ) -> None:
     item = [1, 1, 3, 9, 4, 2, pack_commands(writes), positions, pack_commands(reads)]

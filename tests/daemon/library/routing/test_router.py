@@ -65,7 +65,7 @@ def test_two_batches_are_in_flight_and_the_rest_becomes_the_next_larger_one() ->
     assert [command[2] for command in third.commands] == [b"2", b"3", b"4"]
 
 
-def test_tickets_of_two_processes_do_not_meet() -> None:
+def test_tickets_of_two_processes_do_not_collide() -> None:
     # After a restart, answers to the process before arrive: they must not be taken for new ones.
     tickets = set()
     for _ in range(2):
@@ -107,7 +107,7 @@ def test_a_write_that_was_turned_away_each_time_was_not_executed() -> None:
     assert slot.replies == [NO_LEADER]
 
 
-def test_a_write_behind_one_that_was_turned_away_is_unknown_until_it_is_too() -> None:
+def test_a_write_after_a_refused_one_is_unknown_until_it_is_refused_too() -> None:
     # The node may have won the next election between the two.
     bench = leading()
     bench.send("GET k")
@@ -144,7 +144,7 @@ def test_time_counts_from_submission_also_behind_a_full_window() -> None:
     assert not is_open(slot)
 
 
-def test_time_counts_from_submission_also_for_what_full_batches_leave_behind() -> None:
+def test_the_timeout_counts_from_submission_for_commands_left_out_of_a_batch() -> None:
     # Time began anew with each batch that left: the last of many large commands was answered after
     # its client had given up and sent it again.
     bench = leading()
@@ -165,7 +165,7 @@ def test_time_counts_from_submission_also_for_what_full_batches_leave_behind() -
     assert slot.replies[-1] == NO_LEADER
 
 
-def test_what_came_later_has_its_own_time_when_older_commands_run_out_of_theirs() -> None:
+def test_later_commands_keep_their_own_deadline_when_older_ones_time_out() -> None:
     bench = RouterBench()
     old = bench.send("SET k 1")
     bench.tick(0.5)
@@ -213,7 +213,7 @@ def test_commands_wait_for_a_leader_and_go_with_the_next_tick() -> None:
     assert slot.replies == ["+OK"]
 
 
-def test_what_waits_for_a_leader_goes_at_once_if_a_replica_here_hears_of_the_next() -> None:
+def test_waiting_commands_are_sent_as_soon_as_a_local_replica_knows_the_leader() -> None:
     bench = RouterBench()
     bench.send("SET k 1")
     bench.lead(3, 7)
@@ -236,7 +236,7 @@ def test_a_refusal_that_names_the_leader_is_followed_in_the_next_round() -> None
     assert sent.request.attempt == 2
 
 
-def test_a_node_that_denied_its_term_is_left_alone_until_it_leads_another() -> None:
+def test_a_node_that_denied_leading_is_skipped_until_a_later_term() -> None:
     bench = leading(node=2, term=5)
     bench.send("SET k 1")
     # It campaigns in term 6 already, and will win that very term.
@@ -248,7 +248,7 @@ def test_a_node_that_denied_its_term_is_left_alone_until_it_leads_another() -> N
     assert only(bench.tick()).to == (2, 0)
 
 
-def test_a_leader_that_takes_nothing_just_now_is_asked_again_with_the_ticks() -> None:
+def test_a_busy_leader_is_retried_on_each_tick() -> None:
     # It hands leadership over, or too much is uncommitted: it still leads, and knows it.
     bench = leading()
     slot = bench.send("SET k 1")
@@ -269,7 +269,7 @@ def test_a_local_refusal_is_not_answered_by_a_busy_loop(denial: tuple[int, int])
     assert len(bench.tick()) <= 1
 
 
-def test_new_commands_do_not_hurry_what_waits_for_the_tick() -> None:
+def test_new_commands_do_not_trigger_an_early_retry() -> None:
     bench = RouterBench((2, 3, 4))
     bench.send("SET k 0")
     asked = [only(bench.taken())]
@@ -301,7 +301,7 @@ def test_a_new_batch_takes_those_in_flight_along_to_a_new_leader() -> None:
     assert [(s.to, s.request.batch.sequence) for s in bench.taken()] == [((3, 0), 1), ((3, 0), 0)]
 
 
-def test_what_went_to_an_old_leader_is_sent_again_with_the_next_tick() -> None:
+def test_batches_for_an_old_leader_are_resent_on_the_next_tick() -> None:
     bench = leading()
     bench.send("SET k 1")
     first = only(bench.taken())

@@ -81,7 +81,7 @@ def test_an_answer_that_is_overdue_is_asked_for_again() -> None:
     assert slot.replies == ["+OK"]
 
 
-def test_the_answer_to_any_repetition_counts_while_nothing_was_turned_away() -> None:
+def test_the_reply_to_any_attempt_counts_while_none_was_refused() -> None:
     # Or a group that answers later than routers repeat would never be heard.
     bench = leading()
     slot = bench.send("GET k", "SET k 1")
@@ -92,7 +92,7 @@ def test_the_answer_to_any_repetition_counts_while_nothing_was_turned_away() -> 
     assert slot.replies == [b"0", "+OK"]
 
 
-def test_the_first_answer_serves_reads_that_repetitions_come_too_late_for() -> None:
+def test_the_first_attempt_may_answer_reads_that_a_retry_may_not() -> None:
     bench = leading()
     slot = bench.send("GET k")
     bench.send("SET k 1")
@@ -141,7 +141,7 @@ def test_an_answer_to_an_attempt_that_was_taken_back_does_not_count_for_reads() 
     assert is_open(slot)
 
 
-def test_results_of_another_length_are_no_answer() -> None:
+def test_a_reply_with_the_wrong_number_of_results_is_rejected() -> None:
     bench = leading()
     slot = bench.send("SET k 1")
     bench.reply(only(bench.taken()).request, results=["+OK", "+OK"])
@@ -203,7 +203,7 @@ def test_batches_of_a_new_session_are_not_renumbered_with_those_of_the_old_one()
     [(ReplyStatus.REFUSED, TOO_MANY_SESSIONS), (ReplyStatus.DISK_FULL, DISK_FULL)],
     ids=["sessions", "disk"],
 )
-def test_a_refused_batch_fails_and_those_behind_move_on(status: ReplyStatus, error: str) -> None:
+def test_a_refused_batch_fails_and_later_ones_continue(status: ReplyStatus, error: str) -> None:
     bench = leading()
     slot = bench.send("SET k 1")
     behind = bench.send("SET k 2")
@@ -342,7 +342,7 @@ def _portion(position: int, *values: bytes) -> list[object]:
     return [[PAGE, SET, position, [*values]]]
 
 
-def test_a_result_in_portions_is_one_reply_and_has_as_long_as_it_takes() -> None:
+def test_a_paged_result_is_one_reply_and_does_not_time_out() -> None:
     bench = leading()
     slot = bench.send("GET a", "GET s", "GET b")
     request = only(bench.taken()).request
@@ -356,7 +356,7 @@ def test_a_result_in_portions_is_one_reply_and_has_as_long_as_it_takes() -> None
     assert members == [SET, *(b"%d" % position for position in range(12))]
 
 
-def test_the_collector_never_has_all_portions_of_a_reply_to_look_through() -> None:
+def test_the_garbage_collector_never_scans_all_pages_of_a_reply_at_once() -> None:
     bench = leading()
     bench.send("GET long")
     request = only(bench.taken()).request
@@ -426,7 +426,7 @@ def test_commands_that_wait_to_be_sent_behind_a_long_reply_are_not_given_up() ->
     assert slot.replies == ["+OK"]
 
 
-def test_a_command_has_as_long_as_it_takes_while_its_group_says_that_it_goes_on() -> None:
+def test_keepalives_extend_the_timeout_of_a_command() -> None:
     bench = leading()
     slot = bench.send("INCR n")
     request = only(bench.taken()).request

@@ -34,7 +34,7 @@ class Node:
         return sent
 
 
-def test_a_shard_is_told_the_time_when_it_can_be_reached_and_then_again_and_again() -> None:
+def test_the_time_is_sent_on_connect_and_periodically() -> None:
     node = Node(1)
     node.exchange.link_changed(2, 0, is_up=True)
     node.exchange.link_changed(1, 1, is_up=True)
@@ -47,7 +47,7 @@ def test_a_shard_is_told_the_time_when_it_can_be_reached_and_then_again_and_agai
     assert node.taken() == []
 
 
-def test_a_node_with_a_wrong_clock_learns_it_from_the_first_that_it_hears() -> None:
+def test_a_node_with_a_wrong_clock_learns_so_from_its_first_peer() -> None:
     node = Node(1)
     node.hands.ahead = HOUR
     node.hands.poll(100_000)
@@ -63,6 +63,6 @@ def test_a_node_with_a_wrong_clock_learns_it_from_the_first_that_it_hears() -> N
 
 
 @pytest.mark.parametrize("item", [["time"], ["time", "noon"], ["time", True], ["time", 1.5]])
-def test_what_is_no_time_is_an_error_of_the_peer(item: list[Any]) -> None:
+def test_an_invalid_time_is_a_peer_error(item: list[Any]) -> None:
     with pytest.raises(PayloadError):
         Node(1).exchange.receive(2, [item])

@@ -54,7 +54,7 @@ def test_commands_of_all_groups_that_come_while_a_wave_is_in_flight_leave_togeth
     assert bench.round("a") == [["a"], ["b", "c", "a"]]
 
 
-def test_what_an_answer_leads_to_leaves_in_the_next_round_without_a_timer() -> None:
+def test_commands_triggered_by_a_reply_leave_in_the_next_round() -> None:
     bench = Bench()
     bench.round("hold")
     bench.router.newest_answered = 101
@@ -74,7 +74,7 @@ def test_an_answer_to_an_earlier_wave_does_not_begin_the_next() -> None:
     assert bench.round() == [["slow", "quick"], ["quick"]]
 
 
-def test_a_group_that_does_not_answer_holds_the_others_up_for_the_patience_only() -> None:
+def test_a_silent_group_delays_the_others_only_up_to_the_limit() -> None:
     bench = Bench()
     bench.round("stuck")
     bench.now_seconds += WAIT_SECONDS_MAX / 2

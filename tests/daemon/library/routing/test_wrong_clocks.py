@@ -96,7 +96,7 @@ def execute(lanes: Lanes, texts: list[str], way: str) -> list[Result]:
 
 
 @pytest.mark.parametrize("way", ["parts", *PREFIXES])
-def test_deadlines_are_the_same_times_of_day_in_all_groups(way: str) -> None:
+def test_deadlines_have_the_same_wall_clock_time_in_all_groups(way: str) -> None:
     lanes, (first, second) = Lanes(), ("b", "a")
     assert [TABLE[slot_of(key.encode())] for key in (first, second)] == [1, 2]
     assert (

@@ -120,7 +120,7 @@ def test_a_snapshot_of_a_deposed_leader_is_set_aside_for_its_successors(tmp_path
     run(main())
 
 
-def test_what_a_deposed_leader_sends_makes_room_for_its_successor(tmp_path: Path) -> None:
+def test_a_transfer_from_a_deposed_leader_yields_to_its_successor(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         bench.hear(2, HEARTBEAT, term=3)
@@ -138,7 +138,7 @@ def test_what_a_deposed_leader_sends_makes_room_for_its_successor(tmp_path: Path
     run(main())
 
 
-def test_a_snapshot_of_what_the_log_has_is_not_installed(tmp_path: Path) -> None:
+def test_a_snapshot_that_the_log_already_covers_is_not_installed(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         bench.hear(2, APPEND, term=1, entries=[entry(1, 1, b"a"), entry(1, 2, b"b")])
@@ -341,7 +341,7 @@ async def other_group_goes_on(bench: SnapshotBench) -> None:
     assert not bench.fatal
 
 
-def test_a_snapshot_that_proves_damaged_when_it_is_installed_costs_its_group_alone(
+def test_a_snapshot_found_corrupt_at_install_stops_only_its_group(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:
@@ -358,7 +358,7 @@ def test_a_snapshot_that_proves_damaged_when_it_is_installed_costs_its_group_alo
     run(main())
 
 
-def test_a_snapshot_that_the_state_machine_refuses_costs_its_group_alone(
+def test_a_snapshot_that_the_machine_refuses_stops_only_its_group(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """It stopped the shard, at once and at each start, and with it all groups of the shard.
@@ -414,7 +414,7 @@ def test_a_group_that_goes_out_of_service_meanwhile_is_not_installed(tmp_path: P
     run(main())
 
 
-def test_an_installation_is_given_up_at_the_end_and_made_good_at_the_start(
+def test_an_install_interrupted_by_shutdown_is_completed_at_start(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:

@@ -146,7 +146,7 @@ def test_no_name_from_the_wire_becomes_a_path_unvalidated(name: bytes, tmp_path:
     assert sorted(tmp_path.rglob("*")) == before
 
 
-def test_a_forged_manifest_with_a_sound_name_would_be_taken(tmp_path: Path) -> None:
+def test_a_forged_manifest_with_a_valid_name_is_accepted(tmp_path: Path) -> None:
     # So the refusals above are for the names.
     sink = ExpressFiles(store_in(tmp_path)).sink(GROUP, forged(b"sound"))
     assert asyncio.run(sink.begin(on_thread)) == (0, 1, 4)
@@ -159,7 +159,7 @@ def test_a_manifest_of_another_group_is_refused(group: int, tmp_path: Path) -> N
         asyncio.run(sink.begin(on_thread))
 
 
-def test_a_part_is_kept_for_the_same_manifest_and_makes_way_for_another(tmp_path: Path) -> None:
+def test_a_partial_snapshot_is_kept_only_for_the_same_manifest(tmp_path: Path) -> None:
     async def main() -> None:
         files = ExpressFiles(store_in(tmp_path))
         data = {"state": bytes(range(40)), "extra": b"abc"}
@@ -210,7 +210,7 @@ def test_parts_are_kept_up_to_a_limit(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_parts_that_nobody_comes_back_for_are_removed_in_time(tmp_path: Path) -> None:
+def test_abandoned_partial_snapshots_expire(tmp_path: Path) -> None:
     async def main() -> None:
         clock = Clock()
         files = ExpressFiles(store_in(tmp_path), clock)
@@ -236,7 +236,7 @@ def test_parts_that_nobody_comes_back_for_are_removed_in_time(tmp_path: Path) ->
     asyncio.run(main())
 
 
-def test_what_was_received_before_a_restart_is_gone_on_with(
+def test_a_partial_snapshot_is_resumed_after_a_restart(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")
@@ -293,7 +293,7 @@ SLOW_EXPRESS = QUICK_EXPRESS._replace(bytes_per_second=16_000, tries_max=1000)
 
 @pytest.mark.parametrize("loop_kind", LOOPS)
 @pytest.mark.parametrize("is_killed", [False, True])
-def test_a_transfer_goes_on_where_it_was_when_its_receiver_restarts(
+def test_a_transfer_resumes_when_its_receiver_restarts(
     loop_kind: str, is_killed: bool, tmp_path: Path
 ) -> None:
     """In the first file, at its end, and in the last one; nearly nothing comes twice."""

@@ -118,7 +118,7 @@ def test_a_damaged_snapshot_is_not_sent_but_the_one_before(tmp_path: Path) -> No
     run(main())
 
 
-def test_for_a_new_member_that_no_snapshot_knows_another_one_is_taken(tmp_path: Path) -> None:
+def test_a_new_snapshot_is_taken_for_a_member_that_none_includes(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         await lead_with_cut_log(bench)
@@ -140,7 +140,7 @@ def test_for_a_new_member_that_no_snapshot_knows_another_one_is_taken(tmp_path: 
     run(main())
 
 
-def test_a_new_member_gets_a_snapshot_that_a_crash_has_kept_the_log_from_naming(
+def test_a_new_member_gets_a_snapshot_that_a_crash_left_unrecorded(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:
@@ -203,7 +203,7 @@ def test_a_member_that_comes_back_is_sent_no_snapshot_from_the_time_without_it(
     run(main())
 
 
-def test_without_any_sound_snapshot_nothing_is_sent_until_there_is_one(tmp_path: Path) -> None:
+def test_nothing_is_sent_until_there_is_a_valid_snapshot(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         await lead_with_cut_log(bench)
@@ -259,7 +259,7 @@ def test_a_transfer_that_failed_is_tried_again_after_a_pause(
     run(main())
 
 
-def test_why_a_node_does_not_get_its_snapshot_is_told_once(
+def test_a_failed_snapshot_transfer_is_logged_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """While its disk was full each of its groups had two lines in the log every three seconds."""

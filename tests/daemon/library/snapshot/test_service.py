@@ -103,7 +103,7 @@ def test_a_start_without_snapshots_begins_with_nothing(shelf: Shelf) -> None:
     assert recovered[1:] == (LOG_START, None, 0)
 
 
-def test_a_start_goes_on_from_the_newest_snapshot_and_shows_that_it_lives(shelf: Shelf) -> None:
+def test_a_start_loads_the_newest_snapshot_and_keeps_its_heartbeat(shelf: Shelf) -> None:
     shelf.take(4)
     newest = shelf.take(8)
     recovered = shelf.start()
@@ -125,14 +125,14 @@ def test_a_damaged_snapshot_is_passed_over_for_the_one_before(
     assert "snapshot is damaged group=1 " in caplog.text
 
 
-def test_with_no_sound_snapshot_the_whole_log_will_do(shelf: Shelf) -> None:
+def test_without_a_valid_snapshot_a_complete_log_suffices(shelf: Shelf) -> None:
     spoil(shelf.take(8))
     recovered = shelf.start()
     assert recovered is not None
     assert recovered.position == LOG_START
 
 
-def test_with_no_sound_snapshot_a_group_whose_log_is_cut_cannot_be_served(shelf: Shelf) -> None:
+def test_without_a_valid_snapshot_a_compacted_log_is_not_served(shelf: Shelf) -> None:
     info = shelf.take(8)
     shelf.cut(8)
     spoil(info)
@@ -182,15 +182,13 @@ def test_a_snapshot_of_another_history_is_set_aside(shelf: Shelf) -> None:
     assert shelf.store.newest(1) is None
 
 
-def test_a_snapshot_of_before_the_log_is_not_used(shelf: Shelf) -> None:
+def test_a_snapshot_older_than_the_log_is_not_used(shelf: Shelf) -> None:
     shelf.take(4)
     shelf.cut(6)
     assert shelf.start() is None
 
 
-def test_what_is_damaged_at_the_start_is_logged(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_damage_found_at_start_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     config = make_config(tmp_path, groups=1, snapshot__retained=3, snapshot__chunk_bytes=4096)
     data = Path(config.node.data_dir)
     data.mkdir()
@@ -341,7 +339,7 @@ def test_the_log_knows_while_a_snapshot_is_written(
     run(main())
 
 
-def test_a_shard_that_stops_in_the_middle_of_a_transfer_goes_on_there_when_it_starts(
+def test_a_transfer_resumes_after_the_shard_restarts(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
@@ -384,7 +382,7 @@ def move(source: Path, target: Path) -> None:
     source.rename(target)
 
 
-def test_a_part_that_nobody_sends_the_rest_of_is_removed_in_time(
+def test_an_abandoned_partial_snapshot_expires(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
@@ -415,7 +413,7 @@ def test_a_part_that_nobody_sends_the_rest_of_is_removed_in_time(
     run(main())
 
 
-def test_a_receiver_whose_disk_is_full_is_reported_and_gets_it_once_there_is_room(
+def test_a_receiver_with_a_full_disk_is_reported_and_retried(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(snapshot_courier, "RETRY_SECONDS", 0.05)

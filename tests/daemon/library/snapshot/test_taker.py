@@ -43,7 +43,7 @@ async def looked(bench: SnapshotBench) -> None:
 # ---- when ------------------------------------------------------------------------------------
 
 
-def test_a_snapshot_is_due_when_the_log_since_the_last_one_weighs_enough(tmp_path: Path) -> None:
+def test_a_snapshot_is_due_after_enough_log_bytes(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         await bench.lead()
@@ -100,7 +100,7 @@ def test_large_snapshots_keep_an_interval(tmp_path: Path, monkeypatch: pytest.Mo
     run(main())
 
 
-def test_a_follower_takes_its_own(tmp_path: Path) -> None:
+def test_a_follower_takes_its_own_snapshots(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         entries = [entry(1, 1, b"a" * 600), entry(1, 2, b"b" * 600)]
@@ -115,7 +115,7 @@ def test_a_follower_takes_its_own(tmp_path: Path) -> None:
     run(main())
 
 
-def test_a_group_is_asked_for_once_at_a_time_and_not_after_the_end(tmp_path: Path) -> None:
+def test_snapshot_requests_are_deduplicated_and_refused_after_close(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         await bench.lead()
@@ -134,7 +134,7 @@ def test_a_group_is_asked_for_once_at_a_time_and_not_after_the_end(tmp_path: Pat
     run(main())
 
 
-def test_a_group_that_somebody_else_images_has_no_snapshot_until_that_is_over(
+def test_a_lent_group_takes_no_snapshot_until_it_is_returned(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:
@@ -163,7 +163,7 @@ def test_a_group_that_somebody_else_images_has_no_snapshot_until_that_is_over(
 # ---- what is in it ---------------------------------------------------------------------------
 
 
-def test_an_image_is_of_one_moment_and_updates_go_on_meanwhile(tmp_path: Path) -> None:
+def test_a_snapshot_is_point_in_time_while_updates_continue(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         await bench.lead()
@@ -227,7 +227,7 @@ def test_an_empty_state_has_a_snapshot_too(tmp_path: Path) -> None:
 # ---- the order of durability -----------------------------------------------------------------
 
 
-def test_it_is_durable_then_named_and_the_log_cut_then_older_ones_go(tmp_path: Path) -> None:
+def test_a_snapshot_is_synced_then_recorded_before_older_ones_are_removed(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         await bench.lead()
@@ -258,7 +258,7 @@ def test_it_is_durable_then_named_and_the_log_cut_then_older_ones_go(tmp_path: P
     run(main())
 
 
-def test_the_log_reaches_back_to_the_snapshot_before_should_the_newest_prove_damaged(
+def test_the_log_is_kept_back_to_the_previous_snapshot(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:
@@ -342,7 +342,7 @@ def test_a_crash_between_snapshot_and_record_costs_nothing(tmp_path: Path) -> No
     run(main())
 
 
-def test_a_crash_that_forgets_how_much_was_committed_does_not_hinder_a_snapshot_of_it(
+def test_a_lost_commit_index_does_not_prevent_a_snapshot(
     tmp_path: Path,
 ) -> None:
     """The log was cut where its writes said that less was committed: the next one was refused.
@@ -377,7 +377,7 @@ def test_a_crash_that_forgets_how_much_was_committed_does_not_hinder_a_snapshot_
     run(main())
 
 
-def test_the_log_is_not_cut_behind_a_snapshot_that_is_being_sent(tmp_path: Path) -> None:
+def test_the_log_after_a_snapshot_in_transfer_is_kept(tmp_path: Path) -> None:
     """Its receiver has to go on from there, or it gets one snapshot after the other for ever.
 
     Earlier tests sent snapshots while nothing was written.
@@ -404,7 +404,7 @@ def test_the_log_is_not_cut_behind_a_snapshot_that_is_being_sent(tmp_path: Path)
     run(main())
 
 
-def test_a_full_disk_comes_before_those_who_are_sent_a_snapshot(tmp_path: Path) -> None:
+def test_a_full_disk_takes_priority_over_snapshot_receivers(tmp_path: Path) -> None:
     async def main() -> None:
         bench = SnapshotBench(tmp_path)
         await bench.lead()
@@ -490,7 +490,7 @@ def test_a_failure_costs_this_snapshot_and_another_try_follows_later(
     run(main())
 
 
-def test_snapshots_that_find_no_room_are_told_once_until_there_is(
+def test_snapshots_that_fail_on_a_full_disk_are_logged_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
@@ -616,7 +616,7 @@ def test_nothing_is_taken_while_a_snapshot_is_being_installed(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("retained", [1, 2])
-def test_a_snapshot_that_came_meanwhile_is_no_reason_to_cut_or_to_let_go(
+def test_a_snapshot_received_meanwhile_causes_no_compaction_or_removal(
     tmp_path: Path, retained: int
 ) -> None:
     """With one retained, the log was to be cut beyond the snapshot that it names: a dead shard.
@@ -702,7 +702,7 @@ def test_a_thread_rests_for_several_quick_chunks_together(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("work", [free, body_of])
-def test_only_other_threads_rest_while_they_free_or_pack_many_parts(
+def test_only_background_threads_pause_while_freeing_or_packing(
     work: Callable[[list[Any]], object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = Clock()
