@@ -61,7 +61,7 @@ def needs_transaction(connection: ClientConnection, command: list[bytes]) -> boo
 
 def track(connection: ClientConnection, route: Route | None, command: list[bytes]) -> bool:
     """Track the next command of the newest slot; return False if it `needs_transaction`."""
-    is_accepted = route is not None and route is find_route(command[0])
+    is_accepted = route is not None and route == find_route(command[0])
     tracking, spec = connection.tracking, valid_spec(command) if is_accepted else None
     assert tracking is not None, "the caller has checked"
     name = b"" if spec is None else spec.name

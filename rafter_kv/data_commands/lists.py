@@ -229,9 +229,8 @@ def move(
     element = elements.pop(from_left)
     others.push(element, to_left)
     # Not before: a list that gives its only element to itself stays.
-    keyspace.notify(b"lpush" if to_left else b"rpush", destination)  # first, as in Redis
+    keyspace.changed(destination, others, b"lpush" if to_left else b"rpush")  # first, as in Redis
     keyspace.changed(source, elements, b"lpop" if from_left else b"rpop")
-    keyspace.changed(destination, others)
     return element
 
 

@@ -87,7 +87,7 @@ class Interpreter:
             b"memory_is_short": partial(_memory_is_short, library),
             b"constants": self._lua.table_from(CONSTANTS | _VERSION),
         }
-        entry = load_sandbox(self._lua, "level1/sandbox", _MODULES, host)
+        entry = load_sandbox(self._lua, "legacy/sandbox", _MODULES, host)
         self._run: Callable[..., LuaValue] = entry[b"run"]
         self._run_with: Callable[..., LuaValue] = entry[b"run_with"]
         self._call: Callable[..., LuaValue] = entry[b"call"]

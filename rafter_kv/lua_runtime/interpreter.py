@@ -42,7 +42,7 @@ class Interpreter:
         self._tables = Tables(lua, self._meter)
         self._bridge = Bridge(lua, self._meter, self._tables)
         self._loaded: SourceCache[LuaValue] = SourceCache(_LOADED_MAX, _LOADED_BYTES_MAX)
-        entry = load_sandbox(lua, "lua/sandbox", _MODULES, self._bridge.exports())
+        entry = load_sandbox(lua, "lua_runtime/lua/sandbox", _MODULES, self._bridge.exports())
         self._meter.thread = thread_at(int(entry[b"address"], 16), TICK_INSTRUCTIONS)
         self._load = entry[b"load"]
         self._run = entry[b"run"]

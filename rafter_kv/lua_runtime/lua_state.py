@@ -29,14 +29,14 @@ def load_sandbox(
     lua: LuaValue, path: str, modules: Iterable[str], host: dict[bytes, LuaValue]
 ) -> LuaValue:
     """Run a Lua file with `host` and the code of `modules` as arguments; return its result."""
-    codes = {name.encode(): _bytecode(f"lua/{name}") for name in modules}
+    codes = {name.encode(): _bytecode(f"lua_runtime/lua/{name}") for name in modules}
     load = lua.execute(b"return function(text, ...) return loadstring(text, '=[C]')(...) end")
     return load(_bytecode(path), lua.table_from(host), lua.table_from(codes))
 
 
 @cache
 def _bytecode(path: str) -> bytes:
-    text = _pin_lines(files("rafter_kv.lua_runtime").joinpath(f"{path}.lua").read_bytes())
+    text = _pin_lines(files("rafter_kv").joinpath(f"{path}.lua").read_bytes())
     code: bytes = new_state(0).execute(b"return string.dump(assert(loadstring(..., '=[C]')))", text)
     return code
 

@@ -85,6 +85,7 @@ class KeyValueMachine(MachineState):
         """Takes each PUBLISH and SPUBLISH of scripts, in entries that this replica has proposed."""
         self.may_stop = False
         """Whether `update` may leave an entry to `update_in_slices` when a command takes long."""
+        self._emits_events = False
         self._feed_writer: FeedWriter | None = None
         self._replies = ReplyBudget()
         self._stores = StoreBudget()
@@ -202,6 +203,9 @@ class KeyValueMachine(MachineState):
         if databases.feeds.feeds:
             self._feed_writer = FeedWriter(databases, now_ms, paused or [], deliver)
             deliver = self._feed_writer.record
+        if deliver is None and not self._emits_events:
+            return
+        self._emits_events = deliver is not None
         sink = None if deliver is None else EventSink(deliver, now_ms)
         for keyspace in databases.used():
             keyspace.events = sink

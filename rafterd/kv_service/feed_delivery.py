@@ -88,7 +88,7 @@ class FeedDelivery:
             numbers = [b"%d" % each for pair in delivered.items() for each in pair]
             send(group, CONFIRM, numbers, {})
         if DELIVER not in progress.in_flight:
-            unsent = (each for each in feed.outbox if each[1] > delivered.get(each[0], 0))
+            unsent = filter(lambda each: each[1] > delivered.get(each[0], 0), feed.outbox)
             if page := next(in_pages(unsent, DELIVERY_BYTES), None):
                 home = self._rerouter.table.group_by_slot[slot_of(feed.stream)]
                 last = {change[0]: change[1] for change in page}

@@ -12,6 +12,7 @@ from compiling.compiler import NotCompiled
 from tests.compiling.project import ROOT, Project
 
 NEEDED_BY_NO_COMMAND = {"__init__", "log_event", "memory_storage", "trace", "sessions.__init__"}
+NEEDED_BY_NO_COMMAND |= {"features", "release"}  # constants
 NOT_COMPILABLE = {"sessions.outcome"}  # a native class cannot inherit from str
 
 

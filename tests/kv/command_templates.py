@@ -8,6 +8,8 @@ import hashlib
 import random
 from collections.abc import Sequence
 
+from rafter_kv.slot_table import initial_table
+from rafter_kv.state.feed_definition import FeedDefinition
 from tests.kv.random_commands import name_of
 from tests.kv.rdb.test_payload import sealed
 
@@ -74,6 +76,9 @@ GENERIC = """DUMP k; RAFTER.DUMP k; RESTORE k ms payload REPLACE; PERSIST k;
     MEMORY USAGE k; UNLINK k; DEL k j; TOUCH k; EXISTS k j; KEYS *; SCAN 0 COUNT 1000; DBSIZE;
     RANDOMKEY; FLUSHDB; FLUSHALL; RAFTER.EVICT ANY k; RAFTER.EVENTS k END; RAFTER.IMAGE name;
     RAFTER.MARK name; RESTORE-ASKING k 0 payload REPLACE"""
+FEEDS = """RAFTER.FEEDCREATE definition 1 0 0 table; RAFTER.FEEDRENEW feed; RAFTER.FEEDLIST;
+    RAFTER.FEEDDELIVER feed 1 changes; RAFTER.FEEDCONFIRM feed 1; RAFTER.FEEDDROP feed;
+    RAFTER.WRITER k name"""
 DATABASES = 3
 
 _SOURCE = b"return redis.call('srandmember', KEYS[1], 2)"
@@ -83,6 +88,9 @@ redis.register_function{function_name='pick', flags={'no-writes'},
     callback=function(keys) return redis.call('srandmember', keys[1]) end}"""
 _CONSTANTS = {
     "word": b"w" * 70,
+    "definition": FeedDefinition(0, b"feed", has_values=True).pack(),
+    "table": initial_table(1).pack(),
+    "changes": b"\x90",
     "source": _SOURCE,
     "sha": hashlib.sha1(_SOURCE).hexdigest().encode(),
     "library": _LIBRARY,

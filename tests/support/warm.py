@@ -153,7 +153,11 @@ def _template() -> tuple[socket.socket, subprocess.Popen[bytes]]:
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with theirs:
         process = subprocess.Popen(
-            [sys.executable, "-c", f"from tests import warm; warm.serve({theirs.fileno()})"],
+            [
+                sys.executable,
+                "-c",
+                f"from tests.support import warm; warm.serve({theirs.fileno()})",
+            ],
             pass_fds=[theirs.fileno()],
             stdin=subprocess.DEVNULL,
             cwd=ROOT,

@@ -1,7 +1,7 @@
 -- Argument checks and other helpers of the libraries. Each sandbox adds `check_order`.
 --
 -- Level 1 counts the instructions of the modules that it loads as steps of the script (see
--- level1/sandbox.lua), so changes to these must keep the count.
+-- legacy/sandbox.lua), so changes to these must keep the count.
 local host, raise, null = ...
 local type, select, tostring, tonumber = type, select, tostring, tonumber
 local floor, ceil, format, sub = math.floor, math.ceil, string.format, string.sub

@@ -28,6 +28,7 @@ from tests.daemon.interleaved_bench import InterleavedBench
 from tests.daemon.script_bench import NOW_MS, ScriptBench, script
 from tests.kv.command_templates import (
     DATABASES,
+    FEEDS,
     GENERIC,
     RELOCATING,
     TEMPLATES,
@@ -67,7 +68,8 @@ class Trial:
         self._numbers = itertools.count(10)
         own = TEMPLATES[kind]
         drawing = ";".join(each for each in own.split(";") if "RAND" in each or "SPOP" in each)
-        self._decks = [self._deck(each) for each in (own, drawing or own, GENERIC, RELOCATING)]
+        kinds = own, drawing or own, f"{GENERIC};{FEEDS}", RELOCATING
+        self._decks = [self._deck(each) for each in kinds]
         self._snapshot: Iterator[bytes] = iter(())
         self._chunks: list[bytes] = []
         self._snapshot_pace = 0.0
@@ -213,7 +215,7 @@ def test_leader_follower_and_snapshot_agree(kind: str, size: int, rounds: int, s
 
 def test_every_data_command_has_a_valid_template() -> None:
     draw, names = random.Random(1), set()
-    for kind, templates in [*TEMPLATES.items(), ("set", GENERIC), ("set", RELOCATING)]:
+    for kind, templates in [*TEMPLATES.items(), ("set", f"{GENERIC};{RELOCATING};{FEEDS}")]:
         bench = ScriptBench()
         for template in templates.split(";"):
             lines = ["FLUSHALL", *filling(kind, 4), template]

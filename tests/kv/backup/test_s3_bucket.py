@@ -19,6 +19,7 @@ from tests.faults.proxy import Faults, Proxy
 from tests.kv.backup.test_backup_source import ClusterServer
 from tests.kv.backup.test_file_store import (
     put,
+    test_a_file_appears_when_it_is_complete,
     test_files_are_listed_by_name_and_only_those_of_one_folder,
 )
 from tests.kv.backup.test_retention import put_backup

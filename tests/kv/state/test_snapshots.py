@@ -207,7 +207,7 @@ def test_a_damaged_image_is_refused(data: st.DataObject) -> None:
         ([[FrameKind.HEADER, "other", 1, 99], END], "not the snapshot data of a key-value group"),
         ([[FrameKind.HEADER, "rafter-kv", 5, 99], END], "format 5, this build reads up to 4"),
         ([[FrameKind.HEADER, "rafter-kv", 1], END], "malformed"),
-        ([HEADER, [16], END], "unknown kind 16"),
+        ([HEADER, [99], END], "unknown kind 99"),
         ([HEADER, [FrameKind.PAGES, 0, 0, [b"cut"]], END], "malformed"),
         ([HEADER, [FrameKind.PAGES, 0, 2, [b""]], END], "out of order"),
         ([HEADER, [FrameKind.PAGES, 1024, 0, [b""]], END], "unexpected pages"),
