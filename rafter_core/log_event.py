@@ -16,7 +16,7 @@ _UNQUOTED = re.compile(r"[^\s\"=\\\x00-\x1f\x7f]+")
 
 
 class LogEvent:
-    """What happened, in a few words that never change, and the facts of this time.
+    """An event with a constant name and variable fields.
 
     The text is made when a handler asks for it, so an event below the logger's level costs no more
     than this object. A fact is anything with a text, such as a number, a path or an error.

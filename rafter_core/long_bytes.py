@@ -56,7 +56,7 @@ class Assembly:
         self.missing_bytes -= self._file.write(chunk)
 
     def adding(self, chunk: Chunk) -> Generator[int, None, None]:
-        """Do as `add` in slices."""
+        """Like `add`, in slices."""
         for view in views_of(chunk):
             self.add(view)
             yield 1 + len(view) * STEPS_PER_TURN // STRING_CHUNK_BYTES
@@ -69,7 +69,7 @@ class Assembly:
 
 
 def chunks_of(data: bytes | LongBytes) -> Sequence[bytes]:
-    """Return what bytes consist of, whether they are in chunks or in one."""
+    """Return the chunks of a byte string, which may be a single one."""
     return data.chunks if isinstance(data, LongBytes) else (data,)
 
 
@@ -108,7 +108,7 @@ class ChunkReader:
         return views
 
     def peek(self, length: int) -> bytes:
-        """Return a copy of what `take` would, which stays to be read."""
+        """Like `take`, but return a copy and do not advance."""
         views = self.take(length)
         self._ahead += views[::-1]
         return b"".join(views)

@@ -13,7 +13,7 @@ from rafter_core.slices import STEPS_PER_SLICE
 WINDOW_BYTES: Final = 16 << 10
 """What msgpack decodes in a slice. Longer arrays and byte strings are taken apart here."""
 DEPTH_MAX: Final = 1024
-"""That of msgpack."""
+"""The nesting limit of msgpack."""
 
 _FIXED_ARRAYS: Final = range(0x90, 0xA0)
 _BYTES: Final = (0xC5, 0xC6)

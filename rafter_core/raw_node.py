@@ -437,10 +437,10 @@ class RawNode:
     # -- views
 
     def committed_after(self, index: int, term: int, last: int, bytes_max: int) -> list[Entry]:
-        """Return committed entries behind (index, term), up to the index `last`; none if all is.
+        """Return the committed entries after (index, term), up to the index `last`.
 
-        They are as many as fit `bytes_max`, but at least one. Raises Compacted if the log does not
-        go on from there: it was cut, or has another entry at that index.
+        Returns as many as fit `bytes_max`, but at least one if any exists. Raises Compacted if the
+        log was compacted there, or has another entry at that index.
         """
         log = self._raft.log
         high = min(last, log.committed)

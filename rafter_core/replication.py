@@ -114,7 +114,7 @@ def report_unreachable(raft: Raft, node: int) -> None:
 
 
 def maybe_commit(raft: Raft) -> bool:
-    """Commit what a quorum has, if it is of the present term (paper 5.4.2). Return whether."""
+    """Commit what a quorum has, if it is of this term (paper 5.4.2); return whether it did."""
     index = raft.tracker.committed_index()
     if index <= raft.log.committed or index < raft.term_start_index:
         return False

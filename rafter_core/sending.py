@@ -102,7 +102,7 @@ def send_timeout_now(raft: Raft, to: int) -> None:
 
 
 def _send_snapshot(raft: Raft, progress: Progress) -> bool:
-    """Send the newest snapshot to a follower, if it was heard from recently. Return whether."""
+    """Send the newest snapshot to a recently active follower; return whether it was sent."""
     if not progress.recent_active:
         raft.trace_event("snapshot_not_sent", f"node {progress.node} is not active: {progress!r}")
         return False

@@ -71,7 +71,7 @@ class Slices:
             self.begin_soon(work)
 
     def give_time(self, seconds: float = TURN_SECONDS) -> None:
-        """Let the time of this turn end so long from now."""
+        """Set the time that is left for this turn."""
         self._end_seconds = self._now_seconds() + seconds
 
     def is_late(self) -> bool:
@@ -132,10 +132,10 @@ class Slices:
 
 
 def look_through_new_objects() -> None:
-    """Have the collector of cycles do now what it would do later for many turns at once.
+    """Run the garbage collector on young objects, so that they do not accumulate.
 
-    It waits until some thousand more objects were made than freed. Work that frees about as many as
-    it makes leaves it hundreds of thousands to look through, which takes up to a third of a second.
+    It normally waits for allocations to exceed deallocations. Work that frees as much as it
+    allocates would leave it a backlog of up to a third of a second.
     """
     if gc.isenabled():
         gc.collect(1)

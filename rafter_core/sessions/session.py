@@ -55,7 +55,7 @@ class BatchStatus(IntEnum):
     GAP = 2
     """Not applied: an earlier batch of the session is missing. Send that first."""
     EXPIRED = 3
-    """Not applied now; whether it was before is not known any more."""
+    """Not applied now; whether it was applied before is no longer known."""
     REFUSED = 4
     """Not applied: a limit is reached. It may be sent again."""
 
@@ -102,7 +102,7 @@ class Session:
         self._keep(sequence, results, _size(results))
 
     def record_incrementally(self, sequence: int, results: list[Any]) -> Work:
-        """Do as `record` for a batch that took long: its arrays may have very many values."""
+        """Like `record`, in slices, for results with very many values."""
         size_bytes = _size([result for result in results if type(result) is not list])
         slice_bytes = 0
         for result in results:
@@ -148,7 +148,7 @@ class Session:
 
 
 class Sessions:
-    """All sessions of one group, the longest unheard-of first."""
+    """All sessions of one group, the least recently used first."""
 
     __slots__ = ("_forgotten", "_sessions", "lazy_free")
 
@@ -243,11 +243,11 @@ class Sessions:
         return list(self._forgotten)
 
     def restore(self, identity: int, session: Session) -> None:
-        """Put a session back, out of a snapshot, behind those restored before."""
+        """Append a session from a snapshot."""
         self._sessions[identity] = session
 
     def restore_forgotten(self, identities: Iterable[int]) -> None:
-        """Put back, out of a snapshot, what `forgotten` returned."""
+        """Restore the result of `forgotten` from a snapshot."""
         self._forgotten = OrderedDict.fromkeys(identities)
 
     def _admit_unknown(

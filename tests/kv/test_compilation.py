@@ -22,7 +22,9 @@ def test_an_interpreted_process_says_why() -> None:
 
 
 @pytest.mark.parametrize("switch", ["0", "1"])
-def test_what_is_said_is_what_was_loaded(switch: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_report_matches_the_loaded_modules(
+    switch: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("RAFTER_COMPILED", switch)
     output = subprocess.check_output([sys.executable, "-c", PROGRAM.format(LOADER)], text=True)
     said, loader = output.splitlines()

@@ -78,7 +78,7 @@ def test_cursors_round_trip_below_2_to_the_53(ordinal: int, position: int) -> No
 @pytest.mark.parametrize(
     "text", [b"", b"-1", b"x", b"+1", b" 1", b"1" * 5000, b"99999999999999999"]
 )
-def test_what_is_no_cursor_is_refused(text: bytes) -> None:
+def test_an_invalid_cursor_is_refused(text: bytes) -> None:
     with pytest.raises(CursorError):
         decode_cursor(text, GROUPS_MAX)
 

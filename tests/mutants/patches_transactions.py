@@ -37,7 +37,7 @@ MUTANTS = (
                 "hold = transactions.holds.get(number)",
             ),
         ),
-        Script((STEPS + "test_what_is_held_is_executed_by_finish_alone_and_once",)),
+        Script((STEPS + "test_prepared_commands_are_executed_once_by_finish",)),
     ),
     Mutant(
         "decides-too-soon",
@@ -49,9 +49,7 @@ MUTANTS = (
                 "[]",
             ),
         ),
-        Script(
-            (ACROSS + "test_it_waits_for_the_first_that_refuses_while_none_behind_it_holds_keys",)
-        ),
+        Script((ACROSS + "test_a_commit_waits_at_the_first_conflict_without_holding_later_locks",)),
     ),
     Mutant(
         "outcome-forgotten-early",
@@ -63,7 +61,12 @@ MUTANTS = (
                 "if True:",
             ),
         ),
-        Script((ACROSS + "test_a_lost_reply_of_an_executed_transaction_is_told_in_its_place",)),
+        Script(
+            (
+                ACROSS
+                + "test_a_lost_reply_of_an_executed_transaction_becomes_an_error_in_its_position",
+            )
+        ),
     ),
     Mutant(
         "keys-freed-undecided",

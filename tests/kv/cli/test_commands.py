@@ -138,7 +138,7 @@ def test_values_that_begin_with_a_dash_are_stored(server: RespServer) -> None:
     assert server.values[b"k"] == b"--hello"
 
 
-def test_a_result_that_a_full_disk_does_not_take_is_an_error_of_one_line(
+def test_a_full_disk_under_the_output_gives_a_one_line_error(
     server: RespServer, tmp_path: Path
 ) -> None:
     server.values[b"k"] = BINARY
@@ -173,7 +173,7 @@ def test_del_prints_how_many_keys_existed(server: RespServer) -> None:
     assert (deleted.returncode, json.loads(deleted.stdout)) == (0, {"deleted": 0})
 
 
-def test_incr_takes_negative_numbers_without_ceremony(server: RespServer) -> None:
+def test_incr_accepts_negative_numbers(server: RespServer) -> None:
     assert run(server, "incr", "n").stdout == b"1\n"
     assert run(server, "incr", "n", "-5", "-o", "json").stdout == b'{"key": "n", "value": -4}\n'
     assert run(server, "incr", "n", "--", "-6").stdout == b"-10\n"
@@ -209,7 +209,7 @@ def test_scan_leaves_out_values_that_were_removed_meanwhile(server: RespServer) 
     assert run(server, "scan", "--values").stdout == b"a\t1\n"
 
 
-def test_a_scan_as_table_says_when_it_is_cut(server: RespServer) -> None:
+def test_a_truncated_scan_table_says_so(server: RespServer) -> None:
     server.values = {b"%04d" % number: b"" for number in range(1001)}
     cut = run(server, "scan", "-o", "table", "--count", "1000")
     assert len(cut.stdout.splitlines()) == 1 + 1000
@@ -247,7 +247,7 @@ def test_status_of_a_server_without_groups_is_no_success(server: RespServer) -> 
 # ---- colours ---------------------------------------------------------------------------------
 
 
-def test_colours_are_for_terminals_without_no_color(server: RespServer) -> None:
+def test_colour_needs_a_terminal_and_respects_no_color(server: RespServer) -> None:
     server.handlers[b"RAFTER.STATUS"] = lambda _: encode(STATUS, resp3=True)
     code, coloured = run_on_terminal(server, "status")
     assert code == 0
@@ -259,7 +259,7 @@ def test_colours_are_for_terminals_without_no_color(server: RespServer) -> None:
     assert b"\x1b" not in run(server, "status", FORCE_COLOR="1").stdout
 
 
-def test_a_reader_that_leaves_ends_the_scan_without_a_traceback(server: RespServer) -> None:
+def test_a_closed_pipe_ends_the_scan_without_a_traceback(server: RespServer) -> None:
     server.values = {b"%06d" % number: b"" for number in range(50_000)}
     process = subprocess.Popen(
         [sys.executable, "-m", "rafter_kv.cli", "scan", "--count", "10000"],
@@ -276,7 +276,7 @@ def test_a_reader_that_leaves_ends_the_scan_without_a_traceback(server: RespServ
     assert process.wait(timeout=60) == 1
 
 
-def test_nothing_is_sent_if_the_result_cannot_be_told(server: RespServer) -> None:
+def test_nothing_is_sent_if_the_result_cannot_be_printed(server: RespServer) -> None:
     process = subprocess.Popen(
         [sys.executable, "-m", "rafter_kv.cli", "incr", "n"],
         env=environment(str(server.endpoint)),
@@ -305,7 +305,7 @@ def test_an_option_wins_over_the_environment_before_and_after_the_command(
     assert run(up, "-o", "json", "get", "k", "-o", "plain").stdout == b"v"
 
 
-def test_a_command_over_tls_or_the_reason_why_not(tmp_path: Path) -> None:
+def test_a_command_over_tls_succeeds_or_reports_the_cause(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     with RespServer(tls=server_tls(authority)) as server:
         server.values[b"k"] = BINARY
@@ -321,7 +321,7 @@ def test_a_command_over_tls_or_the_reason_why_not(tmp_path: Path) -> None:
         assert b"gone.pem: no such file or directory" in unusable.stderr
 
 
-def test_no_endpoint_that_answers_exits_5() -> None:
+def test_it_exits_5_if_no_endpoint_answers() -> None:
     endpoint = closed_endpoint()
     got = run(str(endpoint), "get", "k")
     assert (got.returncode, got.stdout) == (5, b"")

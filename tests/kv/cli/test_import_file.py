@@ -127,7 +127,7 @@ def test_damage_is_located_and_only_a_pipe_is_imported_up_to_it(
     assert server.values == {b"a": b"1"}
 
 
-def test_databases_are_chosen_and_changed(server: RespServer, tmp_path: Path) -> None:
+def test_databases_can_be_selected_and_renumbered(server: RespServer, tmp_path: Path) -> None:
     server.handlers[b"SELECT"] = lambda _: b"+OK\r\n"
     path = tmp_path / "dump.rdb"
     path.write_bytes(
@@ -166,7 +166,7 @@ def test_a_terminal_sees_a_bar_while_the_server_works(server: RespServer, file: 
     assert "have expired" in summary
 
 
-def test_what_cannot_be_read_is_told_in_one_line(server: RespServer, tmp_path: Path) -> None:
+def test_an_unreadable_file_gives_a_one_line_error(server: RespServer, tmp_path: Path) -> None:
     text = tmp_path / "text"
     text.write_text("no dump")
     for name, reason in (

@@ -5,7 +5,7 @@ import pytest
 from rafter_kv.cli.import_progress import shown_progress
 
 
-def test_a_program_gets_a_line_now_and_then(
+def test_without_a_terminal_progress_is_printed_periodically(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     now = 100.0

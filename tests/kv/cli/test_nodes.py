@@ -89,7 +89,7 @@ def test_removing_waits_until_the_node_is_gone(server: RespServer) -> None:
     assert (done.returncode, done.stdout, done.stderr) == (0, b"OK\n", b"0 groups left on node 2\n")
 
 
-def test_more_replicas_are_waited_for(server: RespServer) -> None:
+def test_raising_the_replica_count_waits_for_the_new_replicas(server: RespServer) -> None:
     asked(server)
     answer_status(
         server,
@@ -101,7 +101,7 @@ def test_more_replicas_are_waited_for(server: RespServer) -> None:
     assert run(server, "replicas", "0").returncode == 2
 
 
-def test_a_node_is_replaced_or_the_reason_why_not(server: RespServer) -> None:
+def test_replace_succeeds_or_reports_the_cause(server: RespServer) -> None:
     seen: list[list[bytes]] = []
 
     def replace(command: list[bytes]) -> bytes:

@@ -10,7 +10,7 @@ import pytest
 from rafter_kv.cli.opened_files import Location, opened_input, opened_output
 
 
-def test_an_address_is_taken_as_it_is_and_a_path_is_looked_for(tmp_path: Path) -> None:
+def test_a_url_is_accepted_unchanged_and_a_path_must_exist(tmp_path: Path) -> None:
     kind = Location(exists=True, dir_okay=False)
     assert kind.convert("s3://bucket/~/key", None, None) == "s3://bucket/~/key"
     with pytest.raises(click.BadParameter, match="does not exist"):

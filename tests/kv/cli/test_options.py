@@ -74,7 +74,7 @@ def test_without_options_there_are_defaults_and_no_tls() -> None:
         ("-o", "format", "json", "table", ("json", "table")),
     ],
 )
-def test_an_option_may_stand_before_or_behind_the_command_and_the_inner_place_wins(
+def test_options_work_before_and_after_the_command_and_the_later_one_wins(
     option: str, attribute: str, first: str, second: str, values: tuple[object, object]
 ) -> None:
     assert getattr(settings_of(option, first, "go"), attribute) == values[0]
@@ -90,7 +90,7 @@ def test_an_option_may_stand_before_or_behind_the_command_and_the_inner_place_wi
         ("RAFTERCLI_KEY", "--key", "tls_key"),
     ],
 )
-def test_the_environment_counts_where_no_option_is_given(
+def test_the_environment_applies_where_no_option_is_given(
     variable: str, option: str, attribute: str
 ) -> None:
     assert getattr(settings_of("go", **{variable: "e.pem"}), attribute) == "e.pem"
@@ -112,7 +112,7 @@ def test_a_commands_own_argument_called_key_is_not_the_option() -> None:
 # ---- TLS -------------------------------------------------------------------------------------
 
 
-def test_an_authority_is_enough_to_ask_for_tls_and_the_only_one_that_counts(
+def test_cacert_enables_tls_and_replaces_the_system_authorities(
     authority: Authority, tmp_path: Path
 ) -> None:
     other = Authority(tmp_path, "other")
@@ -124,7 +124,7 @@ def test_an_authority_is_enough_to_ask_for_tls_and_the_only_one_that_counts(
                 ask(settings_of("go", *arguments), server)
 
 
-def test_without_cacert_the_machines_own_authorities_count(
+def test_without_cacert_the_system_authorities_are_trusted(
     authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca))
@@ -151,7 +151,7 @@ def test_a_server_that_asks_for_a_certificate_gets_it(authority: Authority) -> N
         assert ask(settings_of("go", *ca, "--cert", certificate, "--key", key), server) == b"secret"
 
 
-def test_a_server_without_tls_is_not_spoken_to_in_the_clear(authority: Authority) -> None:
+def test_tls_never_falls_back_to_plaintext(authority: Authority) -> None:
     with RespServer() as server:
         with pytest.raises(Unavailable):
             ask(settings_of("go", "--cacert", str(authority.ca), "--timeout", "0.2"), server)
@@ -171,7 +171,7 @@ def test_a_server_without_tls_is_not_spoken_to_in_the_clear(authority: Authority
         (("--cert", "app.crt", "--key", "other.key"), "other.key: TLS: key values mismatch"),
     ],
 )
-def test_files_that_cannot_be_used_are_wrong_usage_and_named(
+def test_unusable_files_are_named_in_a_usage_error(
     authority: Authority,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -213,7 +213,7 @@ def test_the_password_comes_from_option_environment_file_or_url(tmp_path: Path) 
     assert settings_of("--endpoints", "rediss://db", "go").url_tls
 
 
-def test_a_file_that_is_not_there_is_named() -> None:
+def test_a_missing_file_is_named() -> None:
     with pytest.raises(click.UsageError, match="--password-file /none: no such file"):
         settings_of("go", "--password-file", "/none").client()
 

@@ -91,7 +91,7 @@ def test_a_table_aligns_its_columns_under_their_names(monkeypatch: pytest.Monkey
     ]
 
 
-def test_a_table_ends_with_what_is_to_be_done(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_table_ends_with_advice(monkeypatch: pytest.MonkeyPatch) -> None:
     shards = [
         {"node": node, "shard": 0, "disk_full": node == 2, "map_damaged": node == 4}
         for node in (1, 2, 4)
@@ -108,7 +108,7 @@ def test_a_table_ends_with_what_is_to_be_done(monkeypatch: pytest.MonkeyPatch) -
     assert "replace" not in printed(status, "plain", monkeypatch)
 
 
-def test_the_level_of_the_cluster_is_shown_with_the_nodes_that_keep_it_back(
+def test_the_feature_level_is_shown_with_the_nodes_that_hold_it_back(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     nodes = [
@@ -144,12 +144,12 @@ def test_an_empty_reply_is_an_empty_status() -> None:
     "reply",
     [None, b"OK", 7, [b"odd"], {b"nodes": 7}, {b"nodes": [7]}, {b"groups": [{b"replicas": 1}]}],
 )
-def test_what_is_no_status_is_an_error(reply: object) -> None:
+def test_a_malformed_status_is_an_error(reply: object) -> None:
     with pytest.raises(ServerError, match=r"unexpected reply to RAFTER\.STATUS"):
         parse_status(reply)
 
 
-def test_a_table_tells_where_keys_are_held(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_table_shows_where_keys_are_locked(monkeypatch: pytest.MonkeyPatch) -> None:
     shards = [
         {"node": node, "shard": 0, "transactions_holding": holding, "waiting_for_keys": 2 * holding}
         for node, holding in ((1, 3), (2, 0))

@@ -81,7 +81,7 @@ def test_one_connection_serves_all_commands(server: RespServer) -> None:
     assert server.connections == 1
 
 
-def test_many_commands_go_at_once_and_each_has_its_reply(server: RespServer) -> None:
+def test_each_pipelined_command_gets_its_reply(server: RespServer) -> None:
     answer(server, b"LEND", b"-TRYAGAIN no leader\r\n")
     answer(server, b"WAIT", b"-TIMEOUT who knows\r\n")
     commands: list[list[bytes | str | int]]
@@ -173,7 +173,7 @@ def test_a_server_error_carries_its_code_and_keeps_the_connection(server: RespSe
 
 
 @pytest.mark.parametrize("code", [b"CLUSTERDOWN", b"LOADING", b"MASTERDOWN", b"TRYAGAIN"])
-def test_codes_for_commands_not_begun_are_unavailable(other: RespServer, code: bytes) -> None:
+def test_errors_for_unexecuted_commands_raise_unavailable(other: RespServer, code: bytes) -> None:
     answer(other, b"SET", b"-%b no leader\r\n" % code)
     with Client([other.endpoint]) as client, pytest.raises(Unavailable, match="no leader"):
         client.put("k", "v")
@@ -245,7 +245,7 @@ def test_unavailable_names_every_endpoint_with_its_reason() -> None:
     assert f"{second}: connection refused" in str(caught.value)
 
 
-def test_a_host_that_no_resolver_takes_is_a_reason_like_any_other(other: RespServer) -> None:
+def test_an_unresolvable_host_is_reported_like_other_failures(other: RespServer) -> None:
     """It came out as a traceback: only hosts that a resolver could not find had been tried."""
     with Client([Endpoint("a..b", 1), other.endpoint]) as client:
         assert client.get("k") is None
@@ -256,7 +256,7 @@ def test_a_host_that_no_resolver_takes_is_a_reason_like_any_other(other: RespSer
         client.get("k")
 
 
-def test_an_endpoint_whose_certificate_does_not_do_is_sent_nothing_and_the_next_is_tried(
+def test_an_endpoint_with_an_invalid_certificate_is_skipped(
     tmp_path: Path,
 ) -> None:
     authority, stranger = Authority(tmp_path), Authority(tmp_path, "stranger")
@@ -327,7 +327,7 @@ def test_a_write_that_was_sent_is_never_repeated(
     assert other.names() == []
 
 
-def test_many_commands_without_all_replies_are_in_doubt(
+def test_a_pipeline_with_missing_replies_has_an_unknown_outcome(
     server: RespServer, other: RespServer
 ) -> None:
     misbehave(server, b"INCRBY", "close")
@@ -435,7 +435,7 @@ def test_a_server_that_never_greets_is_unavailable_in_time() -> None:
         client.put("k", "v")
 
 
-def test_a_command_that_never_leaves_whole_was_not_executed(other: RespServer) -> None:
+def test_a_partly_sent_command_was_not_executed(other: RespServer) -> None:
     misbehave(other, b"HELLO", "stall", b"%0\r\n")
     with (
         Client([other.endpoint], timeout_seconds=1) as client,

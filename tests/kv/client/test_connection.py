@@ -189,7 +189,7 @@ def test_requests_and_replies_of_many_records_pass_through_tls(
         connection.close()
 
 
-def test_a_handshake_has_no_more_time_than_the_call(tmp_path: Path) -> None:
+def test_the_timeout_of_a_call_includes_the_handshake(tmp_path: Path) -> None:
     tls = client_tls(Authority(tmp_path))
     with hanging_endpoint() as endpoint:
         with pytest.raises((DeadlineError, TimeoutError)) as caught:
@@ -197,7 +197,7 @@ def test_a_handshake_has_no_more_time_than_the_call(tmp_path: Path) -> None:
         assert reason_of(caught.value) == "no answer in time"
 
 
-def test_the_reason_of_an_error_is_said_without_the_library_that_found_it(tmp_path: Path) -> None:
+def test_error_messages_omit_the_name_of_the_library(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     with (
         RespServer(tls=server_tls(authority, "db.example.org")) as server,

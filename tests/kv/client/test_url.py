@@ -27,7 +27,7 @@ def test_a_url_holds_servers_and_password(text: str, servers: Servers) -> None:
     "text",
     ["redis://:hidden@h:x", "redis://bob:hidden@h:x", "http://:hidden@h", "redis://:hidden@"],
 )
-def test_no_complaint_has_the_password(text: str) -> None:
+def test_no_error_message_contains_the_password(text: str) -> None:
     with pytest.raises(EndpointError) as caught:
         parse_servers(text)
     assert "hidden" not in str(caught.value)

@@ -109,7 +109,7 @@ def make_client(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Clien
         client.far_end.close()
 
 
-def test_a_connection_is_closed_when_it_was_unused_for_so_long(
+def test_a_connection_is_closed_after_the_idle_timeout(
     make_client: Callable[..., Client],
 ) -> None:
     client = make_client(10)
@@ -122,7 +122,9 @@ def test_a_connection_is_closed_when_it_was_unused_for_so_long(
     assert client.ends == ["closed"]
 
 
-def test_without_an_idle_time_nobody_is_looked_for(make_client: Callable[..., Client]) -> None:
+def test_without_an_idle_timeout_no_connection_is_checked(
+    make_client: Callable[..., Client],
+) -> None:
     client = make_client(0)
     client.watch()
     client.wait(1e9)
@@ -185,7 +187,7 @@ def test_a_client_that_never_reads_is_idle(make_client: Callable[..., Client]) -
     assert client.ends == ["aborted"]
 
 
-def test_a_client_that_is_to_leave_gets_the_last_replies_however_slowly(
+def test_a_slow_client_gets_its_last_replies_before_it_is_closed(
     make_client: Callable[..., Client],
 ) -> None:
     """What its own system had taken from the server was counted, which is megabytes at once."""

@@ -106,7 +106,7 @@ def test_wrong_arity_and_unknown_commands_never_reach_a_group(server: FakeServer
     assert server.front_end.submitted == []
 
 
-def test_hello_in_a_pipeline_changes_the_replies_behind_it_only(server: FakeServer) -> None:
+def test_hello_in_a_pipeline_changes_only_later_replies(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         get = request(b"GET", b"absent")
         client.send(
@@ -133,7 +133,7 @@ def test_hello_in_a_pipeline_changes_the_replies_behind_it_only(server: FakeServ
         assert client.reply() == b"$-1\r\n"
 
 
-def test_quit_is_answered_behind_earlier_replies_and_ends_the_connection(
+def test_quit_is_answered_after_earlier_replies_and_ends_the_connection(
     server: FakeServer,
 ) -> None:
     with RawClient(server.port) as client:
@@ -154,7 +154,7 @@ def test_quit_is_answered_behind_earlier_replies_and_ends_the_connection(
         (b"x" * 70_000, b"too big inline request"),
     ],
 )
-def test_protocol_errors_are_answered_behind_earlier_replies_and_end_the_connection(
+def test_protocol_errors_are_answered_after_earlier_replies_and_end_the_connection(
     server: FakeServer, data: bytes, text: bytes
 ) -> None:
     server.call(server.front_end.hold)
@@ -313,7 +313,7 @@ HTTP_LINES = [
 
 @pytest.mark.parametrize("line", HTTP_LINES)
 @pytest.mark.parametrize("is_split", [False, True])
-def test_nothing_behind_a_line_of_http_is_executed(
+def test_nothing_after_a_line_of_http_is_executed(
     server: FakeServer, line: bytes, is_split: bool
 ) -> None:
     body = b"\r\nContent-Length: 20\r\n\r\nSET a 1\r\n" + request(b"SET", b"a", b"2")
@@ -337,7 +337,7 @@ def test_a_value_may_look_like_http(server: FakeServer) -> None:
         assert client.reply() == b"$8\r\nHTTP/1.1\r\n"
 
 
-def test_draining_answers_what_was_taken_and_closes(server: FakeServer) -> None:
+def test_draining_answers_accepted_commands_and_closes(server: FakeServer) -> None:
     front_end = server.front_end
     server.call(front_end.hold)
     with RawClient(server.port) as busy, RawClient(server.port) as idle:
@@ -509,7 +509,7 @@ def test_a_half_closed_tls_client_still_gets_its_replies(
     wait_for(lambda: client_count(tls_server) == 0)
 
 
-def test_commands_behind_a_large_one_that_waited_come_before_later_pieces() -> None:
+def test_commands_queued_after_a_large_one_precede_later_input() -> None:
     with serving(FakeFrontEnd(4)) as server, RawClient(server.port) as client:
         across = [b"MSET", *(word for number in range(9) for word in (b"%d" % number, b"v"))]
         large = [b"SADD", b"set", *(b"member %d" % number for number in range(300))]
@@ -520,7 +520,7 @@ def test_commands_behind_a_large_one_that_waited_come_before_later_pieces() -> N
         assert [client.reply() for _ in counts] == [b":%d\r\n" % at for at in range(1, 401)]
 
 
-def test_reads_that_come_while_a_long_one_is_taken_in_pieces_keep_their_places(
+def test_input_that_arrives_while_a_long_read_is_processed_stays_in_order(
     server: FakeServer,
 ) -> None:
     numbers = range(1, 4000)
@@ -616,7 +616,7 @@ def test_a_command_does_not_wait_for_ever(low_server: FakeServer) -> None:
         assert connection._dispatcher.level_polls == 250
 
 
-def test_what_waits_for_a_level_is_not_executed_when_the_server_stops(
+def test_commands_that_wait_for_a_level_are_not_executed_at_shutdown(
     low_server: FakeServer,
 ) -> None:
     front_end = low_server.front_end

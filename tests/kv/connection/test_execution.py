@@ -57,7 +57,7 @@ def test_a_large_command_of_one_key_is_not_split_as_if_it_named_many(server: Fak
         assert execute(client, b"XADD a 1-1 " + fields, b"XLEN a") == b"*2\r\n$3\r\n1-1\r\n:1\r\n"
 
 
-def test_what_only_one_replica_can_tell_is_asked_behind_the_transaction(
+def test_replica_local_queries_run_after_the_transaction(
     server: FakeServer,
 ) -> None:
     with RawClient(server.port) as client:
@@ -69,7 +69,7 @@ def test_what_only_one_replica_can_tell_is_asked_behind_the_transaction(
     assert len(unit) == 3
 
 
-def test_select_counts_for_the_commands_behind_it_and_afterwards(server: FakeServer) -> None:
+def test_select_applies_to_the_rest_of_the_transaction_and_afterwards(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         replies = execute(client, b"SET a 0", b"SELECT 3", b"SET a 3", b"SELECT x", b"GET a")
         assert replies.startswith(b"*5\r\n+OK\r\n+OK\r\n+OK\r\n-ERR ")
@@ -88,7 +88,7 @@ def test_a_transaction_that_is_refused_leaves_the_connection_as_it_was(server: F
         assert client.command(b"CLIENT", b"GETNAME") == b"$-1\r\n"
 
 
-def test_commands_behind_exec_go_by_what_it_has_set(server: FakeServer) -> None:
+def test_commands_after_exec_use_the_state_that_it_has_set(server: FakeServer) -> None:
     for between in (b"", b"GET a\r\n"):
         with RawClient(server.port) as client:
             client.send(b"MULTI\r\n" + between + b"HELLO 3\r\nGET a\r\nEXEC\r\nGET a\r\nGET a\r\n")
@@ -169,7 +169,7 @@ def test_commands_of_a_transaction_are_counted(server: FakeServer) -> None:
     assert statistics.errors == {"ERR": 1}
 
 
-def test_a_cache_hears_of_the_keys_that_a_transaction_has_read(server: FakeServer) -> None:
+def test_keys_read_in_a_transaction_are_tracked(server: FakeServer) -> None:
     with RawClient(server.port) as client, RawClient(server.port) as other:
         client.command(b"HELLO", b"3")
         client.command(b"CLIENT", b"TRACKING", b"on", b"OPTIN")

@@ -94,7 +94,7 @@ def test_the_long_reply_of_a_client_that_has_gone_is_freed_in_slices(
     wait_for(lambda: sys.getrefcount(value) < 10)
 
 
-def test_the_same_goes_for_tls(tmp_path: Path) -> None:
+def test_flow_control_also_works_with_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     with (
         serving(FakeFrontEnd(limits=LIMITS), tls=server_tls(authority)) as server,
@@ -104,7 +104,9 @@ def test_the_same_goes_for_tls(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("short_stalls")
-def test_behind_all_bounds_requests_are_refused_until_the_client_reads(server: FakeServer) -> None:
+def test_beyond_the_buffer_limits_requests_are_refused_until_the_client_reads(
+    server: FakeServer,
+) -> None:
     with connected(server) as client:
         client.send(GET * 40 + SET * 40)
         assert [client.reply() == REPLY for _ in range(40)] == [True] * 40

@@ -51,7 +51,7 @@ def test_quick_commands_are_not_logged(server: FakeServer) -> None:
     assert slow_commands(server) == []
 
 
-def test_one_of_each_kind_stands_for_commands_that_came_together(server: FakeServer) -> None:
+def test_one_command_of_each_kind_is_logged_for_a_pipeline(server: FakeServer) -> None:
     use(server, slow_microseconds=0)
     with RawClient(server.port) as client:
         client.send(b"GET a\r\nSET b 1\r\nGET c\r\nNO-SUCH\r\nGET\r\n")
@@ -70,7 +70,7 @@ def test_a_command_that_waits_for_a_key_is_not_slow(server: FakeServer) -> None:
     assert [entry.arguments for entry in slow_commands(server)] == [[b"PING"]]
 
 
-def test_a_large_command_is_logged_in_short(server: FakeServer) -> None:
+def test_a_large_command_is_abbreviated_in_the_log(server: FakeServer) -> None:
     use(server, slow_microseconds=0)
     with RawClient(server.port) as client:
         client.command(b"DEL", *[b"%d" % number for number in range(2000)])

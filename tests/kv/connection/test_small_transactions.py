@@ -17,7 +17,7 @@ def server() -> Iterator[FakeServer]:
         yield running
 
 
-def test_writes_and_short_reads_of_one_group_travel_among_other_commands(
+def test_small_transactions_of_one_group_are_batched_with_other_commands(
     server: FakeServer,
 ) -> None:
     with RawClient(server.port) as client:
@@ -33,7 +33,7 @@ def test_writes_and_short_reads_of_one_group_travel_among_other_commands(
     ]  # fmt: skip
 
 
-def test_they_go_to_the_database_that_the_client_has_selected(server: FakeServer) -> None:
+def test_small_transactions_use_the_selected_database(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         client.command(b"SELECT", b"3")
         assert execute(client, b"INCR a", b"EXPIRE a 100") == b"*2\r\n:1\r\n:1\r\n"
@@ -55,7 +55,9 @@ def test_they_go_to_the_database_that_the_client_has_selected(server: FakeServer
         (b"SET a " + b"x" * 40_000,),
     ],
 )
-def test_others_do_not(server: FakeServer, commands: tuple[bytes, ...]) -> None:
+def test_other_transactions_are_not_batched(
+    server: FakeServer, commands: tuple[bytes, ...]
+) -> None:
     with RawClient(server.port) as client:
         assert execute(client, *commands).startswith(b"*%d\r\n" % len(commands))
     assert all(command[0] != TRANSACTION for _, command, _ in server.front_end.submitted)

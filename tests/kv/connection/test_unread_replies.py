@@ -28,7 +28,7 @@ def slot_with(*replies: Result, sent: int = 0) -> ReplySlot:
         (slot_with([]), 0),
     ],
 )
-def test_values_are_counted_that_wait_to_be_read(slot: ReplySlot, value_bytes: int) -> None:
+def test_unread_values_are_counted(slot: ReplySlot, value_bytes: int) -> None:
     for buffer_bytes, is_full in (
         (value_bytes // 4, value_bytes > 0),
         (value_bytes // 4 + 1, False),
@@ -38,7 +38,7 @@ def test_values_are_counted_that_wait_to_be_read(slot: ReplySlot, value_bytes: i
         assert unread.is_full == is_full
 
 
-def test_refusals_may_wait_behind_a_full_bound() -> None:
+def test_refusals_can_be_queued_when_the_limit_is_reached() -> None:
     unread = UnreadReplies(10)
     unread.add(slot_with(b"x" * 41))
     assert unread.is_full

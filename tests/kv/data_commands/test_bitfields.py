@@ -17,7 +17,7 @@ def test_fields_answer_as_those_of_redis(pair: Pair, commands: list[tuple[bytes,
     pair.run([[b"HSET", b"hash", b"f", b"v"], *commands, [b"GET", b"b"], [b"GET", b"c"]])
 
 
-def test_a_field_that_ends_behind_the_longest_string_is_refused() -> None:
+def test_a_field_beyond_the_maximum_string_length_is_refused() -> None:
     keyspace = KeySpace()
     offset = b"%d" % (8 * VALUE_BYTES_MAX - 8)
     assert bitfield(keyspace, [b"BITFIELD", b"k", b"SET", b"u8", offset, b"200"], 0) == [0]

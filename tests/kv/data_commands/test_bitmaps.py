@@ -44,7 +44,7 @@ def test_long_bitmaps_answer_as_those_of_redis(pair: Pair, bit: bytes) -> None:
     )
 
 
-def test_a_bit_behind_the_longest_string_is_refused() -> None:
+def test_a_bit_beyond_the_maximum_string_length_is_refused() -> None:
     keyspace = KeySpace()
     last = b"%d" % (8 * VALUE_BYTES_MAX - 1)
     assert setbit(keyspace, [b"SETBIT", b"k", last, b"1"], 0) == 0

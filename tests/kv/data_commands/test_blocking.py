@@ -37,7 +37,7 @@ COMMAND = st.one_of(
 
 @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(COMMAND, max_size=8))
-def test_from_full_keys_they_take_what_redis_takes(
+def test_blocking_commands_pop_what_redis_pops(
     pair: Pair, commands: list[tuple[bytes, ...]]
 ) -> None:
     pair.clear()
@@ -48,7 +48,7 @@ def test_from_full_keys_they_take_what_redis_takes(
     pair.run([(b"LRANGE", b"l", b"0", b"-1"), (b"ZRANGE", b"z", b"0", b"-1")])
 
 
-def test_from_empty_keys_they_take_nothing(pair: Pair) -> None:
+def test_blocking_commands_pop_nothing_from_empty_keys(pair: Pair) -> None:
     pair.clear()
     for command in (
         b"BLPOP a 1",

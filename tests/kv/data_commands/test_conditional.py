@@ -76,5 +76,7 @@ def test_the_old_value_is_returned_whether_the_condition_is_met_or_not(group: Gr
         ("DIGEST list", WRONG_TYPE),
     ],
 )
-def test_answers(group: Group, command: str, answer: Result) -> None:
+def test_conditional_commands_give_the_expected_replies(
+    group: Group, command: str, answer: Result
+) -> None:
     assert group.run(*command.split()) == answer

@@ -33,7 +33,7 @@ def test_counting_keeps_the_deadline() -> None:
     assert run(keyspace, b"PTTL k") == 500
 
 
-def test_an_infinite_sum_is_refused_and_nonsense_before_it() -> None:
+def test_invalid_numbers_and_infinite_sums_are_refused() -> None:
     keyspace = Databases().first
     assert run(keyspace, b"INCRBYFLOAT k inf") == INCREMENT_NOT_FINITE
     run(keyspace, b"SET k text")

@@ -73,7 +73,7 @@ def test_a_string_that_is_too_long_when_decompressed_is_refused(pair: Pair) -> N
     assert pair.ours([b"STRLEN", b"zeros"]) == VALUE_BYTES_MAX
 
 
-def test_a_time_to_live_counts_from_now_and_never_ends_too_late_to_count(pair: Pair) -> None:
+def test_a_ttl_is_relative_to_now_and_cannot_overflow(pair: Pair) -> None:
     pair.clear()
     for ttl, left in ((b"5000", 5000), (b"%d" % INTEGER_MAX, INTEGER_MAX - pair.now_ms)):
         assert pair.ours([b"RESTORE", b"k", ttl, dump(b"text"), b"REPLACE"]) == "+OK"

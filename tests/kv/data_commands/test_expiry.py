@@ -34,7 +34,7 @@ def test_each_form_sets_an_absolute_deadline(
     assert keyspace.deadline_ms(b"k") == deadline_ms
 
 
-def test_times_left_and_moments_are_told_in_both_units(keyspace: KeySpace) -> None:
+def test_ttls_and_deadlines_are_reported_in_both_units(keyspace: KeySpace) -> None:
     run(keyspace, b"PEXPIREAT k 10499")
     assert run(keyspace, b"PTTL k", 1000) == 9499
     assert run(keyspace, b"TTL k", 1000) == 9
@@ -61,7 +61,7 @@ def test_a_deadline_that_has_passed_deletes_the_key(keyspace: KeySpace, line: by
         (b"XX LT", 0, 1, 0, 0),
     ],
 )
-def test_conditions_compare_with_the_deadline_there_is(
+def test_conditions_compare_with_the_current_deadline(
     options: bytes, without: int, shorter: int, same: int, longer: int
 ) -> None:
     for current, wanted in ((b"50", shorter), (b"100", same), (b"200", longer)):

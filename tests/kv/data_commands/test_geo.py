@@ -75,7 +75,7 @@ def test_any_sorts_only_the_first_that_were_found(pair: Pair, order: bytes, coun
     pair.run([(*search, order, b"COUNT", count, b"ANY")])
 
 
-def test_a_search_that_all_replicas_execute_does_not_depend_on_the_sines_of_the_machine() -> None:
+def test_a_replicated_search_does_not_depend_on_the_math_library() -> None:
     center, chance = Place(13.0, 52.0), Random(1)
     for _ in range(100_000):
         score = score_of(Place(chance.uniform(-60, 60), chance.uniform(-60, 60)))

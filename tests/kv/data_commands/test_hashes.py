@@ -14,7 +14,7 @@ def test_hashes_answer_as_those_of_redis(pair: Pair, commands: list[tuple[bytes,
     pair.run([command for command in commands if len(command) > 1])
 
 
-def test_fields_are_chosen_by_chance_from_those_that_are_there(pair: Pair) -> None:
+def test_random_fields_are_existing_fields(pair: Pair) -> None:
     pair.clear()
     pair.ours([b"HSET", b"h", b"a", b"1", b"b", b"2", b"c", b"3"])
     chosen = {pair.ours([b"HRANDFIELD", b"h"]) for _ in range(100)}

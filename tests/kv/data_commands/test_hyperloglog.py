@@ -40,14 +40,14 @@ def test_estimates_are_those_of_redis(pair: Pair, count: int) -> None:
 
 
 @pytest.mark.parametrize("value", CORRUPT)
-def test_what_is_no_hyperloglog_is_refused_as_in_redis(pair: Pair, value: bytes) -> None:
+def test_invalid_hyperloglogs_are_refused_as_in_redis(pair: Pair, value: bytes) -> None:
     pair.clear()
     for command in ([b"PFADD", b"a", b"x"], [b"PFCOUNT", b"a"], [b"PFCOUNT", b"a", b"b"]):
         pair.run([[b"SET", b"a", value], command])
     pair.run([[b"SET", b"a", value], [b"PFMERGE", b"b", b"a"], [b"PFMERGE", b"a"]])
 
 
-def test_an_estimate_that_came_with_a_value_of_redis_is_taken(pair: Pair) -> None:
+def test_the_cached_estimate_of_a_redis_value_is_used(pair: Pair) -> None:
     pair.clear()
     value = EMPTY[:8] + (12345).to_bytes(8, "little") + EMPTY[16:]
     pair.run([[b"SET", b"a", value], [b"PFCOUNT", b"a"], [b"PFCOUNT", b"a", b"none"]])
@@ -55,9 +55,7 @@ def test_an_estimate_that_came_with_a_value_of_redis_is_taken(pair: Pair) -> Non
 
 
 @pytest.mark.parametrize("register", [63, 52, 51, 50, 47, 46])
-def test_registers_that_no_elements_lead_to_are_counted_as_in_redis(
-    pair: Pair, register: int
-) -> None:
+def test_impossible_register_values_are_counted_as_in_redis(pair: Pair, register: int) -> None:
     pair.clear()
     registers = sum(register << 6 * index for index in range(REGISTERS))
     value = b"HYLL" + bytes(11) + b"\x80" + registers.to_bytes(REGISTERS * 6 // 8, "little")
@@ -99,7 +97,7 @@ DAMAGE = st.lists(
     DAMAGE,
     st.lists(st.binary(max_size=4), max_size=20),
 )
-def test_whatever_a_value_holds_there_is_an_answer(
+def test_any_stored_bytes_get_a_reply(
     value: bytes, damage: list[tuple[int, bytes]], elements: list[bytes]
 ) -> None:
     for at, written in damage:

@@ -4,7 +4,7 @@ from rafter_kv.state.databases import Databases
 from tests.kv.data_commands.test_keys import run
 
 
-def test_an_image_is_kept_of_all_databases_and_the_result_tells_nothing_of_it() -> None:
+def test_an_image_covers_all_databases_and_does_not_affect_the_result() -> None:
     databases = Databases()
     assert run(databases.open(3), b"RAFTER.IMAGE name") == 1, "as where nobody keeps any"
     kept: list[bytes] = []
@@ -13,7 +13,7 @@ def test_an_image_is_kept_of_all_databases_and_the_result_tells_nothing_of_it() 
     assert kept == [b"name"]
 
 
-def test_a_mark_tells_where_it_is_in_the_log() -> None:
+def test_a_mark_reports_its_log_position() -> None:
     databases = Databases()
     databases.first.begin_entry(7)
     assert run(databases.open(3), b"RAFTER.MARK name") == [7]

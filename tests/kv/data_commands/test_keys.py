@@ -60,7 +60,7 @@ def test_scan_refuses_positions_that_do_not_exist() -> None:
     assert run(Databases().first, b"SCAN -1") == INVALID_CURSOR
 
 
-def test_keys_hides_what_is_due_and_dbsize_counts_it() -> None:
+def test_keys_hides_expired_keys_and_dbsize_counts_them() -> None:
     keyspace = filled(3)
     keyspace.set_deadline(b"key:1", 50)
     found = run(keyspace, b"KEYS *", 50)
@@ -75,7 +75,7 @@ def test_a_key_named_twice_is_counted_twice_and_deleted_once() -> None:
     assert run(keyspace, b"UNLINK key:0 key:0 none") == 1
 
 
-def test_a_key_by_chance_is_one_that_is_there() -> None:
+def test_a_random_key_is_an_existing_key() -> None:
     keyspace = Databases().first
     assert OPERATIONS[b"RANDOMKEY"](keyspace, [b"RANDOMKEY"], 5) == []
     for number in range(5):
@@ -87,7 +87,7 @@ def test_a_key_by_chance_is_one_that_is_there() -> None:
     }
 
 
-def test_flush_takes_the_deadlines_too() -> None:
+def test_flush_also_removes_the_deadlines() -> None:
     keyspace = filled(3)
     keyspace.set_deadline(b"key:1", 50)
     assert run(keyspace, b"FLUSHALL async") == "+OK"

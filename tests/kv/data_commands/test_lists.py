@@ -37,14 +37,14 @@ def test_long_lists_answer_as_those_of_redis(pair: Pair) -> None:
     pair.run(commands)
 
 
-def test_a_list_that_gives_its_only_element_to_itself_keeps_its_deadline(pair: Pair) -> None:
+def test_rotating_a_list_of_one_element_keeps_its_deadline(pair: Pair) -> None:
     pair.clear()
     pair.run([[b"RPUSH", b"l", b"a"], [b"EXPIRE", b"l", b"1000"], [b"RPOPLPUSH", b"l", b"l"]])
     assert pair.ours([b"TTL", b"l"]) == 1000
     pair.run([[b"LMOVE", b"l", b"m", b"LEFT", b"LEFT"], [b"TTL", b"m"], [b"EXISTS", b"l"]])
 
 
-def test_the_lowest_integer_is_no_rank(pair: Pair) -> None:
+def test_the_lowest_integer_is_an_invalid_rank(pair: Pair) -> None:
     pair.clear()
     pair.ours([b"RPUSH", b"l", b"a"])
     error = pair.ours([b"LPOS", b"l", b"a", b"RANK", b"-9223372036854775808"])

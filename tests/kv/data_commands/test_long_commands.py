@@ -243,7 +243,7 @@ def test_a_long_read_in_a_repeated_batch_does_not_see_the_batch_behind_it(
     assert seen[0] == seen[1]
 
 
-def test_what_a_long_pop_has_returned_is_kept_for_a_repetition() -> None:
+def test_the_result_of_a_long_pop_is_cached_for_a_retry() -> None:
     """Also in an image; it is freed in parts once the client's node has it."""
     replica, other = Replica("s1"), KeyValueMachine()
     freed: list[Sized] = []
@@ -321,7 +321,7 @@ def test_a_long_array_of_a_transaction_stays_in_pieces_and_as_it_was_read(line: 
     assert kept_bytes(outcome.results[1:2]) == kept_bytes([expected])
 
 
-def test_many_places_of_an_element_are_sent_in_short_pieces() -> None:
+def test_many_positions_of_an_element_are_sent_in_short_pieces() -> None:
     replica = Replica("")
     replica.run((b"RPUSH", b"same", *[b"x"] * 3000))
     (search,) = replica.machine.lookup(([b"LPOS same x COUNT 0".split()], 0))
@@ -345,7 +345,7 @@ def test_the_long_result_of_a_read_is_freed_in_parts() -> None:
     assert max(map(len, parts)) <= PAGE_VALUES
 
 
-def test_no_slice_of_a_search_for_the_nearest_makes_or_frees_much() -> None:
+def test_a_nearest_search_allocates_and_frees_little_per_slice() -> None:
     replica = Replica("g1")
     command = b"GEOSEARCH g1 FROMLONLAT 0 0 BYRADIUS 30000 km ASC COUNT 10".split()
     (result,) = replica.machine.lookup(([command], 0))

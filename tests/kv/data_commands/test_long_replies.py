@@ -85,7 +85,7 @@ def _value(keyspace: KeySpace, key: bytes) -> Collection:
 
 
 @pytest.mark.parametrize(("read", "mark", "expected"), READS, ids=lambda item: str(item)[:40])
-def test_a_long_reply_is_of_one_moment_whatever_changes_meanwhile(
+def test_a_long_reply_is_consistent_despite_concurrent_writes(
     read: bytes, mark: str, expected: list[Any]
 ) -> None:
     command = read.split()

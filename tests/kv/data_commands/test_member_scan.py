@@ -33,12 +33,12 @@ def test_the_steps_of_a_scan_find_all_that_match() -> None:
 
 
 @pytest.mark.parametrize("text", [b"", b"-1", b"x", b" 1", b"18446744073709551616", b"1" * 99])
-def test_what_is_no_cursor_is_refused(text: bytes) -> None:
+def test_an_invalid_cursor_is_refused(text: bytes) -> None:
     with pytest.raises(CommandError, match=INVALID_CURSOR):
         parse_cursor(text)
 
 
-def test_a_cursor_that_nobody_has_returned_is_the_end() -> None:
+def test_an_unknown_cursor_ends_the_scan() -> None:
     assert scan(table_of(3), (1 << 64) - 1, []) == [b"0", []]
 
 

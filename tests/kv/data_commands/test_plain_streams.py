@@ -29,12 +29,12 @@ def test_streams_come_back_with_their_groups() -> None:
 
 
 @pytest.mark.parametrize("groups", [[a_group(b"g"), a_group(b"g")], [a_group(b"g", b"a", b"a")]])
-def test_a_name_that_is_there_twice_is_refused(groups: list[ConsumerGroup]) -> None:
+def test_a_duplicate_name_is_refused(groups: list[ConsumerGroup]) -> None:
     with pytest.raises(RdbError, match="of one name"):
         finish(keep_stream(iter([a_stream(groups)])))
 
 
-def test_counts_stay_where_they_can_be_counted_on() -> None:
+def test_counters_stay_within_their_valid_range() -> None:
     """A payload may have numbers of 64 bits, and one more would not fit into an image."""
     data = a_stream([ConsumerGroup(b"g", (0, 0), (1 << 64) - 2)])
     data.entries_added = (1 << 64) - 1

@@ -9,12 +9,14 @@ from tests.kv.differential import Pair
 
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(COMMAND, min_size=5, max_size=40))
-def test_values_go_where_redis_takes_them(pair: Pair, commands: list[tuple[bytes, ...]]) -> None:
+def test_values_are_renamed_and_moved_as_in_redis(
+    pair: Pair, commands: list[tuple[bytes, ...]]
+) -> None:
     pair.clear()
     pair.run(commands)
 
 
-def test_a_copy_and_its_original_change_by_themselves(pair: Pair) -> None:
+def test_a_copy_is_independent_of_its_original(pair: Pair) -> None:
     pair.clear()
     pair.run([(b"HSET", b"a", b"f%d" % number, b"1") for number in range(1500)])
     pair.run(

@@ -12,13 +12,13 @@ def test_scripts_that_may_write_are_in_the_log_and_others_are_not() -> None:
         assert name + b"_RO" in READ_OPERATIONS
 
 
-def test_the_keys_of_a_script_are_those_that_it_counts() -> None:
+def test_numkeys_determines_the_keys_of_a_script() -> None:
     spec = DATA_COMMANDS[b"EVAL"]
     assert spec.keys([b"EVAL", b"return 1", b"2", b"a", b"b", b"c"]) == [b"a", b"b"]
     assert spec.keys([b"EVAL", b"return 1", b"0", b"a"]) == []
 
 
-def test_the_names_for_low_memory_run_and_are_no_commands() -> None:
+def test_the_low_memory_variants_run_but_are_not_client_commands() -> None:
     for name in LOW_MEMORY:
         assert name in OPERATIONS
         assert name not in DATA_COMMANDS

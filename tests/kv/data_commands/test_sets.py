@@ -22,7 +22,7 @@ def test_sets_answer_as_those_of_redis(pair: Pair, commands: list[tuple[bytes, .
     pair.run([[b"SMEMBERS", key] for key in (b"s", b"t", b"u", b"none")])
 
 
-def test_members_are_popped_by_chance_and_gone(pair: Pair) -> None:
+def test_spop_removes_random_members(pair: Pair) -> None:
     pair.clear()
     names = [b"m%d" % number for number in range(2000)]
     pair.ours([b"SADD", b"s", *names])
@@ -54,7 +54,7 @@ def members(popped: Result) -> list[Result]:
     return whole
 
 
-def test_replicas_pop_the_same_members_also_after_an_image_made_while_they_did() -> None:
+def test_replicas_pop_the_same_members_despite_a_concurrent_snapshot() -> None:
     machine, other = KeyValueMachine(), KeyValueMachine()
     apply(machine, 1, [b"SADD", b"s", *(b"m%d" % number for number in range(30_000))])
     apply(machine, 2, [b"SPOP", b"s", b"9000"])
@@ -71,7 +71,7 @@ def test_replicas_pop_the_same_members_also_after_an_image_made_while_they_did()
     assert other.hash() == machine.hash() != before
 
 
-def test_members_are_chosen_by_chance_from_those_that_are_there(pair: Pair) -> None:
+def test_random_members_are_existing_members(pair: Pair) -> None:
     pair.clear()
     pair.ours([b"SADD", b"s", b"a", b"b", b"c"])
     assert {pair.ours([b"SRANDMEMBER", b"s"]) for _ in range(100)} == {b"a", b"b", b"c"}

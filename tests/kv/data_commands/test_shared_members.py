@@ -37,7 +37,7 @@ def test_a_command_of_many_members_yields_sooner_while_a_snapshot_shares_its_val
 
 
 @pytest.mark.parametrize(("count", "is_long"), [(3, False), (100, True)])
-def test_a_short_script_that_comes_to_many_shared_buckets_goes_on_in_slices(
+def test_a_short_script_that_touches_many_shared_buckets_continues_in_slices(
     count: int, is_long: bool
 ) -> None:
     source = b"""local sum = 0

@@ -12,7 +12,7 @@ from rafter_kv.state.keyspace import KeySpace
 from rafter_kv.values.sorted_set import SortedSet
 
 
-def test_a_result_takes_the_place_of_a_value_and_its_deadline() -> None:
+def test_a_stored_result_replaces_the_value_and_its_deadline() -> None:
     keyspace = KeySpace()
     keyspace.put(b"key", b"text")
     keyspace.set_deadline(b"key", 50)
@@ -25,7 +25,7 @@ def test_a_result_takes_the_place_of_a_value_and_its_deadline() -> None:
     assert list(members.order()) == [(1.0, b"a"), (2.0, b"b")]
 
 
-def test_an_empty_result_removes_what_was_there() -> None:
+def test_an_empty_result_deletes_the_destination() -> None:
     keyspace = KeySpace()
     keyspace.put(b"key", b"text")
     assert finish(store(keyspace, b"key", gather([[]]), 1, b"zunionstore")) == 0

@@ -32,7 +32,7 @@ def test_a_rank_comes_with_its_score_on_demand(pair: Pair) -> None:
     assert pair.ours([b"ZRANK", b"text", b"b", b"WITHSCORE"]) == WRONG_TYPE
 
 
-def test_members_are_chosen_by_chance_from_those_that_are_there(pair: Pair) -> None:
+def test_random_members_are_existing_members(pair: Pair) -> None:
     pair.clear()
     pair.ours([b"ZADD", b"z", b"1", b"a", b"2", b"b", b"3", b"c"])
     assert {pair.ours([b"ZRANDMEMBER", b"z"]) for _ in range(100)} == {b"a", b"b", b"c"}

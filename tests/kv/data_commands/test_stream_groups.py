@@ -15,7 +15,7 @@ def test_groups_deliver_as_those_of_redis(pair: Pair, commands: list[list[Comman
     run_streams(pair, [*BEGIN, *[command for several in commands for command in several]])
 
 
-def test_a_group_may_be_told_that_it_has_read_more_than_there_is(pair: Pair) -> None:
+def test_entries_read_may_exceed_the_length_of_the_stream(pair: Pair) -> None:
     pair.clear()
     pair.run([
         [b"XADD", b"s", b"8-0", b"f", b"v"],

@@ -21,13 +21,13 @@ def test_an_id_is_written_as_it_is_read(text: bytes) -> None:
     [b"", b"-", b"+", b"x", b"5-", b"-5", b"5-x", b"5-*", b"1-2-3", b"5 ", b"1_0", b"\xb2",
      b"18446744073709551616", b"0" * 128],
 )  # fmt: skip
-def test_what_is_no_id_is_refused(text: bytes) -> None:
+def test_an_invalid_id_is_refused(text: bytes) -> None:
     with pytest.raises(CommandError) as caught:
         parse_id(text)
     assert caught.value.line == INVALID_ID
 
 
-def test_a_missing_sequence_is_that_of_the_end_it_stands_for() -> None:
+def test_a_missing_sequence_defaults_by_the_side_of_the_range() -> None:
     assert parse_interval(b"5", b"5") == (parse_id(b"5-0"), parse_id(b"5-18446744073709551615"))
     assert parse_interval(b"-", b"+") == (0, ID_MAX)
     assert parse_bound(b"+") == ID_MAX

@@ -21,7 +21,7 @@ def times_of(keyspace: KeySpace, now_ms: int) -> tuple[Result, Result]:
     return told[b"idle"], told[b"inactive"]
 
 
-def test_who_asks_in_vain_is_seen_and_not_active() -> None:
+def test_an_empty_read_updates_the_seen_time_but_not_the_active_time() -> None:
     keyspace = KeySpace()
     read = b"XREADGROUP GROUP g c STREAMS s >"
     run(keyspace, 100, b"XGROUP|CREATE s g 0 MKSTREAM")
@@ -37,7 +37,7 @@ def test_who_asks_in_vain_is_seen_and_not_active() -> None:
     assert times_of(keyspace, 800) == (0, 0)
 
 
-def test_a_consumer_in_full_has_the_time_at_which_it_was_active() -> None:
+def test_xinfo_full_shows_the_active_time_of_a_consumer() -> None:
     keyspace = KeySpace()
     run(keyspace, 100, b"XGROUP|CREATE s g 0 MKSTREAM")
     run(keyspace, 200, b"XCLAIM s g c 0 1-1")

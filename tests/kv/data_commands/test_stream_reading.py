@@ -70,7 +70,7 @@ def test_the_read_options_of_redis_7_4_need_level_2(server: FakeServer) -> None:
 
 @pytest.mark.parametrize("database", [b"0", b"3"])
 @pytest.mark.parametrize("is_there", [True, False])
-def test_all_readers_hear_of_what_comes_after_they_began(
+def test_all_blocked_readers_get_new_entries(
     server: FakeServer, is_there: bool, database: bytes
 ) -> None:
     """`$` means the last entry of that moment, or none where there is no stream."""
@@ -101,7 +101,7 @@ def test_an_entry_is_given_to_one_consumer_of_those_that_wait(server: FakeServer
         assert b.reply() == reply_of(b"k", b"1-2")
 
 
-def test_what_is_there_is_returned_at_once_and_nothing_when_the_time_is_over(
+def test_existing_entries_are_returned_at_once_and_a_timeout_returns_nothing(
     server: FakeServer,
 ) -> None:
     with RawClient(server.port) as client:

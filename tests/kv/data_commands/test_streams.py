@@ -17,7 +17,7 @@ def test_entries_are_kept_as_redis_keeps_them(
     run_streams(pair, [*ENTRIES, *commands])
 
 
-def test_trimming_by_about_a_number_removes_as_much_as_redis_does(pair: Pair) -> None:
+def test_approximate_maxlen_removes_as_much_as_redis_does(pair: Pair) -> None:
     pair.clear()
     commands: list[tuple[bytes, ...]] = []
     commands += [(b"XADD", b"s", b"%d" % at, b"f", b"v") for at in range(1, 651)]
@@ -31,7 +31,7 @@ def test_trimming_by_about_a_number_removes_as_much_as_redis_does(pair: Pair) ->
     run_streams(pair, commands)
 
 
-def test_trimming_by_about_an_id_counts_the_deleted_end_of_a_chunk(pair: Pair) -> None:
+def test_approximate_minid_counts_the_deleted_end_of_a_chunk(pair: Pair) -> None:
     pair.clear()
     lines = [b"XADD s %d f v" % at for at in range(1, 351)]
     lines += [b"XDEL s 100 99 200 350", b"COPY s t", b"XDEL s 5"]
@@ -39,7 +39,7 @@ def test_trimming_by_about_an_id_counts_the_deleted_end_of_a_chunk(pair: Pair) -
     run_streams(pair, [tuple(line.split()) for line in lines])
 
 
-def test_an_id_is_made_of_the_time_of_the_log(pair: Pair) -> None:
+def test_generated_ids_use_the_log_time(pair: Pair) -> None:
     pair.clear()
     pair.now_ms = 5000
     add = (b"XADD", b"s", b"*", b"f", b"v")

@@ -66,7 +66,7 @@ def test_a_key_past_its_deadline_counts_as_absent(line: bytes, result: Result) -
     assert run(keyspace, b"PTTL k", 10) in (-1, -2)
 
 
-def test_grown_values_have_a_limit_that_is_the_same_everywhere() -> None:
+def test_all_commands_that_grow_values_have_the_same_limit() -> None:
     keyspace = Databases().first
     assert VALUE_BYTES_MAX == 16 << 20
     keyspace.put(b"k", b"x" * VALUE_BYTES_MAX)

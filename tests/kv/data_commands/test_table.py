@@ -41,7 +41,7 @@ def test_every_command_is_named_canonically_and_runs_somewhere() -> None:
     assert set(OPERATIONS) == set(DATA_COMMANDS) | set(LOW_MEMORY)
 
 
-def test_reads_are_what_is_no_write() -> None:
+def test_every_command_is_a_read_or_a_write() -> None:
     writes = {name for name, spec in DATA_COMMANDS.items() if spec.is_write}
     assert set(READ_OPERATIONS) == set(OPERATIONS) - writes - set(LOW_MEMORY)
     assert {b"SET", b"GETEX", b"GETDEL", b"FLUSHALL", b"PERSIST"} <= writes

@@ -49,7 +49,7 @@ def test_a_command_waits_until_its_key_has_an_element(server: FakeServer) -> Non
         assert other.command(b"EXISTS", b"k") == b":0\r\n"
 
 
-def test_the_first_ready_key_counts_in_whatever_group(server: FakeServer) -> None:
+def test_the_first_ready_key_wins_in_any_group(server: FakeServer) -> None:
     with RawClient(server.port) as client, RawClient(server.port) as other:
         keys = [b"k%d" % number for number in range(6)]
         client.send(request(b"BRPOP", *keys, b"0"))
@@ -75,7 +75,7 @@ def test_an_earlier_key_goes_first_although_its_group_answers_last(server: FakeS
         assert client.reply() == array(b"urgent", b"urgent")
 
 
-def test_a_group_that_does_not_answer_keeps_nobody_from_other_keys(server: FakeServer) -> None:
+def test_an_unresponsive_group_does_not_block_other_keys(server: FakeServer) -> None:
     waits = server.front_end.key_waits
     with RawClient(server.port) as client:
         client.command(b"RPUSH", b"usual", b"usual")
@@ -86,7 +86,7 @@ def test_a_group_that_does_not_answer_keeps_nobody_from_other_keys(server: FakeS
         assert client.reply() == array(b"usual", b"usual")
 
 
-def test_a_command_whose_time_is_over_answers_with_nothing(server: FakeServer) -> None:
+def test_a_command_that_times_out_returns_null(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         assert client.command(b"BLPOP", b"k", b"0.01") == NOTHING
         assert client.command(b"BLMOVE", b"{k}a", b"{k}b", b"LEFT", b"LEFT", b"0.01") == NOTHING
@@ -110,7 +110,9 @@ def test_a_short_wait_sees_the_commands_before_it(server: FakeServer) -> None:
         assert client.reply() == array(b"k", b"v")
 
 
-def test_replies_before_it_do_not_wait_and_commands_behind_it_do(server: FakeServer) -> None:
+def test_a_blocking_command_delays_later_commands_but_not_earlier_replies(
+    server: FakeServer,
+) -> None:
     with RawClient(server.port) as client, RawClient(server.port) as other:
         client.send(
             request(b"SET", b"a", b"1") + request(b"BLPOP", b"k", b"0") + request(b"GET", b"a")
@@ -124,7 +126,7 @@ def test_replies_before_it_do_not_wait_and_commands_behind_it_do(server: FakeSer
         assert client.reply() == b"+PONG\r\n"
 
 
-def test_a_client_that_goes_away_takes_nothing_along(server: FakeServer) -> None:
+def test_a_disconnected_client_consumes_no_element(server: FakeServer) -> None:
     with RawClient(server.port) as other:
         for ends_in_order in (True, False):
             with RawClient(server.port) as client:
@@ -149,7 +151,7 @@ def test_a_client_that_goes_away_takes_nothing_along(server: FakeServer) -> None
         ([b"BZMPOP", b"0", b"1", b"k", b"MAX", b"COUNT", b"2"], [[b"ZADD", b"k", b"1", b"a"]]),
     ],
 )
-def test_what_was_taken_for_a_client_that_has_gone_is_put_back(
+def test_an_element_popped_for_a_disconnected_client_is_put_back(
     server: FakeServer, command: list[bytes], pushes: list[list[bytes]]
 ) -> None:
     with RawClient(server.port) as other:

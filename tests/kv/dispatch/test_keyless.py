@@ -102,7 +102,7 @@ def test_a_shard_refuses_while_a_group_finds_no_leader_and_takes_commands_again(
     assert {group for group, _, _ in front_end.submitted} == {5}
 
 
-def test_what_comes_behind_a_command_that_waits_takes_effect_behind_it(
+def test_commands_after_a_waiting_command_take_effect_after_it(
     front_end: FakeFrontEnd, shard: FakeServer
 ) -> None:
     front_end.leaders[5] = 0

@@ -87,7 +87,7 @@ def test_an_error_names_groups_and_not_parts() -> None:
         assert client.command(b"DEL", *KEYS).startswith(b"-CLUSTERDOWN ")
 
 
-def test_commands_behind_a_large_one_take_effect_behind_it() -> None:
+def test_commands_after_a_large_one_take_effect_after_it() -> None:
     with serving(FakeFrontEnd(GROUPS)) as server, redis.Redis(port=server.port) as client:
         client.set(KEYS[7], b"old")
         with client.pipeline(transaction=False) as pipeline:
@@ -100,7 +100,7 @@ def test_commands_behind_a_large_one_take_effect_behind_it() -> None:
         assert replies[7:12] == replies[1:6]
 
 
-def test_an_error_of_the_protocol_is_answered_behind_a_large_command() -> None:
+def test_a_protocol_error_is_answered_after_a_large_command() -> None:
     with serving(FakeFrontEnd(GROUPS)) as server, RawClient(server.port) as client:
         client.send(b"KEYS *\r\nPING\r\n*x\r\n")
         assert client.rest().startswith(b"*0\r\n+PONG\r\n-ERR Protocol error: ")
@@ -119,7 +119,7 @@ def test_keys_lists_every_key_of_every_group_once() -> None:
 
 
 @pytest.mark.parametrize("name", [b"MGET", b"DEL", b"EXISTS"])
-def test_the_loop_has_its_turns_while_a_command_is_divided(name: bytes) -> None:
+def test_splitting_a_command_yields_to_the_event_loop(name: bytes) -> None:
     front_end = FakeFrontEnd(GROUPS)
     with serving(front_end) as server, RawClient(server.port) as client:
         client.command(b"PING")
@@ -128,7 +128,7 @@ def test_the_loop_has_its_turns_while_a_command_is_divided(name: bytes) -> None:
         assert front_end.slice_turns - turns >= COUNT // STEPS_PER_TURN
 
 
-def test_the_loop_has_its_turns_within_a_long_pipeline() -> None:
+def test_a_long_pipeline_yields_to_the_event_loop() -> None:
     front_end = FakeFrontEnd(GROUPS)
     with serving(front_end) as server, RawClient(server.port) as client:
         client.send(b"*1\r\n$4\r\nPING\r\n" * 10_000)

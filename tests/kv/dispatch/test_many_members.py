@@ -158,7 +158,7 @@ def test_the_parts_are_executed_together_and_in_turns_of_the_loop() -> None:
         assert [member for command in commands[1:-1] for member in command[3:]] == MEMBERS
 
 
-def test_commands_behind_one_of_many_members_take_effect_behind_it() -> None:
+def test_commands_after_one_with_many_members_take_effect_after_it() -> None:
     with serving() as server, RawClient(server.port) as client:
         words = b"".join(b"$%d\r\n%b\r\n" % (len(member), member) for member in MEMBERS)
         client.send(b"SADD k m:1\r\n*%d\r\n$4\r\nSREM\r\n$1\r\nk\r\n%b" % (COUNT + 2, words))

@@ -68,14 +68,14 @@ def test_one_call_finds_no_more_than_a_group_may_look_at() -> None:
         assert len(client.scan(count=10 * SCAN_COUNT_MAX)[1]) == SCAN_COUNT_MAX
 
 
-def test_one_call_asks_a_limited_number_of_groups_for_nothing() -> None:
+def test_one_call_visits_a_limited_number_of_empty_groups() -> None:
     front_end = FakeFrontEnd(GROUPS_A_CALL_MAX + 1)
     with serving(front_end) as server, redis.Redis(port=server.port) as client:
         assert [*pages(client)] == [[], []]
         assert len(front_end.submitted) == GROUPS_A_CALL_MAX + 1
 
 
-def test_a_walk_over_a_shard_goes_on_when_others_lead_its_groups(
+def test_a_shard_scan_continues_after_a_leader_change(
     front_end: FakeFrontEnd, shard: FakeServer
 ) -> None:
     with redis.Redis(port=shard.port) as client:
@@ -87,7 +87,7 @@ def test_a_walk_over_a_shard_goes_on_when_others_lead_its_groups(
         assert client.scan() == (0, []), "a new walk goes by the leaders of now"
 
 
-def test_a_walk_that_the_shard_does_not_remember_goes_on_over_all_groups(
+def test_an_unknown_shard_scan_continues_over_all_groups(
     front_end: FakeFrontEnd, shard: FakeServer
 ) -> None:
     with redis.Redis(port=shard.port) as client:

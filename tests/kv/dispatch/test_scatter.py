@@ -39,7 +39,7 @@ def test_commands_of_many_keys_are_split_by_group_and_joined_again() -> None:
         assert client.dbsize() == 0
 
 
-def test_what_a_part_of_the_groups_did_is_not_said_to_be_undone() -> None:
+def test_a_partly_executed_command_is_not_reported_as_unexecuted() -> None:
     front_end = FakeFrontEnd(GROUPS)
     front_end.failure = "-CLUSTERDOWN No Raft leader; nothing was executed"
     front_end.failing_groups = {group_of(KEYS[0])}

@@ -5,7 +5,7 @@ from rafter_kv.front_end.client_pause import ClientPause
 from rafter_kv.front_end.message_hub import Subscriber
 
 
-def test_all_go_on_when_the_pause_is_over() -> None:
+def test_all_clients_resume_when_the_pause_ends() -> None:
     async def run() -> None:
         connection = Subscriber(False)
         pause = ClientPause({1: connection})

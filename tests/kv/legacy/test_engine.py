@@ -36,7 +36,7 @@ def test_a_script_that_has_run_can_be_run_by_its_name() -> None:
     assert group.run("EVALSHA", "short", 0) == engine._NO_SCRIPT
 
 
-def test_that_there_is_no_such_script_is_told_before_a_wrong_number_of_keys() -> None:
+def test_noscript_precedes_the_error_for_a_wrong_number_of_keys() -> None:
     group = Group()
     assert group.run("EVALSHA_RO", "short", "k") == engine._NO_SCRIPT
     assert group.run("FCALL", "f", "k") == "-ERR Function not found"
@@ -54,7 +54,7 @@ def test_a_script_that_only_reads_leaves_nothing_and_is_found_by_name() -> None:
     assert group.run("EVAL_RO", script, 0) == error(refused, script)
 
 
-def test_in_the_log_a_script_that_one_replica_knows_is_unknown_to_all() -> None:
+def test_a_logged_call_ignores_scripts_that_only_one_replica_knows() -> None:
     """Its chance would be drawn at that replica alone, and the next SPOP would differ."""
     group, script = Group(replicas=2), b"return redis.call('srandmember','set')"
     group.run("SADD", "set", *range(100))
@@ -76,7 +76,7 @@ def test_an_image_brings_scripts_and_libraries_along() -> None:
     assert group.run("FCALL", "f", 0) is None
 
 
-def test_chance_and_time_are_those_of_the_log() -> None:
+def test_random_numbers_and_time_come_from_the_log() -> None:
     group = Group(replicas=3)
     group.run("SADD", "s", *range(100))
     for _ in range(5):
@@ -91,7 +91,7 @@ def test_chance_and_time_are_those_of_the_log() -> None:
 
 
 @pytest.mark.parametrize("is_caught", [False, True])
-def test_a_script_without_end_is_ended_at_the_same_step(is_caught: bool) -> None:
+def test_an_endless_script_is_stopped_at_the_same_step(is_caught: bool) -> None:
     group = Group(replicas=2)
     for machine in group.machines:
         machine.scripts.steps_max = 2_000_000
@@ -154,7 +154,7 @@ def test_a_script_pauses_while_it_gets_a_long_array_and_while_it_returns_it() ->
     assert counts[1] > counts[0] + slices_of_a_pass + len(members) // PAGE_VALUES
 
 
-def test_a_long_array_by_chance_is_the_same_whenever_the_script_became_a_long_one() -> None:
+def test_a_long_random_array_does_not_depend_on_when_the_script_yields() -> None:
     results = []
     for before in (b"", b"for i = 1, 1e6 do end "):
         replica = Replica()

@@ -45,7 +45,7 @@ def test_what_a_script_raises_arrives() -> None:
         next(LongRun(run).in_slices())
 
 
-def test_a_script_that_nobody_waits_for_any_more_ends() -> None:
+def test_an_abandoned_script_ends() -> None:
     ends: list[type[BaseException]] = []
 
     def run(pause: Pause) -> None:

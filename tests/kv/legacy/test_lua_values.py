@@ -60,7 +60,7 @@ def test_long_arrays_are_whole(tables: Tables) -> None:
     assert plain(tables.array(values)) == dict(enumerate(values, 1))
 
 
-def test_a_shape_tells_what_is_in_what() -> None:
+def test_a_shape_describes_the_nesting() -> None:
     values = iter([b"a", 1, b"OK", b"ERR b\r\nc", b"k", 2.5])
     assert composed(b"[si[+-][]ntf{sd]]", values, 2, lambda _: None) == [
         b"a", 1, ["+OK", "-ERR b  c"], [], None, 1, None, [MAP, b"k", 2.5],

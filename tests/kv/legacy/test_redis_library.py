@@ -4,7 +4,7 @@ from rafter_kv.state.event_sink import EventSink
 from tests.kv.lua_runtime.kit import Group
 
 
-def test_the_leader_tells_of_what_scripts_publish_and_log() -> None:
+def test_the_leader_emits_what_scripts_publish_and_log() -> None:
     group = Group(replicas=3)
     told: list[tuple[object, bytes]] = []
     for machine in group.machines:

@@ -25,7 +25,7 @@ def test_logged_scripts_see_nothing_of_later_redis_versions(group: Group) -> Non
 
 
 @pytest.mark.parametrize("name", ABSENT)
-def test_scripts_have_no_way_out(group: Group, name: str) -> None:
+def test_scripts_cannot_escape_the_sandbox(group: Group, name: str) -> None:
     expected = f"Script attempted to access nonexistent global variable '{name}'"
     assert expected in str(group.eval(f"return {name}"))
     assert expected in str(group.eval(f"return loadstring('return {name}')()"))
@@ -48,7 +48,7 @@ def test_scripts_have_no_way_out(group: Group, name: str) -> None:
         "cjson.encode = nil",
     ],
 )
-def test_what_all_scripts_share_cannot_be_changed(group: Group, script: str) -> None:
+def test_shared_globals_are_read_only(group: Group, script: str) -> None:
     assert "Attempt to modify a readonly table" in str(group.eval(script))
 
 
@@ -79,7 +79,7 @@ def test_bytecode_is_not_loaded(group: Group) -> None:
     assert "bytecode" in str(group.run("EVAL", b"\x1bLuaQ", 0))
 
 
-def test_the_order_of_a_table_is_never_that_of_addresses(group: Group) -> None:
+def test_table_order_does_not_depend_on_addresses(group: Group) -> None:
     script = "local t = {[{}]=1, [{}]=2, a=3} for k in pairs(t) do redis.call('incr','n') end"
     assert "differs between replicas" in str(group.eval(script))
     assert group.run("GET", "n") is None

@@ -25,7 +25,7 @@ RELEASE = (
         b"local key = KEYS[1] return redis.call('set', KEYS[1], '--[[', 'ex', 1) --[[ redis ]]",
     ],
 )
-def test_a_script_that_touches_only_its_keys_stays(source: bytes) -> None:
+def test_a_script_that_touches_only_its_keys_runs_in_their_group(source: bytes) -> None:
     assert stays_in_group([b"EVAL", source, b"1", b"key"])
     assert stays_in_group([b"EVALSHA", script_name(source), b"1", b"key"])
 
@@ -54,7 +54,7 @@ def test_a_script_that_touches_only_its_keys_stays(source: bytes) -> None:
         b"local text = '--' redis.call('get', ARGV[1])",
     ],
 )
-def test_a_script_that_may_touch_others_does_not(source: bytes) -> None:
+def test_a_script_that_may_touch_other_keys_runs_across_groups(source: bytes) -> None:
     assert not stays_in_group([b"EVAL", source, b"1", b"key"])
     assert stays_in_group([b"EVAL", source, b"1", b"{tag}key"])
 
@@ -92,7 +92,7 @@ def test_the_analysis_of_variables_is_bounded(names: int, uses: int, is_analysed
 
 
 @pytest.mark.parametrize("name", ["keys", "SCAN", "dbsize", "flushdb"])
-def test_a_script_that_asks_for_all_keys_does_not_stay_though_its_keys_have_a_tag(
+def test_a_script_that_lists_all_keys_runs_across_groups_despite_hash_tags(
     name: str,
 ) -> None:
     source = f"redis.call('del', KEYS[1]) return redis.call( '{name}', ARGV[1])".encode()

@@ -13,7 +13,7 @@ SINCE_7_2 = {b"return redis.call('blpop','zz',0)": None, b"return redis.call('wa
 
 
 @pytest.mark.parametrize("file", FILES, ids=[file.stem for file in FILES])
-def test_scripts_answer_as_in_redis_and_leave_the_same(pair: Pair, file: Path) -> None:
+def test_scripts_give_the_same_replies_and_data_as_in_redis(pair: Pair, file: Path) -> None:
     pair.clear()
     pair.run([[b"RPUSH", b"a", b"b"]])
     different: list[str] = []

@@ -5,7 +5,7 @@ from rafter_kv.lua_runtime.conversion import scalar
 INTEGER_MIN = -(1 << 63)
 
 
-def test_numbers_that_do_not_fit_are_those_of_c() -> None:
+def test_numbers_overflow_as_in_c() -> None:
     for value in (float("nan"), 1e300, -1e300, 1 << 63):
         assert scalar(value, 2) == INTEGER_MIN
     assert scalar((1 << 63) - 1, 2) == (1 << 63) - 1

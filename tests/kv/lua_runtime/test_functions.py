@@ -65,7 +65,7 @@ def test_libraries_are_taken_and_refused_as_by_redis(pair: Pair, source: bytes) 
     pair.run([[b"FUNCTION", b"FLUSH"], [b"FUNCTION", b"LOAD", source]])
 
 
-def test_functions_do_as_in_redis(pair: Pair) -> None:
+def test_functions_behave_as_in_redis(pair: Pair) -> None:
     pair.clear()
     other = library(f"{REGISTER}('f', function(keys, args) return {{keys, args, #keys}} end)")
     wrong = library(f"{REGISTER}('g', function() return redis.call('nonsense') end)", "wrong")

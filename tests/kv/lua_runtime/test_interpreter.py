@@ -11,7 +11,7 @@ from tests.kv.lua_runtime.runtime_kit import Calls, run
 
 
 @pytest.mark.parametrize("name", ABSENT)
-def test_scripts_have_no_way_out(name: str) -> None:
+def test_scripts_cannot_escape_the_sandbox(name: str) -> None:
     assert "nonexistent global variable" in str(run(f"return {name}"))
     assert "nonexistent global variable" in str(run(f"return loadstring('return {name}')()"))
 
@@ -28,7 +28,7 @@ def test_scripts_have_no_way_out(name: str) -> None:
         "table.insert(math, 1)",
     ],
 )
-def test_what_all_scripts_share_cannot_be_changed(script: str) -> None:
+def test_shared_globals_are_read_only(script: str) -> None:
     assert "Attempt to modify a readonly table" in str(run(script))
 
 

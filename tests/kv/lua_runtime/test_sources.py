@@ -20,7 +20,7 @@ def test_the_first_line_of_a_script_names_its_flags() -> None:
         (b"#!lua name=x\n1", "Unknown lua shebang option: name=x"),
     ],
 )
-def test_a_first_line_that_says_something_else_is_refused(source: bytes, message: str) -> None:
+def test_an_invalid_shebang_is_refused(source: bytes, message: str) -> None:
     with pytest.raises(CommandError, match=message):
         read_script(source)
 

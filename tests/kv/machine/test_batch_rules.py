@@ -59,9 +59,7 @@ def test_a_blob_holds_the_writes_alone_in_their_order() -> None:
     st.lists(st.lists(st.binary(max_size=300), min_size=1, max_size=20), max_size=20),
     st.integers(0, WORD_MAX),
 )
-def test_what_is_packed_has_the_bytes_that_logs_have_always_had(
-    commands: list[list[bytes]], word: int
-) -> None:
+def test_the_packed_format_is_unchanged(commands: list[list[bytes]], word: int) -> None:
     assert pack_commands(commands) == msgpack.packb(commands)
     batch = Batch(1, word, word >> 32, 1, commands)
     payload = [word, [word, word >> 32, 1, batch.blob]]
@@ -152,7 +150,7 @@ def test_a_batch_survives_the_wire(
         wire(positions=[0], reads=b""),
     ],
 )
-def test_what_apply_could_not_trust_is_refused(item: object) -> None:
+def test_malformed_batches_are_refused(item: object) -> None:
     with pytest.raises(BatchError):
         Batch.from_wire(item, KV_RULES)
 
@@ -224,7 +222,7 @@ def test_a_batch_that_needs_no_memory_stays_as_it_is() -> None:
     assert without_growth(batch) is batch
 
 
-def test_what_home_has_decided_is_done_without_memory_as_well() -> None:
+def test_a_decided_transaction_commits_even_without_memory() -> None:
     growing = [[b"RESTORE", b"k", b"0", b"payload", b"REPLACE"]]
     finish = Batch(1, 5, 2, 1, [[TOGETHER], [FINISH, b"7", b"1"], *growing])
     assert without_growth(finish) is finish

@@ -102,20 +102,20 @@ def _heard(subscriber: RawClient) -> Messages:
     return messages
 
 
-def test_expired_keys_are_told_of_when_they_are_removed() -> None:
+def test_expired_events_are_emitted_when_keys_are_removed() -> None:
     told = Told("Ex")
     told.run("SET a 1 PX 10", "SET b 1 PX 10", now_ms=1_000)
     messages = told.run(now_ms=1_010)
     assert sorted(messages) == [(b"__keyevent@0__:expired", key) for key in (b"a", b"b")]
 
 
-def test_only_the_replica_that_proposed_an_entry_tells_of_it() -> None:
+def test_only_the_proposer_of_an_entry_publishes_its_events() -> None:
     told = Told()
     assert told.run("SET a 1", is_leader=False) == []
     assert told.run("SET a 1") == [(b"__keyspace@0__:a", b"set"), (b"__keyevent@0__:set", b"a")]
 
 
-def test_only_the_wanted_classes_are_told_of() -> None:
+def test_only_enabled_classes_are_published() -> None:
     told = Told("K$")
     assert told.run("SET a 1 EX 10", "HSET h a 1", "DEL a") == [(b"__keyspace@0__:a", b"set")]
     assert Told("A").run("SET a 1") == []
@@ -123,7 +123,7 @@ def test_only_the_wanted_classes_are_told_of() -> None:
     assert stored == [(b"__keyspace@0__:b", b"sortstore")]
 
 
-def test_an_entry_in_slices_is_told_of_as_well() -> None:
+def test_a_sliced_entry_also_publishes_events() -> None:
     told, log = Told("E$"), Log()
     pairs = b" ".join(b"%d x" % number for number in range(STEPS_PER_SLICE))
     batch = log.batch(b"SET a 1", b"MSETNX " + pairs)

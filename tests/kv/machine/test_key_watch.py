@@ -23,7 +23,7 @@ class Owners(CacheOwners):
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
-def test_every_replica_tells_which_keys_an_entry_has_changed(is_leader: bool) -> None:
+def test_every_replica_reports_the_keys_that_an_entry_has_changed(is_leader: bool) -> None:
     machine, owners, log = KeyValueMachine(), Owners(), Log()
     machine.watch_with(KeyWatch(None, owners))
     batch = log.batch(b"SET a 1", b"SET a 2 PX 10", b"INCR b", b"DEL c", b"HSET h f v")
@@ -53,7 +53,7 @@ def test_a_key_that_expires_has_changed() -> None:
     assert owners.told == [[b"a"], [b"a"]]
 
 
-def test_an_entry_in_slices_is_told_of_at_its_end() -> None:
+def test_a_sliced_entry_reports_its_keys_at_its_end() -> None:
     machine, owners, log = KeyValueMachine(), Owners(), Log()
     machine.watch_with(KeyWatch(None, owners))
     lines = [b"SET %d x" % number for number in range(STEPS_PER_SLICE)]

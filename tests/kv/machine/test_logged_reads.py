@@ -36,7 +36,7 @@ def results(machine: KeyValueMachine, update: Update, *, in_slices: bool = False
 
 
 @pytest.mark.parametrize("in_slices", [False, True])
-def test_they_are_the_same_at_a_replica_that_began_with_an_image(in_slices: bool) -> None:
+def test_logged_reads_agree_on_a_replica_restored_from_an_image(in_slices: bool) -> None:
     """There keys lie in another order, if they changed while the image was made."""
     machine, other = KeyValueMachine(), KeyValueMachine()
     members = b" ".join(b"%d" % number for number in range(100))

@@ -127,7 +127,7 @@ def test_a_repeated_batch_gets_its_first_results_and_fresh_reads() -> None:
     ("commands", "positions"),
     [([[b"INCR", b"k"], [b"INCR", b"k"]], None), ([[b"GET", b"k"]], [])],
 )
-def test_a_number_used_for_two_batches_gets_no_answer_of_the_other(
+def test_batches_with_the_same_number_never_get_each_others_results(
     commands: list[list[bytes]], positions: list[int] | None
 ) -> None:
     machine, log = KeyValueMachine(), Log()
@@ -197,7 +197,7 @@ def test_each_entry_removes_a_bounded_number_of_due_keys() -> None:
     assert machine.next_deadline_ms is None
 
 
-def test_a_plain_set_takes_the_deadline_away() -> None:
+def test_a_plain_set_clears_the_deadline() -> None:
     machine, log = KeyValueMachine(), Log()
     write(machine, log, 1, b"SET k v EX 10", b"SET k w")
     assert read(machine, 1, b"PTTL k") == [-1]
@@ -254,7 +254,7 @@ def test_an_image_is_of_the_moment_it_was_prepared() -> None:
     assert read(machine, 1, b"GET k1", b"GET k399") == [None, b"2"]
 
 
-def test_an_image_given_up_half_way_costs_no_more_copies() -> None:
+def test_an_abandoned_image_causes_no_more_copies() -> None:
     machine, log = KeyValueMachine(), Log()
     write(machine, log, 1, b"SET k v")
     prepared = machine.prepare_snapshot()
@@ -334,7 +334,7 @@ def test_a_discarded_state_is_freed_in_parts_and_its_image_stays_whole() -> None
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
-def test_an_entry_goes_on_in_the_next_turn_when_the_time_is_over(is_leader: bool) -> None:
+def test_an_entry_yields_when_its_time_slice_ends(is_leader: bool) -> None:
     machines, log = (KeyValueMachine(), KeyValueMachine()), Log()
     filling = log.entry(1, log.batch(b"RPUSH l" + b" element" * 30_000))
     lines = [b"LSET l %d x" % (29 * number) for number in range(1000)]

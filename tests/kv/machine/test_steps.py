@@ -39,7 +39,7 @@ class Group:
         return self.leader.lookup(([[b"GET", key.encode()]], 0))[0]
 
 
-def test_what_is_held_is_executed_by_finish_alone_and_once() -> None:
+def test_prepared_commands_are_executed_once_by_finish() -> None:
     group = Group()
     assert group.run("HOLD 7 2 0 0", "SET a 1", "GET a") == [OK] * 3
     assert group.read("a") is None
@@ -50,14 +50,14 @@ def test_what_is_held_is_executed_by_finish_alone_and_once() -> None:
     assert group.read("a") == b"2"
 
 
-def test_finish_without_places_for_the_results_executes_as_well() -> None:
+def test_finish_also_executes_without_result_slots() -> None:
     group = Group()
     group.run("HOLD 7 2 0 0", "SET a 1", "GET a")
     assert group.run("FINISH 7 1") == [OK]
     assert group.read("a") == b"1"
 
 
-def test_what_is_not_decided_is_dropped() -> None:
+def test_undecided_transactions_are_dropped() -> None:
     group = Group()
     group.run("HOLD 7 2 0 0", "SET a 1")
     assert group.run("FINISH 7 0") == [OK]

@@ -33,7 +33,7 @@ def moved(line: bytes, ahead_ms: int = AHEAD) -> bytes:
         (b"RESTORE k 1700000000000 x replace absttl", b"RESTORE k 1700003600500 x replace absttl"),
     ],
 )
-def test_times_of_day_are_moved_and_never_to_an_earlier_second(
+def test_wall_clock_times_are_shifted_but_never_to_an_earlier_second(
     line: bytes, expected: bytes
 ) -> None:
     assert moved(line) == expected
@@ -79,14 +79,14 @@ def test_a_batch_keeps_its_name_and_the_places_of_its_writes() -> None:
     assert unpack_commands(batch.blob) == [(b"PEXPIREAT", b"k", b"15")]
 
 
-def test_what_home_keeps_for_other_groups_is_not_moved_to_its_own_time() -> None:
+def test_the_home_group_does_not_shift_the_times_of_other_groups() -> None:
     own, others = [b"PEXPIREAT", b"k", b"5"], [b"RESTORE", b"l", b"5", b"x", b"ABSTTL"]
     commands = [[TOGETHER], [DECIDE, b"7", b"2"], own, [OTHER, b"2"], others]
     moved_commands = with_group_times(Batch(1, 2, 3, 1, commands), 10).commands
     assert moved_commands[2:] == [[b"PEXPIREAT", b"k", b"15"], [OTHER, b"2"], others]
 
 
-def test_clients_are_told_times_of_day() -> None:
+def test_clients_get_wall_clock_times() -> None:
     commands = [
         [b"PEXPIRETIME", b"k"],
         [b"EXPIRETIME", b"k"],
@@ -97,7 +97,7 @@ def test_clients_are_told_times_of_day() -> None:
     assert with_wall_times(commands, results, AHEAD) == [1_700_000_000_000, 1_700_000_000, 5, -1]
 
 
-def test_every_command_that_names_a_time_of_day_is_known_here() -> None:
+def test_every_command_with_a_wall_clock_time_is_covered() -> None:
     named = {name for name in DATA_COMMANDS if name.endswith((b"EXPIREAT", b"EXPIRETIME"))}
     of_keys = {b"EXPIREAT", b"PEXPIREAT", b"EXPIRETIME", b"PEXPIRETIME"}
     assert named == of_keys | {b"H" + name for name in of_keys}

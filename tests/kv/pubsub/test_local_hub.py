@@ -25,7 +25,7 @@ class Noted(LocalHub):
         self.noted.append(f"-{kind} {name.decode()}")
 
 
-def test_names_are_noted_when_they_come_and_go() -> None:
+def test_added_and_removed_names_are_recorded() -> None:
     hub, one, other = Noted(), Listener(), Listener()
     for client in (one, one, other):
         hub.subscribe(client, CHANNEL, b"a")

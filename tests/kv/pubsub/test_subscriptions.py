@@ -30,7 +30,7 @@ def test_a_connection_gets_a_message_for_its_channel_and_for_each_pattern_that_m
     assert other.pushed == [b">3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$1\r\nx\r\n"]
 
 
-def test_shard_channels_are_no_channels() -> None:
+def test_shard_channels_are_separate_from_channels() -> None:
     subscriptions, client = Subscriptions(), Listener()
     subscriptions.add(SHARD_CHANNEL, b"news", client)
     subscriptions.add(PATTERN, b"*", client)

@@ -7,6 +7,6 @@ def test_the_checksum_is_that_of_redis() -> None:
     assert crc64(b"") == 0
 
 
-def test_a_checksum_goes_on_from_piece_to_piece() -> None:
+def test_a_checksum_can_be_computed_incrementally() -> None:
     assert crc64(memoryview(b"6789"), crc64(b"12345")) == crc64(b"123456789")
     assert crc64(b"", 5) == 5

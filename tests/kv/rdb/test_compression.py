@@ -19,7 +19,7 @@ def test_compressed_data_come_back() -> None:
 
 
 @pytest.mark.parametrize("size", [0, -1, 1, len(TEXT) - 1, len(TEXT) + 1, 1 << 40, 1 << 64])
-def test_another_size_than_the_data_have_is_refused(size: int) -> None:
+def test_a_wrong_uncompressed_size_is_refused(size: int) -> None:
     with pytest.raises(RdbError):
         decompress(lzf.compress(TEXT), size)
 

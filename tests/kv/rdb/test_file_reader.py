@@ -112,13 +112,13 @@ def test_a_checksum_of_zero_was_not_computed() -> None:
     assert read(rdb_file()[:-8] + bytes(8)).passed_over == {}
 
 
-def test_the_mark_behind_a_transfer_is_no_data() -> None:
+def test_the_end_marker_of_a_transfer_is_not_data() -> None:
     assert read(rdb_file() + b"0123456789abcdef" * 2 + b"01234567").passed_over == {}
     for behind in (b"*", b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n" * 2, b"0" * 41):
         assert read(rdb_file() + behind).passed_over == {COMMANDS: 1}
 
 
-def test_damage_is_told_with_its_place_and_key() -> None:
+def test_damage_is_reported_with_its_offset_and_key() -> None:
     good = rdb_file(b"\x00\x01a\x01b", b"\x01\x04list\x02\x01x\x01y")
     read(good)
     for size in range(len(good)):
@@ -132,7 +132,7 @@ def test_damage_is_told_with_its_place_and_key() -> None:
         read(good.replace(b"x", b"z"))
 
 
-def test_a_file_that_is_none_of_redis_is_told_apart() -> None:
+def test_a_file_of_another_format_is_recognised() -> None:
     for data in (b"", b"REDIS", b"REDIS00x1", b"\x1f\x8b\x08\x00gzip here"):
         with pytest.raises(RdbFileError, match="not an RDB file"):
             read(data)

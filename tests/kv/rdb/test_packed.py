@@ -34,7 +34,7 @@ def test_more_elements_than_the_header_can_count_are_read() -> None:
     assert unpack_listpack(listpack(many)) == many
 
 
-def test_a_zipmap_is_read_with_the_room_behind_its_values() -> None:
+def test_a_zipmap_is_read_with_its_padding() -> None:
     pairs = [(field, value) for field in TEXTS for value in TEXTS[:7]]
     flat = [text for pair in pairs for text in pair]
     assert unpack_zipmap(zipmap(pairs)) == flat
@@ -57,7 +57,7 @@ def test_an_intset_is_read_with_numbers_of_each_size(size: int) -> None:
         (unpack_intset, intset([1, 2, 3], 4)),
     ],
 )
-def test_what_is_cut_off_is_refused(unpack: Callable[[bytes], list[bytes]], good: bytes) -> None:
+def test_truncated_data_is_refused(unpack: Callable[[bytes], list[bytes]], good: bytes) -> None:
     unpack(good)
     for size in range(len(good)):
         with pytest.raises(RdbError):

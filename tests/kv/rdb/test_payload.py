@@ -117,7 +117,7 @@ values: st.SearchStrategy[Value] = st.one_of(
 
 
 @given(values)
-def test_a_payload_says_all_of_its_value(value: Value) -> None:
+def test_a_payload_preserves_the_whole_value(value: Value) -> None:
     assert load(dump(value)) == value
 
 
@@ -164,7 +164,7 @@ def test_a_length_beyond_the_payload_is_refused_at_once(body: bytes) -> None:
         load(sealed(body))
 
 
-def test_what_compressed_strings_become_is_bounded_in_sum() -> None:
+def test_the_total_size_of_decompressed_strings_is_bounded() -> None:
     size = INFLATED_BYTES_MAX // 3 - 1000
     compressed = lzf.compress(bytes(size))
     string = b"\xc3" + write_length(len(compressed)) + write_length(size) + compressed
@@ -188,6 +188,6 @@ def test_collections_without_members_are_refused() -> None:
     assert load(dump(StreamData([]))) == StreamData([])
 
 
-def test_a_score_that_is_no_number_is_refused() -> None:
+def test_a_nan_score_is_refused() -> None:
     with pytest.raises(RdbError, match="not a number"):
         load(dump(SortedSetData({b"a": math.nan})))

@@ -24,7 +24,7 @@ def test_entries_come_in_their_order_whichever_was_assigned_first() -> None:
 
 
 @pytest.mark.parametrize("entry_id", [(0, 5), (1, 0), (1, 7), (2, 5), (3, 7), (2, 0)])
-def test_an_entry_that_is_not_there_or_has_a_consumer_is_given_to_none(entry_id: StreamId) -> None:
+def test_a_missing_or_already_assigned_entry_is_not_assigned(entry_id: StreamId) -> None:
     pending = unassigned()
     pending.assign((2, 0), b"first")
     with pytest.raises(RdbError, match="did not give it"):

@@ -37,14 +37,14 @@ def test_a_compressed_string_is_read() -> None:
     assert read_string(Source(b"\xc3" + lengths + compressed)) == text
 
 
-def test_numbers_in_digits_have_short_forms_for_the_infinite() -> None:
+def test_infinities_have_short_forms() -> None:
     assert read_double_text(Source(b"\x042e-3")) == 0.002
     assert read_double_text(Source(b"\xfe")) == math.inf
     assert read_double_text(Source(b"\xff")) == -math.inf
     assert math.isnan(read_double_text(Source(b"\xfd")))
 
 
-def test_a_count_of_more_than_is_left_is_refused() -> None:
+def test_a_count_beyond_the_remaining_input_is_refused() -> None:
     assert read_length(Source(b"\x05")) == 5
     assert read_count(Source(b"\x05hello")) == 5
     with pytest.raises(RdbError):

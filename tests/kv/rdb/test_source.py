@@ -32,7 +32,7 @@ def test_a_file_in_pieces_gives_the_bytes_of_memory() -> None:
     assert file.take_up_to(150_000) == memory.take_up_to(150_000) != b""
 
 
-def test_a_length_that_is_not_there_is_refused_before_anything_is_read() -> None:
+def test_a_length_beyond_the_input_is_refused_before_reading() -> None:
     file = _Pipe(DATA)
     source = Source(b"", file, len(DATA))
     for call in (source.take, source.expect):
@@ -45,7 +45,7 @@ def test_a_length_that_is_not_there_is_refused_before_anything_is_read() -> None
     assert source.take_up_to(5) == b""
 
 
-def test_a_pipe_whose_length_nobody_knows_is_asked_for_pieces() -> None:
+def test_a_pipe_of_unknown_length_is_read_in_pieces() -> None:
     file = _Pipe(DATA)
     with pytest.raises(RdbError, match=f"there are {len(DATA)}"):
         Source(b"", file).take(1 << 60)

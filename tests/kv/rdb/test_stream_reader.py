@@ -64,7 +64,7 @@ def test_a_consumer_of_redis_7_2_has_two_times() -> None:
         (b"\x01" + RAW_ID + bytes(8) + b"\x03", b"\x02" + RAW_ID * 2),
     ],
 )
-def test_what_a_group_gave_and_what_its_consumers_have_must_agree(
+def test_the_pending_entries_of_a_group_and_its_consumers_must_agree(
     pending: bytes, owned: bytes
 ) -> None:
     with pytest.raises(RdbError, match="group"):
@@ -104,7 +104,7 @@ def test_ids_out_of_order_are_refused(stream: StreamData) -> None:
         load(dump(stream))
 
 
-def test_another_number_of_entries_than_told_is_refused() -> None:
+def test_a_wrong_entry_count_is_refused() -> None:
     payload = dump(StreamData([StreamEntry((2, 0), [b"a", b"b"])], (2, 0), (0, 0), 1))
     assert payload.endswith(write_length(1) + b"\x02\x00\x00", 0, -10)
     with pytest.raises(RdbError, match="another number"):

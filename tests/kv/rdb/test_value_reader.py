@@ -69,7 +69,7 @@ def test_the_set_of_redis_7_2_is_read() -> None:
     ],
     ids=lambda value: type(value).__name__,
 )
-def test_a_large_value_comes_in_parts_that_are_it_together(value: Value) -> None:
+def test_the_parts_of_a_large_value_add_up_to_it(value: Value) -> None:
     source = Source(dump(value)[:-10])
     parts = list(read_value(source.take_byte(), source, 10_000))
     assert 5 < len(parts) < 20

@@ -46,7 +46,7 @@ def test_lengths_come_back_whole(length: int) -> None:
         ),
     ],
 )
-def test_the_form_is_the_oldest_that_says_all(value: Value, kind: ValueType) -> None:
+def test_the_oldest_sufficient_encoding_is_used(value: Value, kind: ValueType) -> None:
     assert write_value(value)[0] == kind
 
 

@@ -41,7 +41,7 @@ def test_a_node_with_all_large_groups_exchanges_some_for_small_ones() -> None:
     assert bytes_of(after, loads) == {1: GIB, 2: GIB}
 
 
-def test_groups_with_much_data_and_those_with_many_writes_are_spread_each_for_itself() -> None:
+def test_large_groups_and_busy_groups_are_spread_independently() -> None:
     members: Members = {1: [1], 2: [1], 3: [2], 4: [2]}
     loads = {1: Load(GIB), 2: Load(GIB), 3: Load(0, 9000, 9000), 4: Load(0, 9000, 9000)}
     after = planned(members, loads)
@@ -73,7 +73,7 @@ def test_small_differences_move_nothing() -> None:
     assert planned(members, loads) == members
 
 
-def test_a_group_stays_if_more_data_had_to_move_than_that_is_worth() -> None:
+def test_a_group_stays_if_moving_it_costs_more_than_it_gains() -> None:
     members: Members = {1: [1], 2: [1], 3: [2], 4: [2]}
     writes = {1: Load(0, 2440), 2: Load(0, 2440), 3: Load(0, 1560), 4: Load(0, 1560)}
     assert planned(members, writes) != members
@@ -81,7 +81,7 @@ def test_a_group_stays_if_more_data_had_to_move_than_that_is_worth() -> None:
     assert planned(members, heavy) == members
 
 
-def test_the_only_busy_group_of_a_cluster_is_not_sent_round() -> None:
+def test_the_only_busy_group_is_not_moved_repeatedly() -> None:
     members: Members = {1: [1], 2: [1], 3: [2], 4: [2]}
     assert planned(members, {1: Load(GIB, 90000, 90000)}) == members
 
@@ -94,7 +94,7 @@ def test_leaders_are_evened_where_an_exchange_has_made_it_possible() -> None:
 
 
 @given(data=st.data(), replication=st.integers(1, 3))
-def test_a_plan_keeps_the_numbers_even_and_leaves_nothing_for_the_next(
+def test_a_plan_keeps_the_counts_even_and_needs_no_second_plan(
     data: st.DataObject, replication: int
 ) -> None:
     nodes = range(1, data.draw(st.integers(replication, 6)) + 1)

@@ -70,7 +70,7 @@ def test_replicas_get_into_different_zones_even_if_nodes_then_differ() -> None:
     assert all(3 in nodes for nodes in members.values())
 
 
-def test_groups_that_move_already_stay_and_count() -> None:
+def test_groups_that_are_already_moving_are_counted_and_not_moved_again() -> None:
     members = {1: [1], 2: [1]}
     zones = {1: "", 2: ""}
     assert first(members, zones, 1) == (1, [2])
@@ -101,7 +101,7 @@ def test_moves_end_with_even_nodes_and_leaders(data: st.DataObject, replication:
 
 
 @given(data=st.data())
-def test_moves_end_with_zones_as_well(data: st.DataObject) -> None:
+def test_planning_with_zones_terminates(data: st.DataObject) -> None:
     zones = data.draw(
         st.dictionaries(st.integers(1, 7), st.sampled_from(["", "a", "b", "c"]), min_size=3)
     )

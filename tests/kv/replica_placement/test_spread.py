@@ -13,7 +13,7 @@ def test_counts_follow_each_move() -> None:
     assert (spread.counts, spread.leading) == ({1: 1, 2: 1, 3: 2}, {1: 1, 2: 0, 3: 1})
 
 
-def test_a_replica_moves_neither_to_a_node_that_has_one_nor_into_a_zone_that_has() -> None:
+def test_a_move_never_puts_two_replicas_on_one_node_or_in_one_zone() -> None:
     spread = Spread({1: "a", 2: "b", 3: "b", 4: "a", 5: ""})
     spread.put(7, [1, 2])
     assert spread.replaced(7, 1, 2) is None

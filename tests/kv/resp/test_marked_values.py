@@ -1,7 +1,7 @@
 from rafter_kv.resp.marked_values import RefusedCommand, SetReply, Verbatim
 
 
-def test_the_values_are_of_their_builtin_types_to_all_who_do_not_ask() -> None:
+def test_marked_values_behave_like_their_builtin_types() -> None:
     assert Verbatim(b"text") == b"text"
     assert SetReply(["+a"]) == ["+a"]
 

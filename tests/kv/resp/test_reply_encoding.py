@@ -88,7 +88,7 @@ def test_large_results_stop_at_the_budget_and_go_on_from_there() -> None:
     assert [reader.gets() for _ in results] == results
 
 
-def test_a_value_that_is_no_result_is_an_error_and_not_a_guess() -> None:
+def test_an_invalid_result_type_raises_an_error() -> None:
     with pytest.raises(TypeError, match="object"):
         encode(object(), 2)
 

@@ -178,7 +178,7 @@ def test_a_long_request_in_many_chunks_takes_linear_time() -> None:
     assert commands == [arguments]
 
 
-def test_it_is_mid_request_between_the_parts_of_one() -> None:
+def test_the_parser_reports_an_incomplete_request() -> None:
     parser = RequestParser()
     assert not parser.is_mid_request
     parser.feed(request(b"PING") + b"*1\r\n$4\r\nPI")

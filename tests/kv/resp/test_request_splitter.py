@@ -15,7 +15,7 @@ def split(data: bytes) -> tuple[list[list[bytes]], bytes]:
     return commands, data[end:]
 
 
-def test_requests_behind_each_other_are_taken() -> None:
+def test_consecutive_requests_are_parsed() -> None:
     binary = b"*1\r\n$6\r\n\r\n*$\0\xff\r\n"
     empty = b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n"
     assert split(GET + binary + empty) == (
@@ -25,7 +25,7 @@ def test_requests_behind_each_other_are_taken() -> None:
 
 
 @pytest.mark.parametrize("length", range(len(GET)))
-def test_a_request_that_is_cut_anywhere_is_left(length: int) -> None:
+def test_an_incomplete_request_is_left_in_the_buffer(length: int) -> None:
     assert split(GET + GET[:length]) == ([[b"GET", b"key"]], GET[:length])
 
 
@@ -50,7 +50,7 @@ def test_a_request_that_is_cut_anywhere_is_left(length: int) -> None:
         b"*99999999999999999999\r\n",
     ],
 )
-def test_what_clients_do_not_write_is_left_to_the_slow_parser(odd: bytes) -> None:
+def test_unusual_syntax_is_left_to_the_slow_parser(odd: bytes) -> None:
     assert split(odd + GET) == ([], odd + GET)
     assert split(GET + odd) == ([[b"GET", b"key"]], odd)
 

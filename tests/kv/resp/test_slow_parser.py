@@ -115,7 +115,7 @@ def test_a_bulk_longer_than_the_query_buffer_is_refused_before_it_is_held() -> N
     assert text == "Protocol error: request exceeds the query buffer limit of 1000 bytes"
 
 
-def test_it_stops_behind_the_first_request_when_asked_to() -> None:
+def test_the_parser_can_stop_after_the_first_request() -> None:
     parser = SlowParser(ParserLimits())
     commands: list[list[bytes]] = []
     assert parser.feed(b"*1\r\n$4\r\nPI", commands, only_first=True) == b""
@@ -170,7 +170,7 @@ def test_a_long_argument_is_copied_once_and_its_buffer_is_freed() -> None:
 
 
 @pytest.mark.parametrize("step", [7, 4096])
-def test_it_knows_how_long_the_arguments_of_a_request_are_at_most(step: int) -> None:
+def test_the_parser_reports_a_bound_for_argument_lengths(step: int) -> None:
     many = b"$1\r\nx\r\n" * 5000
     parser = SlowParser(ParserLimits())
     for data, least, most in (

@@ -51,7 +51,7 @@ def test_before_the_password_only_four_commands_do_anything(
     assert client.command(b"QUIT") == b"+OK\r\n"
 
 
-def test_every_command_has_a_route_for_strangers() -> None:
+def test_every_command_has_a_route_for_unauthenticated_clients() -> None:
     assert all(find_route_before_login(name.lower()) for name in COMMANDS)
 
 
@@ -91,7 +91,7 @@ def oracle(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
         yield port
 
 
-def test_what_follows_in_one_read_is_judged_by_what_came_before(client: RawClient) -> None:
+def test_auth_applies_to_later_commands_of_the_same_read(client: RawClient) -> None:
     client.send(
         request(b"GET", b"a")
         + request(b"AUTH", SECRET)
@@ -136,15 +136,13 @@ def test_a_wrong_password_is_answered_later_each_time_and_others_do_not_wait(
     assert server.front_end.failed_logins == failures
 
 
-def test_passwords_that_are_sent_at_once_are_not_tried_at_once(
-    server: FakeServer, client: RawClient
-) -> None:
+def test_pipelined_passwords_are_tried_one_at_a_time(server: FakeServer, client: RawClient) -> None:
     client.send(request(b"AUTH", b"wrong") + request(b"AUTH", SECRET) + request(b"SET", b"a", b"1"))
     assert client.rest() == WRONG
     assert not server.front_end.submitted
 
 
-def test_a_password_that_comes_during_a_wait_is_tried_behind_it(
+def test_a_password_sent_during_a_delay_is_tried_after_it(
     server: FakeServer, client: RawClient
 ) -> None:
     began = time.monotonic()
@@ -155,7 +153,7 @@ def test_a_password_that_comes_during_a_wait_is_tried_behind_it(
     assert time.monotonic() - began >= 0.1 + 0.2
 
 
-def test_a_stranger_cannot_make_the_server_keep_much(server: FakeServer) -> None:
+def test_an_unauthenticated_client_has_a_small_buffer_limit(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         client.send(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1000000\r\n" + b"v" * 17_000)
         assert client.rest() == b"-ERR Protocol error: unauthenticated bulk length\r\n"
@@ -165,7 +163,7 @@ def test_a_stranger_cannot_make_the_server_keep_much(server: FakeServer) -> None
         assert client.command(b"STRLEN", b"a") == b":1000000\r\n"
 
 
-def test_a_stranger_who_does_not_read_is_cut_off(server: FakeServer) -> None:
+def test_an_unauthenticated_client_that_does_not_read_is_disconnected(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         requests = memoryview(b"GET a\r\n" * 20_000_000)

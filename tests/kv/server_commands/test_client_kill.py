@@ -36,7 +36,7 @@ def test_a_client_is_closed_by_its_address_or_its_id(server: FakeServer) -> None
         assert me.command(b"PING") == b"+PONG\r\n"
 
 
-def test_all_filters_must_fit_and_the_own_connection_stays(server: FakeServer) -> None:
+def test_all_filters_must_match_and_the_caller_is_skipped(server: FakeServer) -> None:
     with RawClient(server.port) as subscriber, RawClient(server.port) as me:
         subscriber.command(b"SUBSCRIBE", b"channel")
         kill = (b"CLIENT", b"KILL")

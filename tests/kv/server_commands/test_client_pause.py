@@ -37,7 +37,7 @@ def test_writes_wait_and_reads_do_not(server: FakeServer) -> None:
             assert (client.reply(), client.reply()) == (b"+OK\r\n", b"$5\r\nvalue\r\n")
 
 
-def test_all_commands_wait_those_of_new_clients_too(server: FakeServer) -> None:
+def test_pause_all_also_applies_to_new_clients(server: FakeServer) -> None:
     with RawClient(server.port) as me, RawClient(server.port) as other:
         me.send(b"CLIENT PAUSE 200\r\nPING me\r\n")
         assert me.reply() == b"+OK\r\n"
@@ -48,7 +48,7 @@ def test_all_commands_wait_those_of_new_clients_too(server: FakeServer) -> None:
         assert other.reply() == b"$5\r\nother\r\n"
 
 
-def test_what_a_killed_client_had_to_wait_with_is_not_executed(server: FakeServer) -> None:
+def test_the_paused_commands_of_a_killed_client_are_not_executed(server: FakeServer) -> None:
     with RawClient(server.port) as client, RawClient(server.port) as me:
         client.command(b"PING")
         me.command(b"CLIENT", b"PAUSE", b"60000", b"WRITE")

@@ -24,7 +24,7 @@ def ids(server: FakeServer, *filters: tuple[bytes, bytes]) -> list[bytes]:
     return [line.split()[0].removeprefix(b"id=") for line in found[0].splitlines()]
 
 
-def test_all_filters_have_to_fit() -> None:
+def test_all_filters_must_match() -> None:
     with serving() as server, RawClient(server.port) as one, RawClient(server.port) as two:
         one.command(b"SUBSCRIBE", b"channel")
         two.command(b"PING")
@@ -37,7 +37,7 @@ def test_all_filters_have_to_fit() -> None:
         assert ids(server, (b"ADDR", f"{host}:{port}".encode())) == [b"2"]
 
 
-def test_a_client_of_another_shard_closes_those_that_fit() -> None:
+def test_client_kill_closes_matching_clients_on_other_shards() -> None:
     with serving() as server, RawClient(server.port) as client:
         client.command(b"PING")
         kill = client_answers(server.front_end)[KILL_CLIENTS]

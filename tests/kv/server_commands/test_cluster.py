@@ -135,7 +135,7 @@ def health(view: ClusterView) -> dict[bytes, set[bytes]]:
     return found
 
 
-def test_a_node_out_of_reach_is_shown_as_failed_and_offered_to_nobody_as_a_replica() -> None:
+def test_an_unreachable_node_is_shown_as_failed_and_not_listed_as_a_replica() -> None:
     one, two, three = VIEW.nodes
     view = VIEW._replace(nodes=(one, two._replace(is_reachable=False), three))
     assert ask(b"SLOTS", view=view) == [

@@ -170,7 +170,7 @@ def _list(value: Result) -> list[Result]:
     return value
 
 
-def test_keys_are_told_with_the_access_that_a_command_takes() -> None:
+def test_keys_are_reported_with_their_access_flags() -> None:
     handler = COMMANDS[b"COMMAND"].handler
     assert handler is not None
     connection = RespConnection(FakeFrontEnd())

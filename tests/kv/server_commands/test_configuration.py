@@ -39,7 +39,7 @@ def test_config_set_and_rewrite_are_refused_with_the_reason(client: RawClient) -
     assert client.command(b"CONFIG", b"REWRITE").startswith(b"-ERR ")
 
 
-def test_what_is_watched_can_be_changed(server: FakeServer, client: RawClient) -> None:
+def test_monitoring_settings_can_be_changed(server: FakeServer, client: RawClient) -> None:
     settings = b"slowlog-log-slower-than 5 SLOWLOG-MAX-LEN 7 latency-monitor-threshold 9"
     assert client.command(b"CONFIG", b"SET", *settings.split()) == b"+OK\r\n"
     assert server.front_end.clients.watch.settings == WatchSettings(5, 7, 9)

@@ -14,7 +14,7 @@ class WatchOfThree(CommandWatch):
         return join([self.answer(question), 10, 20])
 
 
-def test_the_port_of_a_shard_is_about_that_shard_and_the_common_one_about_all() -> None:
+def test_a_shard_port_reports_on_its_shard_and_the_shared_port_on_all() -> None:
     front_end = FakeFrontEnd()
     clients = front_end.clients
     clients.watch = WatchOfThree(clients.statistics, clients.pause, clients.watch.settings)

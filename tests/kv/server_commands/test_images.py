@@ -15,7 +15,7 @@ def test_a_part_is_asked_for_by_name_group_node_and_offset() -> None:
             assert reply == b"-ERR value is not an integer or out of range\r\n"
 
 
-def test_who_may_not_read_all_keys_gets_no_backup() -> None:
+def test_a_backup_needs_read_access_to_all_keys() -> None:
     with serving() as server, RawClient(server.port) as client:
         users = parse_users(b"user some on nopass ~some* +@all", COMMANDS)
         server.call(lambda: server.front_end.clients.use_users(users))

@@ -56,7 +56,7 @@ def test_info_takes_several_sections_in_any_case(client: RawClient) -> None:
     assert client.command(b"INFO", b"nosuch") == b"$0\r\n\r\n"
 
 
-def test_info_is_text_for_people_in_version_3(client: RawClient) -> None:
+def test_info_is_a_verbatim_string_in_resp3(client: RawClient) -> None:
     client.command(b"HELLO", b"3")
     assert client.command(b"INFO", b"cluster") == (
         b"=34\r\ntxt:# Cluster\r\ncluster_enabled:1\r\n\r\n"
@@ -93,7 +93,7 @@ def test_replace_may_name_the_incarnation_that_is_lost(client: RawClient) -> Non
 
 
 @pytest.mark.parametrize("number", [b"", b"x", b"-1", b"1.5", b"123456", b"\xb2"])
-def test_what_is_no_id_of_a_node_is_not_asked_about(client: RawClient, number: bytes) -> None:
+def test_an_invalid_node_id_is_refused_locally(client: RawClient, number: bytes) -> None:
     reply = client.command(b"RAFTER.REPLACE", number)
     assert reply == b"-ERR the id of a node is a number from 1 to 65535\r\n"
 

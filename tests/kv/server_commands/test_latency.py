@@ -27,7 +27,7 @@ def text(client: RawClient, *words: bytes) -> str:
     return client.command(b"LATENCY", *words).partition(b"\r\n")[2].decode()
 
 
-def test_events_are_told_and_forgotten(server: FakeServer, client: RawClient) -> None:
+def test_events_are_reported_and_reset(server: FakeServer, client: RawClient) -> None:
     latencies = server.front_end.clients.watch.latencies
     assert "is off" in text(client, b"DOCTOR")
     client.command(b"CONFIG", b"SET", b"latency-monitor-threshold", b"5000")

@@ -86,7 +86,7 @@ def test_patterns_of_sort_need_all_keys(server: FakeServer) -> None:
         assert client.command(b"SORT", b"{a}1", b"BY", b"{a}*").startswith(b"-NOPERM ")
 
 
-def test_commands_behind_a_login_are_looked_at_for_the_new_user(server: FakeServer) -> None:
+def test_commands_after_a_login_are_checked_for_the_new_user(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         client.send(b"AUTH bob pw\r\nGET x\r\nGET {a}1\r\nMULTI\r\nGET x\r\nEXEC\r\n")
         assert client.reply() == b"+OK\r\n"
@@ -111,7 +111,7 @@ def test_a_wrong_password_or_a_user_who_is_off_is_refused(server: FakeServer) ->
             assert client.command(b"AUTH", user, password).startswith(b"-WRONGPASS ")
 
 
-def test_a_user_is_slowed_down_who_tries_other_passwords(server: FakeServer) -> None:
+def test_a_user_who_guesses_passwords_is_delayed(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         client.command(b"AUTH", b"bob", b"pw")
         begin = time.monotonic()

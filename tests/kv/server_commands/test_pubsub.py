@@ -29,7 +29,7 @@ def message(channel: bytes, text: bytes, sign: bytes = b"*") -> bytes:
     return sign + request(b"message", channel, text)[1:]
 
 
-def test_no_message_comes_before_the_confirmation_or_after_that_of_the_end(
+def test_messages_arrive_only_between_the_subscribe_and_unsubscribe_confirmations(
     server: FakeServer,
 ) -> None:
     # Otherwise SUBSCRIBE would wait for the GET.
@@ -51,7 +51,7 @@ def test_no_message_comes_before_the_confirmation_or_after_that_of_the_end(
         assert client.reply().startswith(b"*3\r\n$11\r\nunsubscribe")
 
 
-def test_messages_pass_a_reply_of_version_3_that_is_still_to_come(server: FakeServer) -> None:
+def test_messages_overtake_a_pending_resp3_reply(server: FakeServer) -> None:
     with RawClient(server.port) as client, RawClient(server.port) as other:
         client.command(b"HELLO", b"3")
         client.command(b"SUBSCRIBE", b"a")
@@ -106,7 +106,7 @@ def test_a_subscriber_is_never_idle(server: FakeServer) -> None:
         assert client.reply() == message(b"a", b"1")
 
 
-def test_a_draining_server_sends_subscribers_away(server: FakeServer) -> None:
+def test_a_draining_server_disconnects_subscribers(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         client.command(b"SUBSCRIBE", b"a")
 
@@ -121,7 +121,7 @@ def test_a_draining_server_sends_subscribers_away(server: FakeServer) -> None:
         assert client.rest() == b""
 
 
-def test_a_client_that_leaves_is_no_subscriber(server: FakeServer) -> None:
+def test_a_closed_client_is_unsubscribed(server: FakeServer) -> None:
     with RawClient(server.port) as client:
         client.command(b"SUBSCRIBE", b"a")
         assert server.front_end.messages.subscriptions.subscriber_count(0, b"a") == 1

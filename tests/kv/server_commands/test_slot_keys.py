@@ -40,7 +40,7 @@ def test_the_keys_of_a_slot_are_counted_and_listed(client: RawClient) -> None:
         (b"GETKEYSINSLOT 1 -1", b"-ERR Invalid slot or number of keys"),
     ],
 )
-def test_what_is_no_slot_is_refused(client: RawClient, words: bytes, error: bytes) -> None:
+def test_an_invalid_slot_is_refused(client: RawClient, words: bytes, error: bytes) -> None:
     assert client.command(b"CLUSTER", *words.split()) == error + b"\r\n"
 
 

@@ -9,7 +9,7 @@ def test_the_keys_of_a_container_are_those_of_the_subcommand() -> None:
         assert container.keys(wrong) == []
 
 
-def test_what_clients_send_at_connect_is_there() -> None:
+def test_the_commands_that_clients_send_on_connect_exist() -> None:
     wanted = "HELLO CLIENT COMMAND INFO CLUSTER CONFIG PING AUTH SELECT QUIT RESET READONLY ECHO"
     assert {name.encode() for name in wanted.split()} <= COMMANDS.keys()
 

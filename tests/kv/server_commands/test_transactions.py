@@ -25,7 +25,7 @@ def submitted(server: FakeServer) -> list[bytes]:
 
 
 @pytest.mark.parametrize("is_pipelined", [True, False])
-def test_commands_are_executed_by_exec_and_those_behind_it_later(
+def test_exec_runs_the_queued_commands_before_later_ones(
     server: FakeServer, is_pipelined: bool
 ) -> None:
     exchange = [
@@ -56,7 +56,7 @@ def test_commands_are_executed_by_exec_and_those_behind_it_later(
     assert submitted(server) == [b"INCR n"] * 6
 
 
-def test_a_transaction_behind_a_change_of_protocol_is_one_as_well(server: FakeServer) -> None:
+def test_a_transaction_works_after_a_change_of_protocol(server: FakeServer) -> None:
     """HELLO splits a pipeline, and positions count anew behind it."""
     transaction = [b"MULTI\r\n", b"SET a 1\r\n", b"EXEC\r\n"]
     with RawClient(server.port) as client:
@@ -66,7 +66,7 @@ def test_a_transaction_behind_a_change_of_protocol_is_one_as_well(server: FakeSe
         assert [client.reply() for _ in transaction] == [b"+OK\r\n", QUEUED, b"*1\r\n+OK\r\n"]
 
 
-def test_a_transaction_that_never_ends_is_the_connections_own(server: FakeServer) -> None:
+def test_an_unfinished_transaction_affects_only_its_connection(server: FakeServer) -> None:
     with RawClient(server.port) as one, RawClient(server.port) as two:
         assert one.command(b"MULTI") == b"+OK\r\n"
         assert two.command(b"SET", b"a", b"1") == b"+OK\r\n"

@@ -70,7 +70,7 @@ def test_a_client_goes_on_with_the_new_rights_of_its_user(server: FakeServer) ->
         assert bob.rest() == b""
 
 
-def test_a_failed_save_is_told(server: FakeServer) -> None:
+def test_a_failed_save_is_reported(server: FakeServer) -> None:
     answers: list[str | None] = [None, "the disk is full"]
     server.front_end.clients.watch.answers[SAVE_USERS] = lambda _: answers.pop(0)
     with RawClient(server.port) as client:

@@ -50,7 +50,7 @@ def test_keys_and_channels_have_patterns() -> None:
 
 
 @pytest.mark.parametrize("rule", ["blah", "+@nope", "+nope", "+config|nope", ">", "#12", "~"])
-def test_what_is_no_rule_is_refused(rule: str) -> None:
+def test_an_invalid_rule_is_refused(rule: str) -> None:
     with pytest.raises(RulesError, match="there is no"):
         user(rule)
 

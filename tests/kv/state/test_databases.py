@@ -37,7 +37,7 @@ def test_a_swap_exchanges_all_that_two_databases_have(other: int) -> None:
     assert not any(keyspace.key_count for keyspace in databases.used())
 
 
-def test_databases_that_nobody_has_any_more_are_freed() -> None:
+def test_unreferenced_databases_are_freed() -> None:
     databases = Databases()
     databases.keep_image = functools.partial(print, databases)
     kept = weakref.ref(databases.keep_image)

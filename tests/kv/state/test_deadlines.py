@@ -26,7 +26,7 @@ def take_all(deadlines: Deadlines, now_ms: int) -> list[tuple[int, bytes]]:
 
 
 @given(CHANGES, st.integers(0, 25))
-def test_keys_come_due_in_an_order_that_past_changes_do_not_touch(
+def test_expiry_order_does_not_depend_on_past_changes(
     changes: list[tuple[int, bytes, int | None]], now_ms: int
 ) -> None:
     lived = Deadlines(BUCKETS)

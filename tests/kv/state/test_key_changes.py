@@ -9,7 +9,7 @@ from rafter_kv.state.key_changes import (
 from rafter_kv.state.keyspace import KeySpace
 
 
-def test_changes_are_noted_in_their_order_and_looks_are_not() -> None:
+def test_writes_are_recorded_in_order_and_reads_are_not() -> None:
     keyspace = KeySpace()
     keyspace.put(b"before", b"x")
     changes: list[KeyChange] = []
@@ -26,7 +26,7 @@ def test_changes_are_noted_in_their_order_and_looks_are_not() -> None:
     assert changes == [(kind, b"a") for kind in kinds]
 
 
-def test_a_key_past_its_deadline_expires_whoever_finds_it() -> None:
+def test_any_access_expires_a_key_past_its_deadline() -> None:
     keyspace = KeySpace()
     for key in (b"a", b"b"):
         keyspace.put(key, b"1")

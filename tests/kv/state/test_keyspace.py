@@ -92,7 +92,7 @@ def test_the_bucket_of_a_key_is_the_same_at_every_replica() -> None:
     assert BUCKET_COUNT == 1024
 
 
-def test_a_key_space_that_is_let_go_of_gives_up_what_is_frozen_and_stays_readable() -> None:
+def test_a_released_keyspace_drops_its_frozen_keys_and_stays_readable() -> None:
     keyspace = filled(3000)
     keyspace.set_deadline(b"key:0", 50)
     frozen = keyspace.freeze()
@@ -105,7 +105,7 @@ def test_a_key_space_that_is_let_go_of_gives_up_what_is_frozen_and_stays_readabl
     assert contents(keyspace) == expected
 
 
-def test_what_is_kept_for_an_image_gives_the_collector_nothing_to_look_through() -> None:
+def test_data_kept_for_an_image_is_not_tracked_by_the_garbage_collector() -> None:
     keyspace = filled(5000)
     for number in range(0, 5000, 2):
         keyspace.set_deadline(b"key:%d" % number, 50)
@@ -136,7 +136,7 @@ OPERATIONS: dict[str, Callable[[KeySpace, bytes, int], object]] = {
 @given(
     st.lists(st.tuples(st.sampled_from(sorted(OPERATIONS)), NAMES, st.integers(1, 5)), max_size=40)
 )
-def test_what_keys_take_is_counted_through_all_changes(
+def test_memory_use_is_counted_through_all_changes(
     changes: list[tuple[str, bytes, int]],
 ) -> None:
     keyspace = KeySpace()
@@ -269,7 +269,7 @@ def test_to_freeze_and_to_remove_all_keys_makes_no_object_for_each_bucket() -> N
 
 
 @pytest.mark.parametrize("end", ["removed", "overwritten", "expired"])
-def test_nothing_stays_of_collections_that_came_and_went(end: str) -> None:
+def test_deleted_collections_leave_nothing_behind(end: str) -> None:
     keyspace = KeySpace()
     for number in range(100):
         key, fields = b"job:%d" % number, HashValue()

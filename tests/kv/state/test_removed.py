@@ -129,7 +129,7 @@ def test_an_image_frees_in_small_steps_what_was_flushed_meanwhile(
 
 
 @pytest.mark.parametrize("by_expiry", [False, True])
-def test_many_middling_values_are_not_freed_at_once(by_expiry: bool) -> None:
+def test_many_medium_values_are_not_freed_at_once(by_expiry: bool) -> None:
     keys = [b"k%d" % number for number in range(50)]
     members = [LONG % member for member in range(2000)]
     state = Machine(*([b"SADD", key, *members] for key in [b"lone", *keys]))
@@ -166,7 +166,7 @@ def test_what_a_long_reply_was_read_from_is_freed_in_small_steps(removal: bytes)
     assert max(steps) <= STEPS_MAX
 
 
-def test_a_value_that_stays_is_not_let_go_of() -> None:
+def test_a_value_in_use_is_not_freed() -> None:
     state = Machine(*FILLING["set"])
     [reply] = state.machine.lookup(([[b"SMEMBERS", b"k"]], 1))
     assert isinstance(reply, PagedArray)

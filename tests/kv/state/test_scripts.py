@@ -6,7 +6,7 @@ def test_the_name_of_a_script_is_its_sha_1() -> None:
     assert script_name(b"return 1") == b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
 
 
-def test_scripts_that_were_not_used_for_longest_are_forgotten() -> None:
+def test_the_least_recently_used_scripts_are_evicted() -> None:
     store = ScriptStore()
     size = scripts.SCRIPT_BYTES_MAX // 4
     sources = [bytes((letter,)) * size for letter in b"abcd"]
@@ -19,7 +19,7 @@ def test_scripts_that_were_not_used_for_longest_are_forgotten() -> None:
     assert store.size_bytes == 3 * size + 8
 
 
-def test_no_more_scripts_are_kept_than_there_may_be() -> None:
+def test_the_number_of_scripts_is_limited() -> None:
     store = ScriptStore()
     for number in range(scripts.SCRIPTS_MAX + 3):
         store.use(b"%d" % number, b"return %d" % number)
@@ -28,7 +28,7 @@ def test_no_more_scripts_are_kept_than_there_may_be() -> None:
     assert store.find(b"3") == b"return 3"
 
 
-def test_libraries_stay_when_scripts_go() -> None:
+def test_script_flush_keeps_libraries() -> None:
     store = ScriptStore()
     store.use(b"name", b"return 1")
     store.set_libraries({b"lib": b"#!lua name=lib"})

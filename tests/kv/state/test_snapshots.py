@@ -168,7 +168,7 @@ LARGE = b"\x92\x02\x93" + msgpack.packb(b"k") + b"\xc6"
         (b"\x05" * (2 * CHUNK_BYTES + 1), "malformed"),
     ],
 )
-def test_a_large_frame_that_makes_no_sense_is_refused(body: bytes, message: str) -> None:
+def test_a_malformed_large_frame_is_refused(body: bytes, message: str) -> None:
     first = frames(HEADER)
     checksum = xxh3_64_intdigest(body, seed=1).to_bytes(8, "little")
     frame = len(body).to_bytes(8, "little") + checksum + body
@@ -274,7 +274,7 @@ def test_small_collections_are_packed_when_they_are_read() -> None:
     assert found.unpack().type_name == "hash"
 
 
-def test_the_thread_of_an_image_may_rest_within_a_bucket(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_image_thread_can_pause_within_a_bucket(monkeypatch: pytest.MonkeyPatch) -> None:
     databases = Databases()
     databases.first.table.objects[0] = {
         b"%d" % number: b"v" for number in range(20 * STEPS_PER_SLICE)

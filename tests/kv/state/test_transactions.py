@@ -22,7 +22,7 @@ def test_no_more_are_aborted_than_can_be_remembered(monkeypatch: pytest.MonkeyPa
     assert [known.abort(number, 0) for number in (7, 8, 9, 7)] == [True, True, False, True]
 
 
-def test_what_is_no_record_is_refused() -> None:
+def test_an_invalid_record_is_refused() -> None:
     known = Transactions()
     known.holds[6] = Hold(2, 5, [(b"GET", b"k")], (), None)
     known.outcomes[7] = Outcome(5, [1, 2], {2: [(b"DEL", b"k")]})

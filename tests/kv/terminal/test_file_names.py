@@ -14,7 +14,9 @@ def test_a_tilde_is_the_home_directory(tmp_path: Path, monkeypatch: pytest.Monke
     assert FileName(path_type=Path).convert("~/ca.crt", None, None) == Path("/elsewhere/ca.crt")
 
 
-def test_what_is_really_called_so_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_whose_name_begins_with_a_tilde_keeps_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     Path("~/data").mkdir(parents=True)
     assert at_home("~/data") == "~/data"

@@ -26,7 +26,7 @@ def test_text_is_escaped_where_a_terminal_would_act_on_it(data: bytes, text: str
 
 
 @given(st.binary())
-def test_escaped_text_is_printable_and_tells_the_bytes(data: bytes) -> None:
+def test_escaped_text_is_printable_and_reversible(data: bytes) -> None:
     text = escaped(data)
     assert text.isprintable()
     # Python's own escapes are a superset of ours.
@@ -34,7 +34,7 @@ def test_escaped_text_is_printable_and_tells_the_bytes(data: bytes) -> None:
 
 
 @given(st.binary())
-def test_json_tells_the_bytes(data: bytes) -> None:
+def test_json_output_preserves_the_bytes(data: bytes) -> None:
     value = json_value(data)
     if isinstance(value, dict):
         assert base64.b64decode(value["base64"]) == data

@@ -60,7 +60,7 @@ def test_a_full_disk_ends_a_command_with_one_line(arguments: list[str]) -> None:
 
 
 @pytest.mark.parametrize("arguments", [["--help"], ["count", "3"], ["count", "100000"]])
-def test_a_reader_who_has_left_ends_a_command_in_silence(arguments: list[str]) -> None:
+def test_a_closed_pipe_ends_a_command_silently(arguments: list[str]) -> None:
     ours, theirs = os.pipe()
     os.close(ours)
     done = run(*arguments, stdout=theirs)
@@ -68,7 +68,7 @@ def test_a_reader_who_has_left_ends_a_command_in_silence(arguments: list[str]) -
     assert (done.returncode, done.stderr) == (1, "")
 
 
-def test_what_is_only_good_to_know_stops_no_program_and_changes_no_exit_code() -> None:
+def test_a_failure_to_print_a_notice_changes_no_exit_code() -> None:
     assert run("go").stdout == "here\n"
     with open(FULL, "wb") as full:
         assert run("go", stdout=full, stderr=full).returncode == 7
@@ -81,6 +81,6 @@ def test_what_was_typed_is_repeated_as_text() -> None:
     assert "\x1b" not in run("\x1b[31mred").stderr
 
 
-def test_printable_text_is_one_line_that_no_terminal_obeys() -> None:
+def test_printable_text_is_one_line_without_control_characters() -> None:
     assert printable("größe \\ [bold]") == "größe \\ [bold]"
     assert printable("a\x1b[31m\n\x9b\u202e\udcff") == r"a\x1b[31m\n\x9b\u202e\udcff"

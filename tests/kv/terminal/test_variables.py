@@ -38,6 +38,6 @@ def test_what_kubernetes_and_docker_set_is_left_alone(name: str, value: str) -> 
     assert list(misspelt({f"P_{name}": value}, "P_", KNOWN)) == []
 
 
-def test_a_port_that_somebody_typed_is_not_taken_for_one_of_theirs() -> None:
+def test_a_port_set_by_the_user_is_not_taken_for_a_container_variable() -> None:
     assert not is_of_others("PORT", "7379")
     assert not is_of_others("CLUSTER__NAME", "/x")

@@ -117,7 +117,7 @@ def test_a_transaction_has_all_keys_beside_commands_of_several_groups(client: An
     assert client.keys() == [b"last"]
 
 
-def test_more_keys_than_can_be_brought_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_many_keys_to_copy_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dispatch, "COPIED_KEYS_MAX", 20)
     with serving(FakeFrontEnd(4)) as server, redis.Redis(port=server.port) as client:
         client.rpush("ids", *range(100))

@@ -95,7 +95,7 @@ class Across:
         StaticCommit(self.lanes, parts, self.outcomes.append, lambda: self.now_seconds).begin(4.0)
 
 
-def test_home_decides_when_the_others_hold_their_keys_and_they_finish_then() -> None:
+def test_home_decides_after_the_others_have_locked_their_keys() -> None:
     across = Across(5, 3)
     assert across.lanes.answer() == [(3, [HOLD, b"1", b"5", b"0", b"0"])]
     assert across.lanes.answer() == [(5, [DECIDE, b"1", b"3"])]
@@ -107,7 +107,7 @@ def test_home_decides_when_the_others_hold_their_keys_and_they_finish_then() -> 
     assert across.lanes.free == 1
 
 
-def test_it_waits_for_the_first_that_refuses_while_none_behind_it_holds_keys() -> None:
+def test_a_commit_waits_at_the_first_conflict_without_holding_later_locks() -> None:
     across = Across(5, 3, 4)
     steps = across.lanes.answer(HELD)
     assert steps == [(3, [HOLD, b"1", b"5", b"1", b"0"]), (4, [HOLD, b"1", b"5", b"1", b"0"])]
@@ -137,7 +137,7 @@ def test_it_is_not_decided_after_its_deadline() -> None:
     assert (across.outcomes, across.lanes.answer()) == ([TOO_LATE], [(3, [FINISH, b"1", b"0"])])
 
 
-def test_without_an_answer_to_a_hold_nothing_is_executed() -> None:
+def test_without_an_answer_to_a_lock_request_nothing_is_executed() -> None:
     across = Across(3, 5)
     across.lanes.answer("-TIMEOUT unknown")
     assert str(across.outcomes[0]).startswith("-CLUSTERDOWN")
@@ -153,7 +153,7 @@ def test_without_an_answer_from_home_the_outcome_is_unknown_and_left_to_the_lead
     assert across.lanes.free == 1
 
 
-def test_a_lost_reply_of_an_executed_transaction_is_told_in_its_place() -> None:
+def test_a_lost_reply_of_an_executed_transaction_becomes_an_error_in_its_position() -> None:
     across = Across(5, 3)
     across.lanes.answer()
     across.lanes.answer()
@@ -182,7 +182,7 @@ def test_a_lost_reply_of_an_executed_transaction_is_told_in_its_place() -> None:
         ("GET k", False),
     ],
 )
-def test_a_result_is_foreseen_if_it_is_ok_whatever_there_is(line: str, is_so: bool) -> None:
+def test_a_result_is_predicted_if_it_is_always_ok(line: str, is_so: bool) -> None:
     part = GroupPart()
     part.add([b"SET", b"k", b"1"], Places(FakeConnection(), 1), 0)
     part.add(line.encode().split(), Places(FakeConnection(), 1), 0)
@@ -196,7 +196,7 @@ def test_a_result_is_foreseen_if_it_is_ok_whatever_there_is(line: str, is_so: bo
 
 
 @pytest.mark.parametrize("outcomes", [(OK, OK), (UNKNOWN, OK)])
-def test_the_client_need_not_wait_for_others_whose_results_are_foreseen(
+def test_the_client_does_not_wait_for_predicted_results(
     outcomes: tuple[str, str],
 ) -> None:
     across = Across(5, 3, 4, command=b"SET")

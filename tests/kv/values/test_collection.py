@@ -3,7 +3,7 @@ import pytest
 from rafter_kv.values.collection import Collection
 
 
-def test_each_type_has_to_say_everything_itself() -> None:
+def test_each_type_must_implement_every_method() -> None:
     bare = Collection()
     for use in (lambda: len(bare), lambda: bare.type_name, bare.fork, bare.image_parts):
         with pytest.raises(NotImplementedError):

@@ -26,7 +26,7 @@ def test_an_entry_is_pending_for_one_consumer() -> None:
     assert pending_of(group, b"b") == []
 
 
-def test_a_consumer_goes_with_its_entries_alone() -> None:
+def test_deleting_a_consumer_removes_only_its_entries() -> None:
     group = group_of(b"a", b"b")
     empty_bytes = group.size_bytes
     for entry_id in range(1, 1000):
@@ -38,7 +38,7 @@ def test_a_consumer_goes_with_its_entries_alone() -> None:
     assert group.size_bytes < empty_bytes
 
 
-def test_who_asks_is_seen_and_becomes_a_consumer() -> None:
+def test_a_read_creates_the_consumer_and_updates_its_seen_time() -> None:
     group = group_of()
     assert group.meet(b"new", 7).active_ms == NEVER
     assert group.meet(b"new", 8).seen_ms == 8

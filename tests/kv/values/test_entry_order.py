@@ -23,7 +23,7 @@ def entries(count: int) -> Entries:
         max_size=12,
     ),
 )
-def test_it_does_what_a_sorted_list_does_and_leaves_alone_what_it_is_a_fork_of(
+def test_entry_order_matches_a_sorted_list_and_forks_are_independent(
     begin_with: int, steps: list[tuple[str, int, int]]
 ) -> None:
     order, present = EntryOrder(entries(begin_with)), set(entries(begin_with))

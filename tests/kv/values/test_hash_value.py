@@ -24,7 +24,7 @@ def test_the_parts_of_an_image_make_an_equal_hash(count: int, size_bytes: int) -
     assert list(copy.image_parts()) == list(fields.image_parts())
 
 
-def test_a_part_that_no_hash_has_is_refused() -> None:
+def test_an_invalid_hash_part_is_refused() -> None:
     with pytest.raises(TypeError):
         HashValue().take_part([1, b"field", 5])
 

@@ -5,7 +5,7 @@ from rafter_kv.values.set_value import SetValue
 from rafter_kv.values.sorted_set import SortedSet
 
 
-def test_the_numbers_in_images_stay() -> None:
+def test_the_type_numbers_in_images_are_unchanged() -> None:
     assert KINDS[1] is HashValue
     assert KINDS[2] is ListValue
     assert KINDS[3] is SetValue

@@ -140,7 +140,7 @@ def test_the_parts_of_an_image_make_an_equal_list(count: int, size_bytes: int) -
     assert copy.size_bytes == elements.size_bytes
 
 
-def test_the_parts_of_an_image_do_not_tell_how_the_elements_came() -> None:
+def test_the_parts_of_an_image_do_not_depend_on_insertion_history() -> None:
     """Or replicas with the same elements would have different digests."""
     one, other = filled(20_000), ListValue()
     for element in reversed(content(one)):
@@ -151,7 +151,7 @@ def test_the_parts_of_an_image_do_not_tell_how_the_elements_came() -> None:
     assert list(one.image_parts()) == list(other.image_parts())
 
 
-def test_a_part_that_no_list_has_is_refused() -> None:
+def test_an_invalid_list_part_is_refused() -> None:
     with pytest.raises(TypeError):
         ListValue().take_part([b"element", 5])
 

@@ -13,7 +13,7 @@ def hash_of(count: int, size_bytes: int = 8) -> HashValue:
     return fields
 
 
-def test_a_packed_collection_tells_what_the_collection_would() -> None:
+def test_a_packed_collection_answers_like_the_unpacked_one() -> None:
     fields = hash_of(100)
     packed = pack(fields)
     assert packed is not None

@@ -22,7 +22,7 @@ def test_the_parts_of_an_image_make_an_equal_set(count: int, size_bytes: int) ->
 
 
 @pytest.mark.parametrize("part", [[1, b"member", 5], [0], [b"member", "text"]])
-def test_a_part_that_no_set_has_is_refused(part: list[object]) -> None:
+def test_an_invalid_set_part_is_refused(part: list[object]) -> None:
     with pytest.raises((TypeError, ValueError)):
         SetValue().take_part(part)
 
@@ -38,7 +38,7 @@ def test_the_size_follows_the_members() -> None:
     assert members.size_bytes == before
 
 
-def test_a_fork_changes_alone() -> None:
+def test_a_fork_is_independent() -> None:
     members = filled(3000)
     before = list(members.image_parts())
     fork = members.fork()

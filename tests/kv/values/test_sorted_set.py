@@ -98,7 +98,7 @@ def test_a_set_that_was_beyond_a_listpack_once_keeps_minus_zero(members: list[by
 
 
 @pytest.mark.parametrize("part", [[1, b"a", 5], [1, b"a", float("nan")], [1, "a", 5.0]])
-def test_a_part_that_no_sorted_set_has_is_refused(part: list[object]) -> None:
+def test_an_invalid_sorted_set_part_is_refused(part: list[object]) -> None:
     with pytest.raises(TypeError):
         SortedSet().take_part(part)
 

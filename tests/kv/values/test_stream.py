@@ -69,7 +69,7 @@ def test_the_parts_of_an_image_make_an_equal_stream(count: int, size_bytes: int)
         ([9], ValueError),
     ],
 )
-def test_a_part_that_no_stream_has_is_refused(part: list[object], error: type[Exception]) -> None:
+def test_an_invalid_stream_part_is_refused(part: list[object], error: type[Exception]) -> None:
     with pytest.raises(error):
         Stream().take_part([part])
 

@@ -48,7 +48,7 @@ def test_short_commands_leave_few_references_for_the_next_collection(load: str) 
     assert sum(len(each) for each in young if type(each) in (list, tuple)) < MEMBERS // 8
 
 
-def test_what_is_untracked_is_freed_with_all_that_it_holds_and_not_before() -> None:
+def test_untracked_containers_are_freed_normally() -> None:
     class Member:
         pass
 

@@ -24,7 +24,7 @@ def test_the_same_refusal_is_counted_for_a_minute(monkeypatch: pytest.MonkeyPatc
     assert found == [(1, 2, b"second"), (3, 1, b"other"), (5, 1, b"third")]
 
 
-def test_old_entries_give_way_and_long_names_are_cut() -> None:
+def test_old_entries_are_dropped_and_long_names_are_truncated() -> None:
     log = RefusalLog()
     for number in range(ENTRIES_MAX + 5):
         log.add(b"key", b"toplevel", b"%d" % number + b"x" * 1000, b"bob", b"")

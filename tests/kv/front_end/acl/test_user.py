@@ -1,7 +1,7 @@
 from rafter_kv.front_end.acl.user import EVERYTHING, User, digest_of
 
 
-def test_a_user_is_known_by_any_of_its_passwords_while_it_is_on() -> None:
+def test_an_enabled_user_is_authenticated_by_any_of_its_passwords() -> None:
     user = User(b"bob", passwords=(digest_of(b"one"), digest_of(b"two")))
     assert user.accepts(b"one")
     assert user.accepts(b"two")
@@ -11,7 +11,7 @@ def test_a_user_is_known_by_any_of_its_passwords_while_it_is_on() -> None:
     assert not User(b"bob").accepts(b"")
 
 
-def test_who_may_do_everything_is_not_restricted() -> None:
+def test_a_user_with_all_permissions_is_unrestricted() -> None:
     assert not EVERYTHING.is_restricted
     assert EVERYTHING._replace(commands=frozenset()).is_restricted
     assert EVERYTHING._replace(matches_key=lambda _, _access: True).is_restricted

@@ -14,7 +14,7 @@ from rafter_kv.front_end.caching.client_tracking import OPT_IN, OPT_OUT, ClientT
         ("", True, False, False),
     ],
 )
-def test_a_choice_counts_for_one_command(
+def test_client_caching_applies_to_one_command(
     mode: str, is_broadcast: bool, usually: bool, once: bool
 ) -> None:
     tracking = ClientTracking(mode, is_broadcast=is_broadcast, is_noloop=False)

@@ -29,7 +29,7 @@ class Bench:
         return client
 
 
-def test_a_change_is_told_once_to_each_client_that_read_the_key() -> None:
+def test_each_client_that_read_a_key_gets_one_invalidation() -> None:
     bench = Bench()
     one, other = bench.client(1), bench.client(2)
     bench.table.remember(1, [b"a", b"b"])
@@ -40,7 +40,7 @@ def test_a_change_is_told_once_to_each_client_that_read_the_key() -> None:
     assert other.pushed == [forget(b"a")]
 
 
-def test_clients_that_are_gone_or_speak_version_2_are_told_nothing() -> None:
+def test_closed_and_resp2_clients_get_no_invalidation() -> None:
     bench = Bench()
     gone, old = bench.client(1), bench.client(2, protocol=2)
     bench.table.remember(1, [b"a"])
@@ -53,7 +53,7 @@ def test_clients_that_are_gone_or_speak_version_2_are_told_nothing() -> None:
     assert bench.counts == [1, 2, 1]
 
 
-def test_who_wants_prefixes_hears_of_keys_that_it_never_read() -> None:
+def test_broadcast_clients_get_invalidations_for_keys_that_they_never_read() -> None:
     bench = Bench()
     client, all_keys = bench.client(1, b"a", b"b"), bench.client(2, b"")
     bench.table.changed([b"b1", b"a1", b"a2", b"c1"])
@@ -95,7 +95,7 @@ def test_a_key_that_another_client_changes_during_a_script_is_invalidated_after_
     assert client.pushed == [forget(b"both")]
 
 
-def test_all_is_forgotten_at_once() -> None:
+def test_a_flush_invalidates_all_keys() -> None:
     bench = Bench()
     client = bench.client(1)
     bench.table.remember(1, [b"a"])

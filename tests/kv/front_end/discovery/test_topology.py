@@ -24,19 +24,19 @@ VIEW = ClusterView(
 )
 
 
-def test_a_shard_stands_for_the_groups_it_leads_and_for_those_without_a_leader_in_reach() -> None:
+def test_a_shard_represents_the_groups_it_leads_and_those_without_a_reachable_leader() -> None:
     assert own_groups(VIEW) == [1, 3]
     assert own_groups(VIEW._replace(shard=0)) == []
     assert own_groups(VIEW._replace(node=2, shard=0)) == [2]
     assert own_groups(VIEW._replace(node=9)) == []
 
 
-def test_groups_are_in_doubt_whose_leader_is_unknown_or_out_of_reach() -> None:
+def test_groups_with_an_unknown_or_unreachable_leader_are_in_doubt() -> None:
     assert groups_in_doubt(VIEW) == [2, 3]
     assert groups_in_doubt(VIEW._replace(groups=VIEW.groups[:1])) == []
 
 
-def test_a_shard_that_stands_for_a_group_is_listed_as_no_replica() -> None:
+def test_a_shard_that_represents_a_group_is_not_listed_as_a_replica() -> None:
     topology = Topology(VIEW)
     listed = [[(s.node, s.shard) for s in topology.listed(group)] for group in VIEW.groups]
     assert listed == [[(1, 1)], [(2, 0), (1, 0)], [(1, 1)]]

@@ -3,7 +3,7 @@ import pytest
 from rafter_kv.front_end.in_flight.key_waiter import KeyWaiter, KeyWaits
 
 
-def test_who_waits_has_to_say_everything_itself() -> None:
+def test_a_waiter_must_implement_every_method() -> None:
     waiter, waits = KeyWaiter(), KeyWaits()
     assert (waiter.began_seconds, waiter.number, waiter.places) == (0.0, 0, {})
     for use in (waiter.expire, waiter.abandon):

@@ -1,14 +1,14 @@
 from rafter_kv.front_end.in_flight.queued_commands import COMMANDS_MAX, QueuedCommands
 
 
-def test_commands_are_kept_up_to_a_number() -> None:
+def test_the_number_of_queued_commands_is_limited() -> None:
     queued = QueuedCommands(1 << 40)
     assert {queued.add([b"PING"]) for _ in range(COMMANDS_MAX)} == {None}
     assert queued.add([b"PING"]) == "-ERR transaction exceeds the limit of 65536 commands"
     assert len(queued.commands) == COMMANDS_MAX
 
 
-def test_commands_are_kept_up_to_their_bytes_and_let_go_if_one_is_refused() -> None:
+def test_queued_bytes_are_limited_and_released_after_a_refusal() -> None:
     queued = QueuedCommands(300)
     assert queued.add([b"GET", bytes(100)]) is None
     assert queued.add([b"GET", bytes(100)]) == "-ERR transaction exceeds the limit of 300 bytes"

@@ -62,7 +62,7 @@ UNKNOWN = Outcome(Status.UNKNOWN, "-TIMEOUT The outcome is unknown")
         ([UNKNOWN, "+OK"], "of 2 groups 1 did their part, 0 did not, 1 may"),
     ],
 )
-def test_a_write_that_was_executed_in_part_is_never_said_not_to_be(
+def test_a_partly_executed_write_is_never_reported_as_unexecuted(
     parts: list[Result], counts: str
 ) -> None:
     """Earlier tests let all parts fail alike, or none."""
@@ -83,11 +83,11 @@ def test_a_read_may_be_sent_again_whatever_became_of_its_parts() -> None:
     assert joined_error([[b"a"], [b"-TIMEOUT is a key"]], False) is None
 
 
-def test_ok_of_all_is_ok() -> None:
+def test_the_result_is_ok_if_all_parts_are() -> None:
     assert combine_ok(["+OK", "+OK"]) == "+OK"
 
 
-def test_one_answer_is_chosen_by_the_number_of_keys_behind_it() -> None:
+def test_the_choice_of_an_answer_is_weighted_by_its_number_of_keys() -> None:
     answers: list[Result] = [[], [10, b"many"], [1, b"few"]]
     chosen = [combine_one(answers) for _ in range(1000)]
     assert chosen.count(b"few") < 300 < chosen.count(b"many")
@@ -101,7 +101,7 @@ def test_results_for_a_lost_connection_are_dropped() -> None:
     assert slot.waiting == 0
 
 
-def test_the_pending_mark_is_no_status_that_a_handler_could_mean() -> None:
+def test_the_pending_marker_differs_from_every_status() -> None:
     assert PENDING is not "+PENDING"  # noqa: F632  # identity is the point
 
 

@@ -50,7 +50,7 @@ def test_a_chunk_of_one_kind_and_one_of_many_count_alike() -> None:
     assert statistics.changes == 2
 
 
-def test_refusals_are_no_calls_and_failures_are() -> None:
+def test_failures_count_as_calls_and_refusals_do_not() -> None:
     statistics = ClientStatistics()
     replies: list[Result] = ["-ERR syntax error", "-CLUSTERDOWN no leader", b"-ERR a value", None]
     statistics.count(slot_of(*((b"GET", reply) for reply in replies)), 10.001)
@@ -61,7 +61,7 @@ def test_refusals_are_no_calls_and_failures_are() -> None:
     assert statistics.errors == {"ERR": 1, "CLUSTERDOWN": 1}
 
 
-def test_what_is_no_command_counts_as_an_error_alone() -> None:
+def test_an_unknown_command_counts_only_as_an_error() -> None:
     statistics = ClientStatistics()
     statistics.count(slot_of((b"", "-ERR unknown"), (b"GET", None), (b"", "-ERR unknown")), 10.0)
     assert statistics.commands.keys() == {b"GET"}

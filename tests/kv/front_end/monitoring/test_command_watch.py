@@ -22,7 +22,7 @@ def threshold(*settings: int) -> int:
     return watch_with(*settings).statistics.watched_microseconds
 
 
-def test_commands_are_watched_from_the_shortest_time_on_that_somebody_asks_for() -> None:
+def test_the_lowest_requested_threshold_applies() -> None:
     assert threshold(500, 128, 0) == 500
     assert threshold(5000, 128, 3) == 3000
     assert threshold(-1, 128, 3) == 3000

@@ -18,7 +18,7 @@ def test_a_second_has_one_sample_and_its_longest_time(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.interpreted
-def test_old_samples_give_way_and_the_longest_time_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_old_samples_are_dropped_and_the_maximum_stays(monkeypatch: pytest.MonkeyPatch) -> None:
     now_seconds = 0.0
     monkeypatch.setattr(time, "time", lambda: now_seconds)
     history = LatencyHistory()

@@ -5,7 +5,7 @@ def numbers(log: SlowLog, count: int = -1) -> list[int]:
     return [entry.number for entry in log.last(count)]
 
 
-def test_the_newest_entries_come_first_and_the_oldest_give_way() -> None:
+def test_the_newest_entries_come_first_and_the_oldest_are_dropped() -> None:
     log = SlowLog(3)
     for number in range(5):
         log.add([b"GET", b"%d" % number], 7, "127.0.0.1:9", b"me")

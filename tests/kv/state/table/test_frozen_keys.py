@@ -113,7 +113,7 @@ def test_each_bucket_of_frozen_keys_is_read_once() -> None:
     frozen.bucket(8)
 
 
-def test_frozen_keys_hold_on_to_nothing_that_was_read_or_given_up() -> None:
+def test_frozen_keys_release_what_was_read_or_abandoned() -> None:
     keyspace = filled(3000)
     frozen = keyspace.freeze()
     frozen.bucket(640)
@@ -129,7 +129,7 @@ def test_frozen_keys_hold_on_to_nothing_that_was_read_or_given_up() -> None:
     assert frozen._table is None
 
 
-def test_frozen_keys_given_up_for_later_ones_refuse_to_be_read() -> None:
+def test_superseded_frozen_keys_cannot_be_read() -> None:
     keyspace = filled(3)
     first = keyspace.freeze()
     second = keyspace.freeze()
