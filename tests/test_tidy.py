@@ -431,7 +431,7 @@ def test_every_room_is_typed() -> None:
         (long_parts, "async def f():\n" + "    pass\n" * 70),
         (missing_docstrings, "x = 1"),
         (missing_docstrings, '"""M."""\ndef f(): ...'),
-        (missing_docstrings, '"""M."""\nclass C:\n    """C."""\n    async def f(self): ...'),
+        (missing_docstrings, '"""M."""\nasync def f(): ...'),
         (forbidden_words, "import pickle"),
         (forbidden_words, "from yaml import load"),
         (forbidden_words, "def f():\n    import marshal as m"),

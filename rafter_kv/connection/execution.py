@@ -189,7 +189,8 @@ class _Execution(ReplySlot):
             for step in transaction.steps:
                 if len(step.command) > ARGUMENTS_PER_PART_MAX:
                     self.shorten(step.position)
-        has_reports = track_transaction(connection, transaction)
+        own = [self.requests[position] for position in self._own]
+        has_reports = track_transaction(connection, transaction, own)
         is_plain = plan(transaction, front_end.table, level).is_plain
         self._holds = has_reports or bool(self._own) or not is_plain
         if self._holds:

@@ -6,6 +6,7 @@ a NOLOOP client stand between two WRITER commands. Both need a transaction.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -90,10 +91,12 @@ def end_blocked_read(connection: ClientConnection) -> None:
         connection.front_end.tracked_keys.end_read(connection.client_id, keys)
 
 
-def track_transaction(connection: ClientConnection, transaction: Transaction) -> bool:
+def track_transaction(
+    connection: ClientConnection, transaction: Transaction, own: Sequence[list[bytes]] = ()
+) -> bool:
     """Track a transaction whose user is set; return whether the connection must be held for it.
 
-    The commands of a MULTI share one choice of CLIENT CACHING.
+    The commands of a MULTI share one choice of CLIENT CACHING. `own` are those that are not steps.
     """
     tracking, steps = connection.tracking, transaction.steps
     if tracking is None:
@@ -108,6 +111,10 @@ def track_transaction(connection: ClientConnection, transaction: Transaction) ->
             scripts.append((step, is_cached))
         else:
             _track_named_keys(connection, spec, step.command, is_cached)
+    for command in own:
+        found = valid_spec(command)
+        if found is not None and found.name in DATA_COMMANDS:
+            _track_named_keys(connection, found, command, tracking.caches(choice))
     tracking.has_chosen = False
     if marks_writes(connection):
         _mark_writes(connection, transaction, tracking.writer)

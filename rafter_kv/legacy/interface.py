@@ -1,11 +1,10 @@
 """What current code needs to apply and route the scripts of feature level 1."""
 
-from rafter_kv.legacy.engine import ScriptEngine
-from rafter_kv.legacy.script_reach import SCRIPTS, learn, stays_in_group, touches_only_keys
+from rafter_kv.legacy.engine import ScriptEngine as ScriptEngine
+from rafter_kv.legacy.script_reach import SCRIPTS, learn, stays_in_group
+from rafter_kv.legacy.script_reach import touches_only_keys as touches_only_keys
 from rafter_kv.lua_runtime.runtime import known_script
 from rafter_kv.results import Arguments
-
-__all__ = ["ScriptEngine", "runs_in_log", "touches_only_keys"]
 
 
 def runs_in_log(command: Arguments) -> bool:

@@ -167,7 +167,7 @@ class Cluster:
         world, plan = self.world, self.plan
         for node in self.nodes.values():
             world.after(world.draw.uniform(0.0, 0.5), node.start)
-        if plan.has_migrations:
+        if plan.has_migrations or plan.is_calm:
             self._await_start()
         self.clients = [self._make_client(number) for number in range(plan.clients)]
         takers = self._make_takers()
