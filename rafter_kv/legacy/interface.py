@@ -1,5 +1,6 @@
 """What current code needs to apply and route the scripts of feature level 1."""
 
+# ruff: noqa: PLC0414 - these names are part of the interface
 from rafter_kv.legacy.engine import ScriptEngine as ScriptEngine
 from rafter_kv.legacy.script_reach import SCRIPTS, learn, stays_in_group
 from rafter_kv.legacy.script_reach import touches_only_keys as touches_only_keys
